@@ -64,6 +64,11 @@ impl Filling {
     pub(crate) fn record_filled(&mut self, slots: &SlotSet) {
         self.unfilled = &self.unfilled & &!slots;
     }
+
+    #[cfg(test)]
+    pub(crate) fn finish(&mut self) {
+        (self.unfilled, self.is_active) = (SlotSet::none(), false);
+    }
 }
 
 impl Replica {

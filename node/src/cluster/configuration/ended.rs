@@ -66,3 +66,47 @@ impl Ended {
         self.0.iter().find(|(ended, _)| *ended == incarnation).map(|(_, end)| *end)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEAKEST_FIRST: [End; 4] = [End::Replaced, End::Stopped, End::Left, End::Forgotten];
+
+    #[test]
+    fn stronger_evidence_wins_in_any_order() {
+        for (rank, stronger) in WEAKEST_FIRST.into_iter().enumerate() {
+            for &weaker in &WEAKEST_FIRST[..=rank] {
+                for order in [[weaker, stronger], [stronger, weaker]] {
+                    let mut ended = Ended::default();
+                    order.into_iter().for_each(|end| ended.insert(1, end));
+                    assert_eq!(ended.get(1), Some(stronger), "{order:?}");
+                    assert_eq!(ended.is_forgotten(1), stronger == End::Forgotten);
+                    assert_eq!(ended.is_expected_back(1), stronger == End::Stopped);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_replacement_can_be_revoked() {
+        for end in WEAKEST_FIRST {
+            let (mut ended, stays) = (Ended::default(), end != End::Replaced);
+            (1..=2).for_each(|incarnation| ended.insert(incarnation, end));
+            ended.lives(1);
+            assert_eq!((ended.contains(1), ended.contains(2)), (stays, true), "{end:?}");
+            ended.forget_replaced();
+            assert_eq!(ended.contains(2), stays, "{end:?}");
+        }
+    }
+
+    #[test]
+    fn oldest_incarnation_is_dropped_at_the_limit() {
+        let last = DEAD_LIMIT as u64;
+        let mut ended = Ended((1..last).map(|incarnation| (incarnation, End::Left)).collect());
+        ended.insert(last, End::Left);
+        assert!(ended.contains(1));
+        ended.insert(last + 1, End::Left);
+        assert_eq!([1, 2, last + 1].map(|incarnation| ended.contains(incarnation)), [false, true, true]);
+    }
+}

@@ -108,4 +108,31 @@ mod tests {
         plan.succeeded(addr);
         assert_eq!(plan.trouble(addr), None);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn addresses_are_dropped_only_at_the_limit_and_after_their_backoff() {
+        let (mut plan, mut rng) = (DialPlan::default(), SmallRng::seed_from_u64(1));
+        let addr = |port: usize| SocketAddr::from(([10, 0, 0, 1], port as u16));
+        let (now, new) = (Instant::now(), addr(ADDRESSES_LIMIT));
+        for (port, failed_at) in [(0, now), (1, now), (2, now + BACKOFF_MAX)] {
+            assert!(plan.begin(addr(port), now));
+            plan.failed(addr(port), "no answer".into(), failed_at, &mut rng);
+        }
+        let later = now + BACKOFF_MIN;
+        assert!((3..ADDRESSES_LIMIT).all(|port| plan.begin(addr(port), later)));
+        assert!(plan.begin(addr(0), later), "a known address needs no room");
+        assert_eq!(plan.attempts.len(), ADDRESSES_LIMIT);
+        assert!(plan.begin(new, later));
+        assert_eq!([0, 1, 2].map(|port| plan.trouble(addr(port)).is_some()), [true, false, true]);
+        assert!(!plan.begin(addr(1), later), "all others are being dialed or back off");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peer_of_another_cluster_gets_the_longest_backoff() {
+        let (mut plan, mut rng) = (DialPlan::default(), SmallRng::seed_from_u64(1));
+        let (addr, now) = (SocketAddr::from(([10, 0, 0, 1], 7400)), Instant::now());
+        (0..2).for_each(|_| plan.estranged(addr, "another cluster".into(), now, &mut rng));
+        assert_eq!(plan.trouble(addr), Some((2, "another cluster".into())));
+        assert_eq!([BACKOFF_MAX / 3, BACKOFF_MAX].map(|pause| plan.begin(addr, now + pause)), [false, true]);
+    }
 }

@@ -221,3 +221,48 @@ impl AckTracker {
         self.news.notified().await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn doubted_key_is_sent_or_shared_once() {
+        let (tracker, keys) = (AckTracker::default(), |key: &'static str| BTreeSet::from([Bytes::from(key)]));
+        tracker.doubt(keys("small"), keys("large"));
+        assert_eq!(
+            ["other", "small", "small"].map(|key| tracker.take_diverged(key.as_bytes())),
+            [false, true, false]
+        );
+        assert!(!tracker.has_changes());
+        assert!(!tracker.take_diverged(b"large") && tracker.has_changes());
+        assert_eq!(tracker.take_unshared(), ["large"]);
+        assert!(!tracker.has_changes());
+    }
+
+    #[test]
+    fn peer_holds_the_changes_once_it_has_acknowledged_each() {
+        let (tracker, progress) = (AckTracker::default(), ConfigProgress::default());
+        [5, 5, 6].into_iter().for_each(|slot| tracker.add(slot));
+        tracker.acknowledge([5, 6], 1, progress, false);
+        assert!(tracker.has_changes() && !tracker.is_superseded());
+        for incarnation in [2, 1] {
+            assert!(!tracker.is_held_by(1));
+            tracker.acknowledge([5], incarnation, progress, true);
+        }
+        assert!(tracker.is_held_by(1) && !tracker.is_held_by(2) && tracker.is_superseded());
+    }
+
+    #[test]
+    fn only_blind_writes_are_recorded_and_the_next_tracker_stays_blind() {
+        let (tracker, value) =
+            (AckTracker::default(), || Replaced { value: "v".into(), expires_at_ms: None });
+        tracker.replaced(b"read first", value);
+        assert!(!tracker.has_replaced());
+        tracker.set_blind_write(Some(ConfigProgress::default()));
+        let next = tracker.next();
+        next.replaced(b"blind", value);
+        assert!(next.has_replaced());
+        assert_eq!(next.take_replaced(), BTreeMap::from([(Bytes::from("blind"), value())]));
+    }
+}

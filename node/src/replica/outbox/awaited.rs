@@ -120,3 +120,61 @@ impl Awaited {
         self.waiters.drain(..done).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const PEER: u64 = 1;
+    const SLOT: u16 = 7;
+
+    fn await_key(awaited: &mut Awaited, offsets: Range<u64>, key: &[u8]) -> Arc<AckTracker> {
+        let tracker = Arc::<AckTracker>::default();
+        tracker.add(SLOT);
+        awaited.add(offsets, SLOT, Some(key), &tracker);
+        tracker
+    }
+
+    fn answer(awaited: &mut Awaited, end: u64, overtaken: &[u16]) {
+        let (wanted, progress) = (&BTreeSet::new(), ConfigProgress::default());
+        let overtaken = &BTreeSet::from_iter(overtaken.iter().copied());
+        let answer = Answer { end, is_complete: true, refused: &[], wanted, overtaken, progress };
+        awaited.acknowledge(&answer, end).into_iter().for_each(|waiter| waiter.notify(PEER, progress));
+    }
+
+    #[test]
+    fn change_is_overtaken_only_in_its_own_frame_and_slot() {
+        let mut awaited = Awaited::default();
+        let trackers = [0..10, 10..20].map(|offsets| await_key(&mut awaited, offsets, b"k"));
+        answer(&mut awaited, 10, &[SLOT]);
+        assert!(!trackers[1].is_held_by(PEER) && !awaited.is_empty());
+        answer(&mut awaited, 20, &[SLOT + 1]);
+        assert_eq!(
+            trackers.map(|it| (it.is_held_by(PEER), it.is_superseded())),
+            [(true, true), (true, false)]
+        );
+    }
+
+    #[test]
+    fn lost_key_fails_only_its_changes_that_were_sent() {
+        let mut awaited = Awaited::default();
+        let trackers = [(0..10, b"a"), (10..20, b"b"), (20..30, b"a")]
+            .map(|(offsets, key)| await_key(&mut awaited, offsets, key));
+        awaited.lose(b"a", 20);
+        answer(&mut awaited, 30, &[]);
+        assert_eq!(trackers.map(|tracker| tracker.is_held_by(PEER)), [false, true, true]);
+    }
+
+    #[test]
+    fn abandoned_waiters_do_not_accumulate() {
+        let mut awaited = Awaited::default();
+        let _waiting = await_key(&mut awaited, 0..1, b"waiting");
+        for offset in 1..4 * PRUNED_ABOVE as u64 {
+            drop(await_key(&mut awaited, offset..offset + 1, b"abandoned"));
+        }
+        assert!(awaited.waiters.len() <= PRUNED_ABOVE + 1);
+        assert!(awaited.contains(b"waiting") && !awaited.contains(b"abandoned"));
+    }
+}

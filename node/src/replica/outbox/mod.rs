@@ -13,6 +13,8 @@ mod fanout;
 mod key_index;
 mod lag;
 mod log;
+#[cfg(test)]
+mod log_tests;
 mod marks;
 mod peer;
 mod record;

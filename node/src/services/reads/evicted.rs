@@ -130,21 +130,10 @@ impl ReadService {
                 is_last || !verdict.is_stale() || is_complete && verdict == Verdict::Overdue
             };
             for (key, verdict, answered) in state.conclude(&self.replica, ends) {
-                let fetched = &mut state.fetched;
                 if verdict.is_stale() {
                     self.replica.store.drop_stale(&key);
                 }
-                match verdict {
-                    Verdict::Stale | Verdict::Overdue
-                        if intent != Intent::ReadCollection && self.is_any_silent(&key, &answered) =>
-                    {
-                        fetched.unsure.insert(key);
-                    }
-                    Verdict::Stale | Verdict::Overdue | Verdict::StaleElsewhere => {
-                        fetched.stale.insert(key);
-                    }
-                    Verdict::Absent | Verdict::Held => _ = fetched.absent.insert(key),
-                }
+                state.fetched.keys_for(verdict, intent, || self.is_any_silent(&key, &answered)).insert(key);
             }
             if !state.open.is_empty() {
                 sleep(RECHECK_INTERVAL).await;

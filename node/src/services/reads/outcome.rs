@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rumour_crdt::{Hlc, ValueType};
 
+use crate::store::Verdict;
+
 /// The purpose for which keys are recalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
@@ -59,6 +61,22 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
+    /// Returns the set for a key whose recall has ended without a current copy. A silent owner may still have one.
+    pub(super) fn keys_for(
+        &mut self,
+        verdict: Verdict,
+        intent: Intent,
+        is_any_silent: impl FnOnce() -> bool,
+    ) -> &mut BTreeSet<Bytes> {
+        match verdict {
+            Verdict::Absent | Verdict::Held => &mut self.absent,
+            _ if verdict.is_stale() && intent != Intent::ReadCollection && is_any_silent() => {
+                &mut self.unsure
+            }
+            _ => &mut self.stale,
+        }
+    }
+
     /// Merges in the result of a request for other keys.
     pub(crate) fn join(&mut self, other: Self) {
         self.unsure.extend(other.unsure);
@@ -75,3 +93,25 @@ pub(crate) type QuorumRead = (BTreeSet<Bytes>, Fetched);
 
 /// One page of a cluster-wide scan: the next cursor, which is 0 at the end, and the keys with their types.
 pub(crate) type Listed<T = ValueType> = (u64, Vec<(Bytes, T)>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stale_copies_are_not_replaced_while_an_owner_is_silent() {
+        for (verdict, intent, is_any_silent, unsure_stale_absent) in [
+            (Verdict::Stale, Intent::Write, true, [1, 0, 0]),
+            (Verdict::Overdue, Intent::Read, true, [1, 0, 0]),
+            (Verdict::Stale, Intent::Write, false, [0, 1, 0]),
+            (Verdict::Stale, Intent::ReadCollection, true, [0, 1, 0]),
+            (Verdict::StaleElsewhere, Intent::Write, true, [0, 1, 0]),
+            (Verdict::Absent, Intent::Write, true, [0, 0, 1]),
+        ] {
+            let mut fetched = Fetched::default();
+            fetched.keys_for(verdict, intent, || is_any_silent).insert(Bytes::new());
+            let counts = [fetched.unsure.len(), fetched.stale.len(), fetched.absent.len()];
+            assert_eq!(counts, unsure_stale_absent, "{verdict:?} for {intent:?}");
+        }
+    }
+}

@@ -102,3 +102,34 @@ impl Listing {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::ActorId;
+
+    use super::*;
+    use crate::cluster::slot::slot_of;
+    use crate::engine::testing::engines;
+    use crate::store::VersionItem;
+
+    #[test]
+    fn each_page_compares_only_the_keys_that_it_covers() {
+        let ([here, there], slot) = (engines(), slot_of(b"{tag}"));
+        (0..6).for_each(|key| here.engine().set_plain(format!("{{tag}}{key}"), "value"));
+        let mine = here.store.versions(slot, 0, here.clock.due_ms());
+        for differs in [false, true] {
+            let peer = (there.node.clone(), ActorId::new(there.incarnation));
+            let (mut listing, mut exchange) = (Listing::new(&[slot]), Exchange::new(peer, 0, false));
+            let theirs =
+                |item: &VersionItem| VersionItem { at: item.at, version: item.version ^ u64::from(differs) };
+            for end in [2, 4, 6] {
+                assert!(listing.goes_on() && listing.request().is_some() && listing.request().is_none());
+                let (items, next) =
+                    (mine[end - 2..end].iter().map(theirs).collect(), mine.get(end).map(|item| item.at));
+                assert_eq!(listing.reply(&here, SyncReply::Versions { items, next }, &mut exchange), Ok(()));
+                assert_eq!(exchange.waiting(), if differs { end } else { 0 });
+            }
+            assert!(!listing.goes_on());
+        }
+    }
+}

@@ -37,3 +37,19 @@ impl Side {
         self.asked = asked.min(brought);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn side_counts_as_seen_only_before_what_it_has_left_out() {
+        let at = Hlc::from_bits;
+        let times = |side: &Side| [side.until, side.asked, side.held[0].1, side.held[1].1].map(Hlc::bits);
+        let mut side = Side::new(at(100), vec![(ActorId::new(1), at(90)), (ActorId::new(2), at(10))]);
+        side.leave_out(at(50));
+        assert_eq!(times(&side), [49, 49, 49, 10]);
+        side.hand_over(at(30));
+        assert_eq!(times(&side), [0, 30, 0, 0]);
+    }
+}

@@ -73,3 +73,24 @@ impl Doubt {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_resolves_a_doubt_by_its_epoch_its_version_or_a_confirmation() {
+        let (at, [lacking, other]) = (Hlc::from_bits, [1, 2].map(ActorId::new));
+        let doubt = Doubt::new(EvictedWrite { time: at(10), version: 7 }, vec![lacking], at(20));
+        for (epoch, owner, read, version, is_resolved) in [
+            (10, lacking, 21, 1, false),
+            (11, lacking, 0, 1, true),
+            (10, lacking, 0, 7, true),
+            (10, other, 20, 1, false),
+            (10, other, 21, 1, true),
+        ] {
+            let copy = Copy { owner, read: at(read), version };
+            assert_eq!(doubt.is_resolved(at(epoch), &[copy]), is_resolved, "{copy:?} of epoch {epoch}");
+        }
+    }
+}

@@ -59,3 +59,24 @@ impl LastWrites {
         if self.0.spilled() { self.0.capacity() * size_of::<(ActorId, Hlc)>() } else { 0 }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writer_stays_listed_until_its_write_is_confirmed_or_replaced() {
+        let (at, [one, other]) = (Hlc::from_bits, [1, 2].map(ActorId::new));
+        let stamp = |time| Stamp { time: at(time), ..Stamp::ZERO };
+        let mut writes = LastWrites::default();
+        for (writer, time) in [(ANY_WRITER, 20), (one, 25), (one, 30), (other, 40)] {
+            writes.note_stamps(writer, (stamp(10), stamp(time)), Hlc::ZERO);
+        }
+        assert_eq!(writes.as_slice(), [(ANY_WRITER, at(20)), (one, at(30)), (other, at(40))]);
+        writes.note_stamps(other, (stamp(10), stamp(50)), at(30));
+        assert_eq!(writes.as_slice(), [(ANY_WRITER, at(20)), (other, at(50))]);
+        assert!(writes.has_merged_state());
+        writes.note_stamps(one, (stamp(50), stamp(50)), at(30));
+        assert!(writes.as_slice().is_empty() && !writes.has_merged_state());
+    }
+}

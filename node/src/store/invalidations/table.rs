@@ -124,3 +124,50 @@ impl Table {
         self.folded_at = now;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::database::{JOURNAL, database_prefix};
+
+    fn stamp(time: u64) -> Stamp {
+        Stamp { time: Hlc::from_bits(time), ..Stamp::ZERO }
+    }
+
+    /// Records an invalidation at the time of its stamp.
+    fn insert(table: &mut Table, scope: &Scope, time: u64) {
+        table.insert(Invalidation::new(scope.clone(), stamp(time)), Hlc::from_bits(time));
+    }
+
+    fn latest(scopes: &ByKey, key: &[u8]) -> u64 {
+        scopes.latest(key, |noted| noted.stamp).time.bits()
+    }
+
+    #[test]
+    fn prefix_covers_only_the_keys_of_its_database() {
+        let mut table = Table::default();
+        for (prefix, time) in [(Vec::new(), 1), (b"ab".to_vec(), 2), (database_prefix(1), 3)] {
+            insert(&mut table, &Scope::Prefix(prefix.into()), time);
+        }
+        let keys =
+            [b"a".to_vec(), b"ab".to_vec(), database_prefix(1), database_prefix(2), database_prefix(JOURNAL)];
+        assert_eq!(keys.map(|key| latest(&table.keys, &key)), [1, 2, 3, 0, 0]);
+    }
+
+    #[test]
+    fn retired_scope_stays_a_floor_until_all_nodes_have_passed_it() {
+        for scope in [Scope::Prefix("a".into()), Scope::Pattern("a*".into())] {
+            let mut table = Table::default();
+            insert(&mut table, &Scope::Prefix("b".into()), 1);
+            (2..=3).for_each(|time| insert(&mut table, &scope, time));
+            assert_eq!((table.in_order.len(), table.last_by_key, table.last_by_tag), (2, 3, 0));
+            table.retire(scope.clone(), true, Hlc::from_bits(10));
+            assert_eq!([b"a", b"b"].map(|key| latest(&table.keys, key)), [0, 1]);
+            assert_eq!(table.owed[1], [Invalidation::new(scope, stamp(3))]);
+            for (agreed, floor) in [(9, 3), (10, 3), (11, 0)] {
+                table.floors.forget(Hlc::from_bits(agreed));
+                assert_eq!((latest(&table.floors, b"a"), table.floors.is_empty()), (floor, floor == 0));
+            }
+        }
+    }
+}

@@ -56,3 +56,29 @@ fn in_flight_key_is_resent_only_when_awaited() {
     assert!(fanout.enqueue_for(&peer, &key, Some(&Arc::default())));
     assert!(queue.outbox.lock().begin_frame(0).is_some());
 }
+
+#[test]
+fn key_waits_only_for_absent_peers_once_every_connected_peer_has_it() {
+    // Whether the peer is connected, and whether the key is queued for it.
+    let (delivered, awaited, hinted, absent) = ((true, false), (true, true), (false, true), (false, false));
+    for (peers, expected) in [
+        (&[delivered, hinted][..], true),
+        (&[delivered, delivered, hinted, hinted, absent], true),
+        (&[delivered, absent], false),
+        (&[hinted, absent], false),
+        (&[delivered, awaited, hinted], false),
+    ] {
+        let (fanout, key) = (Fanout::new(10, 1_000, Arc::default()), Bytes::from_static(b"k"));
+        for (node, &(is_connected, is_queued)) in (1..).zip(peers) {
+            let queue = fanout.queue(&name(node));
+            if is_connected {
+                queue.outbox.lock().connected(node);
+            }
+            if is_queued {
+                assert!(fanout.enqueue_for(&name(node), &key, None));
+            }
+        }
+        assert_eq!(fanout.waits_only_for_absent(&key), expected, "{peers:?}");
+        assert_eq!(fanout.holds(&key), peers.iter().any(|(_, is_queued)| *is_queued), "{peers:?}");
+    }
+}

@@ -9,7 +9,7 @@ use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evi
 use crate::peers::VERSION_3;
 use crate::replica::outbox::{AckTracker, Change, Priority};
 use crate::services::replication::reassembly::Reassembler;
-use crate::store::{ExpiryCursor, OwnerView};
+use crate::store::{Delivery, ExpiryCursor, OwnerView};
 
 /// The number of members in the large set of the delta tests.
 const MEMBERS: u32 = 40_000;
@@ -154,6 +154,32 @@ fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
         carry(&a, &b);
         assert_eq!(shown(&b.engine()), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_delta_is_not_sent_if_its_key_has_returned_without_it() {
+    let [a, b] = linked([engine_within(1, 1_000_000, 60_000), engine_at(2, 1_000_000)]);
+    let here = a.engine();
+    a.clock.settle();
+    here.add_members(KEY, 0..2);
+    carry(&a, &b);
+    here.add_members(KEY, 2..3);
+    evict(&here, KEY);
+    b.export().into_iter().for_each(|(key, entry)| _ = a.apply(&key, entry, Delivery::FromSnapshot));
+    tokio::time::advance(2 * FRESH_AGE_MAX).await;
+    carry(&a, &b);
+    assert_eq!([here.member_count(KEY), b.engine().member_count(KEY)], [Some(2); 2]);
+}
+
+#[test]
+fn only_a_frame_with_entries_leaves_writes_to_confirm() {
+    let [a, b] = linked(engines());
+    let received_at = || b.store.peers().confirmations.received_at(ActorId::new(a.incarnation));
+    assert!(carry(&a, &b).1 > 0, "a new link announces itself");
+    assert_eq!(received_at(), Hlc::ZERO);
+    a.engine().set_plain(KEY, "v");
+    carry(&a, &b);
+    assert!(received_at() > Hlc::ZERO);
 }
 
 /// Returns a node with a set whose first members never reached `b`, and the engine that awaits a delta that is

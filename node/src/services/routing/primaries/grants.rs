@@ -105,3 +105,73 @@ impl Primaries {
         self.grant.deposed_stamps_end_ms.take()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tenure::{PAUSE_MS, Tenure};
+    use super::*;
+    use crate::cluster::configuration::Voters;
+
+    /// Lets `from` grant a heartbeat at the time when it was sent, which is also its sequence number.
+    fn grant(tenure: &mut Tenure, voters: &Voters, from: u64, sent_ms: u64) -> Option<u64> {
+        let heartbeat =
+            Heartbeat { sequence: sent_ms, placed: None, is_renewal: false, sent_ms, stamps_end_ms: 0 };
+        tenure.handle_grant(from, &heartbeat, voters, sent_ms);
+        tenure.lease_end_ms()
+    }
+
+    #[test]
+    fn lease_runs_from_the_latest_heartbeat_that_a_majority_has_granted() {
+        let (mut tenure, voters) =
+            (Tenure::default(), Voters { members: vec![1, 2, 3], ..Voters::default() });
+        let ends =
+            [(1, 100), (9, 150), (2, 200), (3, 300)].map(|(from, at)| grant(&mut tenure, &voters, from, at));
+        assert_eq!(ends, [None, None, Some(100 + LEASE_MS), Some(200 + LEASE_MS)]);
+        let (mandate, end_ms) = (tenure.mandate(), 200 + LEASE_MS);
+        assert_eq!([end_ms - 1, end_ms].map(|now_ms| tenure.honours(mandate, now_ms)), [true, false]);
+        assert_eq!(
+            [end_ms - 1, end_ms, end_ms].map(|now_ms| tenure.detect_expiry(now_ms)),
+            [false, true, false]
+        );
+        assert!(tenure.mandate() != mandate && !tenure.has_lease());
+        assert_eq!([1, 2].map(|from| grant(&mut tenure, &voters, from, end_ms)), [Some(end_ms); 2]);
+    }
+
+    #[test]
+    fn release_voids_earlier_grants_and_the_replies_to_unreplicated_writes() {
+        for is_replicated in [false, true] {
+            let (mut tenure, voters) = (Tenure::default(), Voters { members: vec![1], ..Voters::default() });
+            grant(&mut tenure, &voters, 1, 100);
+            let mandate = tenure.mandate();
+            tenure.release(200, is_replicated);
+            assert_eq!(tenure.honours(mandate, 200), is_replicated);
+            assert_eq!([200, 201].map(|at| grant(&mut tenure, &voters, 1, at)), [None, Some(201 + LEASE_MS)]);
+        }
+    }
+
+    #[test]
+    fn first_lease_of_a_configuration_needs_the_former_members_while_their_lease_may_last() {
+        let placed = Some(RingEpoch::FIRST);
+        let voters = Voters { placed, members: vec![1], former: vec![2], ..Voters::default() };
+        for (waited_ms, has_former, expected) in
+            [(GRANT_MS - 1, false, false), (1, true, true), (GRANT_MS, false, true)]
+        {
+            let (mut tenure, now_ms) = (Tenure::default(), 100 + waited_ms);
+            [100, now_ms].into_iter().for_each(|at| tenure.handle_voters(&voters, at));
+            if has_former {
+                grant(&mut tenure, &voters, 2, now_ms);
+            }
+            assert_eq!(grant(&mut tenure, &voters, 1, now_ms).is_some(), expected, "after {waited_ms} ms");
+        }
+    }
+
+    #[test]
+    fn pause_ends_a_mandate_before_it_is_detected() {
+        let mut tenure = Tenure::default();
+        assert!(!tenure.detect_pause(100));
+        let (mandate, paused_ms) = (tenure.mandate(), 100 + PAUSE_MS);
+        assert_eq!([paused_ms - 1, paused_ms].map(|now_ms| tenure.honours(mandate, now_ms)), [true, false]);
+        assert!(tenure.detect_pause(paused_ms) && !tenure.honours(mandate, paused_ms));
+        assert_eq!(tenure.interruptions(), 1);
+    }
+}

@@ -319,4 +319,24 @@ mod tests {
         assert_eq!(table.takeovers.len(), TAKEOVERS_LIMIT);
         assert!(!has(&table, &receipts[0]), "a forgotten takeover may have lacked it");
     }
+
+    #[test]
+    fn copies_of_a_receipt_add_up_their_slots() {
+        let [one, other] = [5, 6].map(|slot| Receipt { slots: vec![slot], ..receipt(1, 1, 0, ":1\r\n") });
+        let table = holding(&[&one, &other]);
+        assert_eq!([5, 6, 7].map(|slot| find(&table, &one, 0, slot).is_some()), [true, true, false]);
+    }
+
+    #[test]
+    fn forgotten_takeover_voids_only_the_receipts_of_earlier_jobs() {
+        for (time_ms, is_valid) in [(SENT_MS, true), (SENT_MS + 1, false)] {
+            let (mut table, receipt) = (ReceiptTable::default(), receipt(1, 1, 0, ":1\r\n"));
+            take_over(&mut table, PRIMARY, time_ms);
+            let later = Instant::now() + TAKEOVER_KEPT_FOR;
+            table.handle_receipt(receipt.clone(), PRIMARY, later);
+            assert!(has(&table, &receipt));
+            table.expire(later);
+            assert_eq!(has(&table, &receipt), is_valid);
+        }
+    }
 }

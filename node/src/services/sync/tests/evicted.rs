@@ -51,3 +51,27 @@ fn routine_session_of_idle_nodes_lists_nothing() {
     assert_eq!((report.listed, report.sent, report.received), (0, 0, 0));
     assert_eq!(run_scoped(&large, &full, Scope::Routine(Some(3))).listed, 64);
 }
+
+/// The held collection may have been rebuilt after an eviction, so that other owners have only a fragment.
+#[test]
+fn collection_that_sync_extends_is_passed_on_where_keys_are_evicted() {
+    for case in 0..8 {
+        let [evicts, is_held, is_filled] = [1, 2, 4].map(|bit| case & bit != 0);
+        let [here, there, third] = engines();
+        there.engine().add_members("set", 0..1);
+        if is_held {
+            copy_all(&there, &here);
+        }
+        if evicts {
+            here.store.note_evictions();
+        }
+        if is_filled {
+            here.filling.lock().finish();
+        }
+        there.engine().add_members("set", 1..2);
+        here.fanout.queue(&third.node);
+        let sender = Sender { actor: actor(&there), read: Hlc::MAX };
+        assert_eq!(merge(&here, sender, there.export().into_iter()).changed, 1, "case {case}");
+        assert_eq!(here.fanout.holds(b"set"), evicts && is_held && is_filled, "case {case}");
+    }
+}

@@ -133,3 +133,57 @@ impl Owner {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(time: u64) -> Hlc {
+        Hlc::from_bits(time)
+    }
+
+    /// Returns an owner that was met at 100 and caught up at 200. It has kept slot 1, gained slot 2 and lost slot 3.
+    fn moving() -> Owner {
+        let slots = OwnerSlots { owned: SlotSet::from_iter([1, 2]), former: SlotSet::from_iter([1, 3]) };
+        let mut owner = Owner { slots: Some(slots), ..Owner::new(at(100), at(50)) };
+        let progress = &mut owner.progress;
+        (progress.was_complete, progress.caught_up_at, progress.has_moved_on) = (true, at(200), false);
+        owner
+    }
+
+    #[test]
+    fn owner_holds_a_lost_slot_until_it_has_moved_on() {
+        let mut owner = moving();
+        assert_eq!([1, 2, 3, 4].map(|slot| owner.holds(slot)), [true, true, true, false]);
+        owner.progress.has_moved_on = true;
+        assert_eq!([1, 2, 3, 4].map(|slot| owner.holds(slot)), [true, true, false, false]);
+    }
+
+    #[test]
+    fn writes_to_a_gained_slot_may_be_missed_until_a_later_repair() {
+        let mut owner = moving();
+        assert_eq!(
+            [50, 51, 199, 200].map(|time| owner.may_have_missed(2, at(time))),
+            [false, true, true, false]
+        );
+        assert!(!owner.may_have_missed(1, at(51)));
+        owner.progress.was_complete = false;
+        assert!(owner.may_have_missed(1, at(51)));
+        for (began, until) in [(100, at(50)), (101, Hlc::MAX)] {
+            owner.note_repaired(at(began));
+            assert_eq!(owner.complete_until(), until);
+        }
+    }
+
+    #[test]
+    fn only_a_repair_that_began_later_delivers_unrouted_and_relayed_writes() {
+        let mut owner = moving();
+        owner.note_relayed(at(240), at(290));
+        owner.note_unrouted(at(250), at(300));
+        owner.note_repaired(at(300));
+        assert_eq!([249, 250].map(|time| owner.may_have_missed(1, at(time))), [false, true]);
+        assert_eq!((owner.complete_until(), owner.before_relayed), (at(249), at(239)));
+        owner.note_repaired(at(301));
+        assert_eq!((owner.complete_until(), owner.before_relayed), (Hlc::MAX, Hlc::MAX));
+    }
+}
