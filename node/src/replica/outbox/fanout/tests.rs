@@ -71,3 +71,30 @@ fn owner_whose_queue_overflowed_while_it_was_away_lacks_the_keys_that_wait_for_o
     assert!(!fanout.waits_only_for_absent(key.as_bytes()));
     assert!(fanout.share_waiting(&b, key.as_bytes()) && b.outbox.lock().holds(key.as_bytes()));
 }
+
+#[test]
+fn key_waits_only_for_absent_peers_once_every_connected_peer_has_it() {
+    // Whether the peer is connected, and whether the key is queued for it.
+    let (delivered, awaited, hinted, absent) = ((true, false), (true, true), (false, true), (false, false));
+    for (peers, expected) in [
+        (&[delivered, hinted][..], true),
+        (&[delivered, delivered, hinted, hinted, absent], true),
+        (&[delivered, absent], false),
+        (&[hinted, absent], false),
+        (&[delivered, awaited, hinted], false),
+    ] {
+        let (fanout, key) = (Fanout::new(10, 1_000, Arc::default()), Bytes::from_static(b"k"));
+        for (node, &(is_connected, is_queued)) in (1..).zip(peers) {
+            let queue = fanout.queue(&name(node));
+            if is_connected {
+                queue.outbox.lock().connected(node);
+                queue.outbox.lock().mark_all_waiting();
+            }
+            if is_queued {
+                assert!(fanout.enqueue_for(&name(node), &key, None));
+            }
+        }
+        assert_eq!(fanout.waits_only_for_absent(&key), expected, "{peers:?}");
+        assert_eq!(fanout.holds(&key), peers.iter().any(|(_, is_queued)| *is_queued), "{peers:?}");
+    }
+}
