@@ -256,8 +256,8 @@ impl Replica {
         foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key));
     }
 
-    /// Records a change that did not fit in any owner's queue. If other nodes own the key, it is kept until
-    /// there is room, because they may already have been offered the rest of its slot.
+    /// Records a change that did not fit in any owner's queue or in a sync message. If other nodes own the key, it
+    /// is kept until there is room, because they may already have been offered the rest of its slot.
     pub(crate) fn keep_unsent(&self, key: &[u8]) {
         if self.cluster.lock().is_owned_by_others(slot_of(key)) {
             self.departing.lock().unsent.insert(Bytes::copy_from_slice(key));

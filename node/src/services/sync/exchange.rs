@@ -200,12 +200,17 @@ impl Exchange {
         let count = self.give.len().min(self.give_limit);
         let give = &self.give.make_contiguous()[..count];
         let clock = replica.clock.send_time();
-        let Collected { entries, answered, handed } = collect(replica, &self.peer, give, |_| false);
+        let Collected { entries, answered, handed, handed_keys } =
+            collect(replica, &self.peer, give, |_| false);
         let given = self.give.drain(..answered).collect();
         self.report.sent += entries.len() as u64;
         self.report.handed += handed.len() as u64;
         if !handed.is_empty() && !self.awaits_handed {
-            self.mine.hand_over(Hlc::ZERO);
+            // A large key in use differs in every session, so it must not keep this node from giving up its slot.
+            // The node keeps such a key until the owners have it.
+            let held = handed_keys.iter().filter(|key| !replica.store.is_foreign(key));
+            held.for_each(|key| replica.keep_unsent(key));
+            self.mine.hand_over(Hlc::MAX);
         }
         self.want.extend(handed);
         let want_limit = replica.store.fault_points().limit(Limit::SyncWantedKeys, WANT_LIMIT);

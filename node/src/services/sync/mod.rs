@@ -76,6 +76,8 @@ struct Collected {
     answered: usize,
     /// The answered positions whose entries are too large for a message.
     handed: Vec<Position>,
+    /// The keys at those positions.
+    handed_keys: Vec<Bytes>,
 }
 
 /// Collects the entries at these positions until the message is full. Entries too large for any message are
@@ -113,6 +115,7 @@ fn collect(
                     }
                     replica.counters.sync_entries_handed.add(keys.len() as u64);
                     collected.handed.push(*at);
+                    collected.handed_keys.extend(keys);
                 }
                 // The entry was not loaded from disk, so it counts as evicted.
                 Found::OnDisk(_) => {}

@@ -102,7 +102,7 @@ pub(crate) fn respond(
                 && replica.store.peers().confirmations.capacity(from).is_full;
             let is_left_out =
                 |index| is_full && index < wanted && replica.store.is_confirmed_for(from, want[index]);
-            let Collected { entries, answered, handed } = collect(replica, node, &want, is_left_out);
+            let Collected { entries, answered, handed, .. } = collect(replica, node, &want, is_left_out);
             let merged = want.split_off(answered.max(wanted));
             let answered = answered.min(wanted) as u32;
             SyncReply::Exchange { clock, entries, answered, merged, refused, gone, handed, unused: [0; 2] }

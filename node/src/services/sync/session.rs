@@ -102,7 +102,8 @@ pub(crate) struct Report {
     pub(crate) handed: u64,
     /// Whether a local entry was left out, because it is too recent or the peer refused it.
     pub(crate) left_out: bool,
-    /// Whether the peer has seen everything that this node held at the start, except evicted entries.
+    /// Whether the peer has seen everything that this node held at the start, except evicted entries, and large ones
+    /// that this node keeps until their owners have them.
     pub(crate) shown: bool,
     /// Requests made.
     pub(crate) round_trips: u64,

@@ -543,7 +543,9 @@ fn handed_entry_counts_as_seen_only_after_the_next_session() {
         a.engine().add_members("large", 0..300);
         let large = entry(&a, "large");
         let (from, to) = if begun_by_holder { (&a, &b) } else { (&b, &a) };
-        assert_eq!(run_to(from, to, false).handed, 1);
+        let report = run_to(from, to, false);
+        assert_eq!(report.handed, 1);
+        assert!(report.shown, "a large key in use would keep a former owner from moving on");
         assert!(!has_seen(&b, &large), "begun by {}", from.node);
         carry(&a, &b);
         // The entry was accepted, so the roots are equal.
