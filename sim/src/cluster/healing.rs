@@ -147,17 +147,19 @@ impl Cluster {
     fn unready(&self, node: usize) -> Option<String> {
         let engine = self.engine(node)?;
         let (ready, status) = (engine.check_ready(), engine.status());
-        // A new name waits for the missing members, as long as clients have another node on its side.
+        let needs_majority = status.routing.as_ref().is_some_and(|routing| routing.needs_majority);
+        let has_joined = |ready: &Result<(), NotReady>| {
+            ready.is_ok() || needs_majority && matches!(ready, Err(NotReady::NoMajority))
+        };
+        // A new name waits for the missing members, as long as another node on its side has joined.
         let is_covered = matches!(ready, Err(NotReady::MembersDown { .. }))
             && self.running().into_iter().any(|other| {
                 self.side(other) == self.side(node)
-                    && self.engine(other).is_some_and(|engine| engine.check_ready().is_ok())
+                    && self.engine(other).is_some_and(|engine| has_joined(&engine.check_ready()))
             });
-        let needs_majority = status.routing.as_ref().is_some_and(|routing| routing.needs_majority);
-        let is_well =
-            (ready.is_ok() || is_covered || needs_majority && matches!(ready, Err(NotReady::NoMajority)))
-                && status.slots.served == status.slots.held
-                && status.membership.blocked.is_some();
+        let is_well = (has_joined(&ready) || is_covered)
+            && status.slots.served == status.slots.held
+            && status.membership.blocked.is_some();
         (!is_well).then(|| {
             format!(
                 "{}: {ready:?}, {:?}, {:?}, {:?}",
