@@ -56,3 +56,45 @@ fn in_flight_key_is_resent_only_when_awaited() {
     assert!(fanout.enqueue_for(&peer, &key, Some(&Arc::default())));
     assert!(queue.outbox.lock().begin_frame(0).is_some());
 }
+
+#[test]
+fn owner_whose_queue_overflowed_while_it_was_away_lacks_the_keys_that_wait_for_others() {
+    let owners = Arc::new(Owners::of(&founded(copies(2), members(1..=3))));
+    let key = key_where(|slot| owners.now(slot) == [0, 1]);
+    let (fanout, [_, b]) = routed(Routes { owners, former: vec![false; 3] });
+    b.outbox.lock().mark_all_waiting();
+    b.outbox.lock().push_key(b"other", Priority::Normal);
+    assert!(fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None));
+    b.outbox.lock().connected(2);
+    fanout.begin_repair(&name(2));
+    fanout.finish_repair(&name(2));
+    assert!(!fanout.waits_only_for_absent(key.as_bytes()));
+    assert!(fanout.share_waiting(&b, key.as_bytes()) && b.outbox.lock().holds(key.as_bytes()));
+}
+
+#[test]
+fn key_waits_only_for_absent_peers_once_every_connected_peer_has_it() {
+    // Whether the peer is connected, and whether the key is queued for it.
+    let (delivered, awaited, hinted, absent) = ((true, false), (true, true), (false, true), (false, false));
+    for (peers, expected) in [
+        (&[delivered, hinted][..], true),
+        (&[delivered, delivered, hinted, hinted, absent], true),
+        (&[delivered, absent], false),
+        (&[hinted, absent], false),
+        (&[delivered, awaited, hinted], false),
+    ] {
+        let (fanout, key) = (Fanout::new(10, 1_000, Arc::default()), Bytes::from_static(b"k"));
+        for (node, &(is_connected, is_queued)) in (1..).zip(peers) {
+            let queue = fanout.queue(&name(node));
+            if is_connected {
+                queue.outbox.lock().connected(node);
+                queue.outbox.lock().mark_all_waiting();
+            }
+            if is_queued {
+                assert!(fanout.enqueue_for(&name(node), &key, None));
+            }
+        }
+        assert_eq!(fanout.waits_only_for_absent(&key), expected, "{peers:?}");
+        assert_eq!(fanout.holds(&key), peers.iter().any(|(_, is_queued)| *is_queued), "{peers:?}");
+    }
+}
