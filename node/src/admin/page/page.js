@@ -180,12 +180,27 @@ const HEALTH = {
   unavailable: ["bad", "Unavailable", "✕"],
 };
 
+/** @param {Member[]} members How many more may fail before the rest are no majority; negative if they are none. */
+function spareMembers(members) {
+  const admitted = members.filter((member) => member.slots > 0);
+  const reachable = admitted.filter(({ state }) => state !== "down" && state !== "suspect");
+  return reachable.length - Math.floor(admitted.length / 2) - 1;
+}
+
 /** @param {Overview} overview */
-function margin({ verdict, slots }) {
+function margin({ verdict, slots, members, routing }) {
+  /** @param {number} n */
+  const nodes = (n) => count(n, verdict.health === "healthy" ? "node" : "more node");
   if (slots.ownerless > 0) return "Some keys have no copy that this node can reach.";
+  // Service then ends with the majority, long before the last copy of a key is gone.
+  if (routing?.needs_majority) {
+    const spare = Math.min(verdict.may_fail, spareMembers(members));
+    if (spare < 0) return "The reachable nodes are no majority, so they refuse routed commands.";
+    if (spare === 0) return "No node may fail: the rest would be no majority.";
+    return `${nodes(spare)} may fail, and the rest are still a majority.`;
+  }
   if (verdict.may_fail === 0) return "No node may fail: some keys would have no copy left.";
-  const nodes = count(verdict.may_fail, verdict.health === "healthy" ? "node" : "more node");
-  return `${nodes} may fail, and every key still has a copy.`;
+  return `${nodes(verdict.may_fail)} may fail, and every key still has a copy.`;
 }
 
 /** @param {Routing} routing */
@@ -557,7 +572,7 @@ const SENTENCES = {
     e.is_complete
       ? ["good", "The lock group recovered, and lost nothing."]
       : ["bad", "The lock group lost its locks, and strong keys may be older."],
-  failover: (e) => ["warn", `Other nodes took over ${count(e.slots, "slot")} of ${e.node}.`],
+  failover: (e) => ["warn", `Other owners stood in for ${e.node} in ${count(e.slots, "slot")}.`],
   replication_caught_up: (e) => ["good", `${e.node} received the writes that it missed.`],
   eviction_began: (e, asked) => [
     "plain",
@@ -665,36 +680,32 @@ function showLocks({ locks, node }) {
   if (!locks) return show("locks");
   const { leader, table, usage } = locks;
   const strongMs = Math.max(0, ...Object.values(locks.quarantined ?? {}));
+  // Locks of Redis clients are strong keys, so these figures stay zero in a cluster that only they use.
+  const hasRustLocks = !!table && table.holders + table.waiters > 0;
+  const hasUsage = usage.acquired + usage.contended > 0;
   /** @type {[string, string | false | null][]} */
   const facts = [
-    ["Voters", names(locks.voters)],
-    ["Unreachable", locks.unreachable.length > 0 && names(locks.unreachable)],
-    ["Quarantine of Rust locks", locks.quarantine_ms > 0 && `${duration(locks.quarantine_ms / 1000)} left`],
-    ["Quarantine of strong keys", strongMs > 0 && `${duration(strongMs / 1000)} left`],
-    ["Holders", table && WHOLE.format(table.holders)],
-    ["Waiters", table && WHOLE.format(table.waiters)],
+    ["Voters", names(locks.voters.toSorted())],
+    ["Unreachable", locks.unreachable.length > 0 && names(locks.unreachable.toSorted())],
+    ["Quarantine of Rust locks", locks.quarantine_ms > 0 && `${age(locks.quarantine_ms)} left`],
+    ["Quarantine of strong keys", strongMs > 0 && `${age(strongMs)} left`],
     ["Strong keys and registers", table && WHOLE.format(table.keys)],
-    [`Granted to ${node}`, WHOLE.format(usage.acquired)],
-    ["Found taken", WHOLE.format(usage.contended)],
+    ["Holders of Rust locks", hasRustLocks && WHOLE.format(table.holders)],
+    ["Waiters", hasRustLocks && WHOLE.format(table.waiters)],
+    [`Granted to ${node}`, hasUsage && WHOLE.format(usage.acquired)],
+    ["Found taken", hasUsage && WHOLE.format(usage.contended)],
     ["Mean wait", usage.acquired > 0 && duration(usage.waited_us / usage.acquired / 1e6)],
-    ["Leases lost", WHOLE.format(usage.lost)],
+    ["Leases lost", hasUsage && WHOLE.format(usage.lost)],
   ];
   const rows = facts
     .filter(([, value]) => value)
-    .map(([name, value]) =>
-      html(
-        "tr",
-        { "data-key": name },
-        html("th", { scope: "row" }, name),
-        html("td", { class: "number" }, value),
-      ),
-    );
-  const leaderless = locks.leaderless_ms > 0 && `no leader for ${age(locks.leaderless_ms)}`;
-  show("locks-note", leaderless || (leader && `${leader} leads`));
+    .map(([name, value]) => html("div", { "data-key": name }, html("dt", {}, name), html("dd", {}, value)));
+  const leaderless = [icon("bad"), " ", html("b", {}, `no leader for ${age(locks.leaderless_ms)}`)];
+  show("locks-note", ...(locks.leaderless_ms > 0 ? leaderless : [leader && `${leader} leads`]));
   show(
     "locks",
-    html("table", {}, html("tbody", {}, ...rows)),
-    html("p", {}, ...prose("To see holders and waiters, run `rumour locks`")),
+    html("dl", {}, ...rows),
+    hasRustLocks && html("p", {}, ...prose("To see holders and waiters, run `rumour locks`")),
   );
 }
 
