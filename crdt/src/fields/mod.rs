@@ -38,7 +38,7 @@ use table::Table;
 use tree::Tree;
 
 use crate::sequence::Sequence;
-use crate::{Amount, Counter, DotSet, Expiry, Lattice, Origin, Stamp};
+use crate::{Amount, Counter, Dot, DotSet, Expiry, Lattice, Origin, Stamp};
 pub use field::{Field, Put};
 pub use index::{Index, Score, ScoreOrder};
 pub use member::Member;
@@ -348,11 +348,7 @@ impl<P: Payload> Fields<P> {
     /// edit, because removing and reinserting the element would move it, and a scan by position could miss
     /// it.
     fn replace(&mut self, name: &[u8], put: Option<Put<P>>, delta: &mut Self) {
-        let (gone, cleared) = self.edit(name, |field| {
-            let gone: SmallVec<[_; 2]> = field.puts.drain(..).map(|put| put.stamp.dot()).collect();
-            field.puts.extend(put.clone());
-            (gone, field.counter.as_mut().and_then(|counter| counter.clear()))
-        });
+        let (gone, cleared) = self.overwrite(name, put.clone());
         for dot in &gone {
             delta.seen.insert(*dot);
         }
@@ -363,6 +359,15 @@ impl<P: Payload> Fields<P> {
             }
             field.puts.extend(put);
         });
+    }
+
+    /// Replaces the state of the element with `put`. Returns the replaced puts, and the reset of its counter.
+    fn overwrite(&mut self, name: &[u8], put: Option<Put<P>>) -> (SmallVec<[Dot; 2]>, Option<Counter>) {
+        self.edit(name, |field| {
+            let gone: SmallVec<[Dot; 2]> = field.puts.drain(..).map(|put| put.stamp.dot()).collect();
+            field.puts.extend(put);
+            (gone, field.counter.as_mut().and_then(|counter| counter.clear()))
+        })
     }
 
     /// Returns the approximate heap usage in bytes.
@@ -469,7 +474,7 @@ impl<P: Payload> Fields<P> {
     }
 
     /// Returns the dot of each actor's latest contribution. An actor may appear more than once.
-    pub fn tops(&self) -> impl Iterator<Item = crate::Dot> {
+    pub fn tops(&self) -> impl Iterator<Item = Dot> {
         let counted = if self.counted == 0 { 0 } else { self.fields.len() };
         let counted = self.fields.members().take(counted).filter(|member| member.has_counter());
         self.seen.tops().chain(counted.flat_map(|member| {

@@ -19,7 +19,7 @@ use crate::{Dot, Element, Origin, PayloadRef};
 
 /// Elements of a list or entries of a stream, collected for [`Fields::remove_selected`].
 #[derive(Clone, Debug, Default)]
-pub struct Selection(SmallVec<[(Dot, SmallVec<[u8; 32]>); 1]>);
+pub struct Selection(SmallVec<[(Dot, SmallVec<[u8; 40]>); 2]>);
 
 impl Selection {
     /// Returns the number of elements.
@@ -31,12 +31,20 @@ impl Selection {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Adds an element.
+    pub fn push(&mut self, element: Element<'_>) {
+        self.0.push((element.stamp.dot(), SmallVec::from_slice(element.name)));
+    }
 }
 
 impl<'a> FromIterator<Element<'a>> for Selection {
     fn from_iter<I: IntoIterator<Item = Element<'a>>>(elements: I) -> Self {
-        let selected = |element: Element<'_>| (element.stamp.dot(), SmallVec::from_slice(element.name));
-        Self(elements.into_iter().map(selected).collect())
+        let mut selection = Self::default();
+        for element in elements {
+            selection.push(element);
+        }
+        selection
     }
 }
 
@@ -115,41 +123,39 @@ impl<P: Payload> Fields<P> {
         self.sequence().iter().filter(|element| !self.is_in_table(element.name))
     }
 
+    /// Returns the place that a position has or would get, and its element. Returns `None` unless that is plain or
+    /// absent.
+    fn find_plain(&self, name: &[u8]) -> Option<(Place, Option<Element<'_>>)> {
+        (self.is_position(name) && !self.is_in_table(name)).then(|| self.sequence().find(name))
+    }
+
     /// Returns the place for a position that is not listed yet.
     fn vacancy(&self, name: &[u8]) -> Option<Place> {
-        if !self.is_position(name) {
-            return None;
-        }
-        let (place, present) = self.sequence().find(name);
-        (present.is_none() && !self.is_in_table(name)).then_some(place)
+        self.find_plain(name).and_then(|(place, present)| present.is_none().then_some(place))
     }
 
     /// Adds a decoded element. Returns `false` if its name is already listed.
     pub(super) fn insert_decoded(&mut self, name: &[u8], field: Field<P>) -> bool {
         let plain = field.top().filter(|_| field.is_plain()).and_then(|put| element_of(name, put));
         match plain.and_then(|element| Some((self.vacancy(name)?, element))) {
-            Some((place, element)) => self.insert_plain(place, element),
+            Some((place, element)) => self.put_plain(place, None, element),
             None if self.lists(name) => return false,
             None => self.edit(name, |empty| *empty = field),
         }
         true
     }
 
-    /// Applies an operation that adds a plain element or removes one, without the table. Returns `false` and changes
-    /// nothing for any other.
+    /// Applies an operation that adds, replaces or removes a plain element, without the table. Returns `false` and
+    /// changes nothing for any other.
     pub(super) fn apply_plain(&mut self, name: &[u8], operation: Operation<'_>, effect: &mut Effect) -> bool {
-        if !self.is_position(name) || self.is_in_table(name) {
-            return false;
-        }
-        let (place, present) = self.sequence().find(name);
-        let Some(element) = present else {
-            let Some((stamp, PayloadRef::Bytes(value))) = operation.replacement(None, &self.seen, effect)
-            else {
-                return false;
-            };
-            self.insert_plain(place, Element { name, stamp, value });
+        let Some((place, present)) = self.find_plain(name) else { return false };
+        let replacement = operation.replacement(present.map(|old| old.stamp), &self.seen, effect);
+        if let Some((stamp, PayloadRef::Bytes(value))) = replacement {
+            let old = present.map(fingerprint);
+            self.put_plain(place, old, Element { name, stamp, value });
             return true;
-        };
+        }
+        let Some(element) = present else { return false };
         match operation {
             Operation::Replace(None) => effect.replaced.push(element.stamp.dot()),
             Operation::Merge(change, their_seen)
@@ -173,10 +179,16 @@ impl<P: Payload> Fields<P> {
         remove(&mut self.sequence, place);
     }
 
-    fn insert_plain(&mut self, place: Place, element: Element<'_>) {
-        Arc::make_mut(self.sequence.get_or_insert_default()).insert(place, element);
-        self.visible += 1;
-        self.sum = self.sum.wrapping_add(fingerprint(element));
+    /// `old` is the fingerprint of the element that is replaced, if there is one.
+    fn put_plain(&mut self, place: Place, old: Option<u64>, element: Element<'_>) {
+        let sequence = Arc::make_mut(self.sequence.get_or_insert_default());
+        if old.is_some() {
+            sequence.replace(place, element);
+        } else {
+            sequence.insert(place, element);
+            self.visible += 1;
+        }
+        self.sum = self.sum.wrapping_sub(old.unwrap_or(0)).wrapping_add(fingerprint(element));
     }
 }
 
@@ -186,20 +198,27 @@ impl Fields<Bytes> {
         Self { has_positions: true, ..self }
     }
 
-    /// Like [`put`](Self::put), for an element of a list or an entry of a stream. A new position is written
+    /// Like [`put`](Self::put), for an element of a list or a stream. A position without concurrent puts is written
     /// straight into the sequence.
     pub fn put_position(&mut self, name: &[u8], value: &[u8], origin: Origin, delta: Option<&mut Self>) {
         let element = Element { name, stamp: origin.stamp, value };
         let in_delta = delta.as_ref().map_or(Some(Place::default()), |delta| delta.vacancy(name));
-        let (Some(place), Some(in_delta)) = (self.vacancy(name), in_delta) else {
+        let (Some((place, old)), Some(in_delta)) = (self.find_plain(name), in_delta) else {
             let value = Bytes::copy_from_slice(value);
-            return self.put(name, value, None, origin, delta.unwrap_or(&mut Self::delta()));
+            if let Some(delta) = delta {
+                return self.put(name, value, None, origin, delta);
+            }
+            self.seen.extend(origin.stamp.dot(), origin.unbroken_since);
+            self.overwrite(name, Some(Put { stamp: origin.stamp, value, expiry: None }));
+            return;
         };
+        let (old_dot, old) = (old.map(|old| old.stamp.dot()), old.map(fingerprint));
         let added = self.seen.extend(origin.stamp.dot(), origin.unbroken_since);
-        self.insert_plain(place, element);
+        self.put_plain(place, old, element);
         if let Some(delta) = delta {
             delta.seen.join(&added);
-            delta.insert_plain(in_delta, element);
+            old_dot.into_iter().for_each(|dot| delta.seen.insert(dot));
+            delta.put_plain(in_delta, None, element);
         }
     }
 
@@ -218,12 +237,15 @@ impl Fields<Bytes> {
             selected.sort_unstable_by_key(|(dot, _)| *dot);
         }
         for (_, name) in &selected {
-            match (self.sequence().find(name), delta.as_deref_mut()) {
-                ((place, Some(element)), None) if !self.is_in_table(name) => {
-                    let fingerprint = fingerprint(element);
-                    self.remove_plain(place, fingerprint);
-                }
-                (_, delta) => self.clear(name, delta.unwrap_or(&mut Self::delta())),
+            let Some((place, Some(element))) = self.find_plain(name).filter(|_| !self.delta) else {
+                self.clear(name, delta.as_deref_mut().unwrap_or(&mut Self::delta()));
+                continue;
+            };
+            let (dot, fingerprint) = (element.stamp.dot(), fingerprint(element));
+            self.remove_plain(place, fingerprint);
+            if let Some(delta) = delta.as_deref_mut() {
+                delta.seen.insert(dot);
+                delta.edit(name, |field| field.puts.retain(|put| put.stamp.dot() != dot));
             }
         }
     }

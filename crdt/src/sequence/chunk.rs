@@ -25,6 +25,10 @@ fn varint_bytes(number: usize) -> usize {
     (number | 1).ilog2() as usize / 7 + 1
 }
 
+fn words_of(stamp: Stamp) -> [[u8; 8]; 3] {
+    [stamp.time.bits(), stamp.actor.get(), stamp.seq].map(u64::to_le_bytes)
+}
+
 /// Returns the size of an element's record.
 pub(super) fn record_bytes(Element { name, value, .. }: Element<'_>) -> usize {
     varint_bytes(name.len()) + varint_bytes(value.len()) + name.len() + STAMP_BYTES + value.len()
@@ -83,7 +87,7 @@ impl Chunk {
     }
 
     /// Inserts an element. The chunk must be empty or [have room](Self::has_room). `is_push` says that the element goes to
-    /// an end of the sequence.
+    /// an end of a queue.
     pub(super) fn insert(&mut self, within: usize, element: Element<'_>, is_push: bool) {
         let (offset, bytes) = (self.records.len(), record_bytes(element));
         if self.records.capacity() - offset < bytes {
@@ -95,13 +99,21 @@ impl Chunk {
         varint::put(&mut self.records, name.len() as u64);
         varint::put(&mut self.records, value.len() as u64);
         self.records.extend_from_slice(name);
-        let words = [stamp.time.bits(), stamp.actor.get(), stamp.seq];
-        self.records.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+        self.records.extend_from_slice(words_of(stamp).as_flattened());
         self.records.extend_from_slice(value);
         if !is_push {
             self.offsets.reserve_exact(1);
         }
         self.offsets.insert(within, offset as u16);
+    }
+
+    /// Replaces an element by one with the same name and a value of the same length.
+    pub(super) fn overwrite(&mut self, within: usize, element: Element<'_>) {
+        let end = usize::from(self.offsets[within]) + record_bytes(element);
+        let value_at = end - element.value.len();
+        self.records[value_at - STAMP_BYTES..value_at]
+            .copy_from_slice(words_of(element.stamp).as_flattened());
+        self.records[value_at..end].copy_from_slice(element.value);
     }
 
     pub(super) fn remove(&mut self, within: usize) {

@@ -15,7 +15,7 @@ use chunk::{CHUNK_BYTES_LIMIT, Chunk, record_bytes};
 pub use iter::ElementRange;
 
 use crate::Stamp;
-use crate::values::is_of_group;
+use crate::values::{is_entry, is_of_group};
 
 /// An element of a list or an entry of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,8 @@ pub(crate) struct Sequence {
     len: usize,
     /// The number of elements that belong to consumer groups.
     group_len: usize,
+    /// The number of entries of a stream.
+    entry_len: usize,
     chunk_bytes: usize,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct Place {
 
 /// The sequence of a value that has no positions.
 pub(crate) static EMPTY: Sequence =
-    Sequence { chunks: VecDeque::new(), len: 0, group_len: 0, chunk_bytes: 0 };
+    Sequence { chunks: VecDeque::new(), len: 0, group_len: 0, entry_len: 0, chunk_bytes: 0 };
 
 impl Sequence {
     pub(crate) fn len(&self) -> usize {
@@ -69,11 +71,15 @@ impl Sequence {
         self.group_len
     }
 
+    pub(crate) fn entry_len(&self) -> usize {
+        self.entry_len
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         size_of::<Self>() + self.chunk_bytes
     }
 
-    fn end(&self) -> Place {
+    pub(crate) fn end(&self) -> Place {
         Place { chunk: self.chunks.len(), within: 0 }
     }
 
@@ -164,12 +170,25 @@ impl Sequence {
     /// Inserts an element at the place that [`find`](Self::find) returned for its name.
     pub(crate) fn insert(&mut self, place: Place, element: Element<'_>) {
         self.group_len += usize::from(is_of_group(element.name));
+        self.entry_len += usize::from(is_entry(element.name));
         self.store(place, element);
+    }
+
+    /// Replaces the element at `place` by one of the same name.
+    pub(crate) fn replace(&mut self, place: Place, element: Element<'_>) {
+        if self.chunk(place.chunk).at(place.within).value.len() == element.value.len() {
+            self.change(place.chunk, |chunk| chunk.overwrite(place.within, element));
+        } else {
+            self.remove(place);
+            let (place, _) = self.find(element.name);
+            self.insert(place, element);
+        }
     }
 
     fn store(&mut self, Place { chunk: at, within }: Place, element: Element<'_>) {
         let bytes = record_bytes(element);
-        let is_push = within == 0 && (at == 0 || at == self.chunks.len());
+        // The pending entries of a group are queues, although they lie in the middle.
+        let is_push = within == 0 && (at == 0 || at == self.chunks.len()) || is_of_group(element.name);
         let has_room = |at: usize| self.chunks.get(at).is_some_and(|shared| shared.chunk.has_room(bytes));
         if within == 0 && at > 0 && has_room(at - 1) {
             self.change(at - 1, |chunk| chunk.insert(chunk.len(), element, is_push));
@@ -200,9 +219,10 @@ impl Sequence {
 
     /// Removes the element at `place`.
     pub(crate) fn remove(&mut self, Place { chunk: at, within }: Place) {
-        if self.group_len > 0 && is_of_group(self.chunk(at).name(within)) {
-            self.group_len -= 1;
-        }
+        let name = self.chunk(at).name(within);
+        let (is_of_group, is_entry) = (is_of_group(name), is_entry(name));
+        self.group_len -= usize::from(is_of_group);
+        self.entry_len -= usize::from(is_entry);
         let is_inner = at > 0 && at + 1 < self.chunks.len();
         if self.chunks[at].len == 1 {
             self.remove_chunk(at);
@@ -212,8 +232,8 @@ impl Sequence {
         } else {
             self.change(at, |chunk| {
                 chunk.remove(within);
-                // A chunk at an end is usually about to be emptied, so it is compacted late.
-                let is_sparse = match is_inner {
+                // A chunk at the end of a queue is usually about to be emptied, so it is compacted late.
+                let is_sparse = match is_inner && !is_of_group {
                     true => chunk.unused_bytes() > chunk.live_bytes() / 8,
                     false => chunk.dead_bytes() > chunk.live_bytes().max(512),
                 };

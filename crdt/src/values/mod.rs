@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 use crate::{Fields, Kind};
 pub use hyperloglog::HyperLogLog;
 pub use list::{List, Position};
-pub(crate) use stream::is_of_group;
 pub use stream::{Stream, StreamId};
+pub(crate) use stream::{is_entry, is_of_group};
 
 /// The type of value that a key holds. Unlike [`Kind`], it distinguishes lists, streams and HyperLogLogs from
 /// multi-value registers.
@@ -66,13 +66,10 @@ impl ValueType {
     /// If nodes wrote different types concurrently, the first of stream, list, HyperLogLog and register that
     /// has an element is visible. The other elements are hidden until it is emptied.
     pub fn of(fields: &Fields<Bytes>) -> Self {
-        let last = fields.sequence().iter().next_back();
-        if last.is_some_and(|last| stream::is_entry(last.name))
-            || fields.sequence().group_len() > 0
-            || fields.contains(Stream::METADATA, 0)
-        {
+        let sequence = fields.sequence();
+        if sequence.entry_len() + sequence.group_len() > 0 || fields.contains(Stream::METADATA, 0) {
             Self::Stream
-        } else if last.is_some() {
+        } else if sequence.len() > 0 {
             Self::List
         } else if fields.members(0).any(|member| hyperloglog::is_field(&member.name())) {
             Self::HyperLogLog
@@ -109,5 +106,5 @@ impl fmt::Display for ValueType {
 
 /// Returns whether a name belongs to an element of a list, or to an entry or a group of a stream.
 pub(crate) fn is_position(name: &[u8]) -> bool {
-    list::is_element(name) || stream::is_entry(name) || is_of_group(name)
+    list::is_element(name) || is_entry(name) || is_of_group(name)
 }

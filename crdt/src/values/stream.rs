@@ -41,10 +41,7 @@ impl<'a> Stream<'a> {
 
     /// Returns the number of entries.
     pub fn len(self) -> usize {
-        // The hidden elements of a concurrently created list lie between the groups and the entries.
-        let sequence = self.fields.sequence();
-        let hidden = sequence.between(sequence.place(is_of_group)..sequence.place(|name| !is_entry(name)));
-        sequence.len() - sequence.group_len() - hidden.count()
+        self.fields.sequence().entry_len()
     }
 
     /// Returns whether there are no entries.
@@ -54,7 +51,13 @@ impl<'a> Stream<'a> {
 
     /// Iterates over all entries. [`StreamId::of`] returns the ID of an entry.
     pub fn iter(self) -> ElementRange<'a> {
-        self.range(StreamId::MIN..=StreamId::MAX)
+        let sequence = self.fields.sequence();
+        sequence.between(sequence.place(|name| !is_entry(name))..sequence.end())
+    }
+
+    /// Returns the entry with the highest ID.
+    pub fn last(self) -> Option<Element<'a>> {
+        self.fields.sequence().iter().next_back().filter(|last| is_entry(last.name))
     }
 
     /// Iterates over the entries with these IDs.
@@ -72,6 +75,12 @@ impl<'a> Stream<'a> {
     /// Returns an element of a consumer group. Of concurrent puts, it shows the latest.
     pub fn group_element(self, name: &[u8]) -> Option<Element<'a>> {
         self.fields.sequence().get(name)
+    }
+
+    /// Returns the first element of a consumer group whose name is not below `name`.
+    pub fn group_element_from(self, name: &[u8]) -> Option<Element<'a>> {
+        let sequence = self.fields.sequence();
+        sequence.at(sequence.find(name).0).filter(|element| is_of_group(element.name))
     }
 
     /// Iterates over the elements of consumer groups whose names have a prefix, starting at the name `from`.
@@ -123,6 +132,6 @@ pub(crate) fn is_of_group(name: &[u8]) -> bool {
     matches!(name, [Stream::GROUP_PREFIX, _, ..])
 }
 
-pub(super) fn is_entry(name: &[u8]) -> bool {
+pub(crate) fn is_entry(name: &[u8]) -> bool {
     name.len() == NAME_BYTES && name[0] == PREFIX
 }

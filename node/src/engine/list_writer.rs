@@ -129,7 +129,7 @@ impl ListWriter<'_, '_> {
     /// See [`ListWriter`].
     pub fn remove(&mut self, select: impl FnOnce(List<'_>) -> Selection) -> Result<usize, CacheError> {
         let Some(list) = self.get() else { return Ok(0) };
-        let (selection, len) = (select(list), list.len());
-        self.key.remove_selected(selection, len)
+        let selection = select(list);
+        self.key.remove_selected(selection)
     }
 }

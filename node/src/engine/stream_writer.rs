@@ -52,7 +52,7 @@ impl StreamWriter<'_, '_> {
     /// See [`CacheError`].
     pub fn remove(&mut self, select: impl FnOnce(Stream<'_>) -> Selection) -> Result<usize, CacheError> {
         let Some(stream) = self.get() else { return Ok(0) };
-        let (selection, len) = (select(stream), stream.len());
-        self.key.remove_selected(selection, len)
+        let selection = select(stream);
+        self.key.remove_selected(selection)
     }
 }

@@ -5,7 +5,9 @@
 //! and the highest deleted ID, where an ID is two numbers.
 
 use rumour_crdt::{Element, Stream, StreamId, varint};
+use smallvec::SmallVec;
 
+use super::elements::Projection;
 use super::value_types::positioned_bytes;
 use super::writer::check_payload;
 use super::{StreamWriter, Writer, check_value};
@@ -27,7 +29,7 @@ impl StreamMetadata {
     /// were deleted, even if one node lowered it while another added entries, or release 0.3.0 lowered it.
     pub(crate) fn of(stream: Stream<'_>) -> Self {
         let of_entries = Self {
-            last_id: stream.iter().next_back().map_or(StreamId::MIN, StreamId::of),
+            last_id: stream.last().map_or(StreamId::MIN, StreamId::of),
             entries_added: stream.len() as u64,
             max_deleted_id: StreamId::MIN,
         };
@@ -41,11 +43,12 @@ impl StreamMetadata {
     /// Writes this metadata, and thereby creates the stream if necessary.
     pub(crate) fn put(self, stream: &mut StreamWriter<'_, '_>) -> Result<(), CacheError> {
         let Self { last_id, entries_added, max_deleted_id } = self;
-        let mut encoded = Vec::with_capacity(16);
+        let mut encoded = SmallVec::<[u8; 64]>::new();
         for number in [last_id.ms, last_id.seq, entries_added, max_deleted_id.ms, max_deleted_id.seq] {
-            varint::put(&mut encoded, number);
+            varint::write(number, |byte| encoded.push(byte));
         }
-        stream.set_metadata(encoded.into())
+        stream.key.elements_unchecked(Projection::VALUES)?.put_position(|_, _| Stream::METADATA, &encoded);
+        Ok(())
     }
 
     fn decode(mut encoded: &[u8]) -> Self {
@@ -100,7 +103,6 @@ impl Writer<'_> {
 mod tests {
     use super::*;
     use crate::engine::Engine;
-    use crate::engine::elements::Projection;
     use crate::engine::testing::engine_at;
 
     #[test]

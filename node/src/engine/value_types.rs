@@ -60,12 +60,12 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Removes some of the `len` elements of a list or a stream, and returns their number.
-    pub(super) fn remove_selected(&mut self, selection: Selection, len: usize) -> Result<usize, CacheError> {
+    /// Removes elements of a list or a stream, and returns their number.
+    pub(super) fn remove_selected(&mut self, selection: Selection) -> Result<usize, CacheError> {
         /// The number of removals whose delta is small whatever the size of the key.
         const FEW: usize = 1_000;
         let removed = selection.len();
-        if removed > FEW.max(len / 2) {
+        if removed > FEW && removed > self.element_count() / 2 {
             self.omit_delta();
         }
         if removed > 0 {

@@ -4,12 +4,11 @@
 //! writer rise, so a cursor has a position for each writer of the stream. If this node lacks some of a writer's changes,
 //! as after its log has overflowed, there is a position for each unbroken run of them.
 
-use rumour_crdt::{ActorId, Element, Hlc, Stamp, Stream, StreamId, varint};
+use rumour_crdt::{ActorId, DotSet, Element, Stamp, Stream, StreamId, varint};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The number of a cursor's latest authors that are remembered.
-const AUTHORS_LIMIT: usize = 8;
+use super::basis::Basis;
 
 /// Stands for the entries up to an ID that one writer has added in a range of its writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +38,7 @@ impl Position {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Cursor {
     /// The highest ID that was delivered or skipped.
     pub(crate) last_id: StreamId,
@@ -47,18 +46,15 @@ pub(crate) struct Cursor {
     pub(crate) entries_read: Option<u64>,
     /// Rises when a client moves the cursor or recreates the group. Of concurrent cursors, the highest counts.
     pub(crate) generation: u64,
-    /// Whether this node lacks an earlier change of the stream by the node that stored the cursor.
-    is_ahead: bool,
     /// The entries up to this ID are not for the group.
     start: StreamId,
     /// The delivered entries. No position covers another.
     positions: SmallVec<[Position; 2]>,
     /// No undelivered entry has a lower ID.
     resume: StreamId,
-    /// The time of the latest change of the group by each node that made one, newest first.
-    authors: SmallVec<[(ActorId, Hlc); 2]>,
-    /// The latest time of the authors beyond the limit.
-    forgotten: Hlc,
+    pub(super) basis: Basis,
+    /// Whether the cursor differs from the stored one.
+    has_changed: bool,
 }
 
 /// Returns a fingerprint of the writes to a stream by other nodes than `author`. Only these can add an entry behind a
@@ -68,6 +64,11 @@ fn foreign_writes(stream: Stream<'_>, author: ActorId) -> u64 {
     let runs = actors
         .flat_map(|actor| stream.seen().runs_of(actor).map(move |(first, last)| [actor.get(), first, last]));
     runs.fold(0, |earlier, run| xxh3_64_with_seed(run.map(u64::to_le_bytes).as_flattened(), earlier))
+}
+
+fn put_id(out: &mut Vec<u8>, id: StreamId) {
+    varint::put(out, id.ms);
+    varint::put(out, id.seq);
 }
 
 fn take_id(from: &mut &[u8]) -> StreamId {
@@ -81,14 +82,18 @@ impl Cursor {
 
     /// Makes all entries after `start` undelivered, and no others.
     pub(crate) fn move_to(&mut self, start: StreamId, entries_read: Option<u64>) {
-        let (generation, authors) = (self.generation.saturating_add(1), std::mem::take(&mut self.authors));
-        *self = Self { generation, authors, forgotten: self.forgotten, ..Self::new(start, entries_read) };
+        let (generation, basis) = (self.generation.saturating_add(1), std::mem::take(&mut self.basis));
+        *self = Self { generation, basis, has_changed: true, ..Self::new(start, entries_read) };
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.has_changed
     }
 
     /// Skips the entries up to `id`, if that is ahead.
     pub(crate) fn skip_to(&mut self, id: StreamId) {
         if id > self.last_id {
-            (self.last_id, self.start, self.resume) = (id, id, id);
+            (self.last_id, self.start, self.resume, self.has_changed) = (id, id, id, true);
         }
     }
 
@@ -107,6 +112,7 @@ impl Cursor {
     pub(crate) fn advance(&mut self, position: Position) {
         (self.resume, self.last_id) = (position.id, self.last_id.max(position.id));
         self.add_position(position);
+        self.has_changed = true;
     }
 
     /// Returns the cursor for a copy of `stream`. Its entries have new stamps, so it delivers again the entries that
@@ -119,11 +125,12 @@ impl Cursor {
         for position in std::mem::take(&mut self.positions) {
             self.add_position(Position { since: 0, until: u64::MAX, ..position });
         }
-        self
+        Self { basis: Basis::default(), ..self }
     }
 
     /// Records that no entry is undelivered.
     pub(crate) fn note_exhausted(&mut self) {
+        self.has_changed |= self.resume != self.last_id;
         self.resume = self.last_id;
     }
 
@@ -148,12 +155,6 @@ impl Cursor {
         self.start < id && id <= self.last_id && stream.range(id..=id).all(|entry| self.has_delivered(entry))
     }
 
-    /// Returns whether the nodes that wrote this cursor knew of a change of the group.
-    pub(super) fn knows(&self, change: Stamp) -> bool {
-        change.time <= self.forgotten
-            || self.authors.iter().any(|(actor, time)| *actor == change.actor && change.time <= *time)
-    }
-
     fn add_position(&mut self, added: Position) {
         if !self.positions.iter().any(|position| position.covers(added)) {
             self.positions.retain(|position| !added.covers(*position));
@@ -161,79 +162,65 @@ impl Cursor {
         }
     }
 
-    fn note_author(&mut self, author: ActorId, time: Hlc) {
-        match self.authors.iter_mut().find(|(actor, _)| *actor == author) {
-            Some((_, latest)) => *latest = time.max(*latest),
-            None => self.authors.push((author, time)),
-        }
-        self.authors.sort_unstable_by_key(|(actor, time)| std::cmp::Reverse((*time, *actor)));
-        if let Some((_, time)) = self.authors.get(AUTHORS_LIMIT) {
-            self.forgotten = self.forgotten.max(*time);
-            self.authors.truncate(AUTHORS_LIMIT);
-        }
-    }
-
-    /// Combines concurrent cursors, and drops those of earlier generations from `rivals`.
-    pub(super) fn merge(rivals: &mut Vec<Self>) -> Self {
-        let generation = rivals.iter().map(|rival| rival.generation).max().unwrap_or(0);
-        let mut merged = Self { generation, start: StreamId::MAX, ..Self::default() };
-        for rival in &*rivals {
-            merged.forgotten = merged.forgotten.max(rival.forgotten);
-            rival.authors.iter().for_each(|(author, time)| merged.note_author(*author, *time));
-        }
-        rivals.retain(|rival| rival.generation == generation);
-        for rival in &*rivals {
-            (merged.start, merged.last_id) =
-                (merged.start.min(rival.start), merged.last_id.max(rival.last_id));
-            // The missing change may have made entries pending. They would be lost if they counted as delivered.
-            if !rival.is_ahead {
+    /// Combines concurrent cursors. Keeps only those in `rivals` whose positions count.
+    pub(super) fn merge(rivals: &mut Vec<Self>, seen: &DotSet) -> Self {
+        let all = std::mem::take(rivals);
+        let bases = all.iter().map(|rival| &rival.basis);
+        let generation = all.iter().map(|rival| rival.generation).max().unwrap_or(0);
+        let mut merged =
+            Self { generation, basis: Basis::merge(bases.clone()), start: StreamId::MAX, ..Self::default() };
+        for rival in all.iter().filter(|rival| rival.generation == generation) {
+            // Nodes that create the group concurrently may start it at different IDs.
+            merged.start = merged.start.min(rival.start);
+            merged.last_id = merged.last_id.max(rival.last_id);
+            // A missing change may have made entries pending. They would be lost if they counted as delivered.
+            if rival.basis.is_present(seen, bases.clone()) {
                 rival.positions.iter().for_each(|position| merged.add_position(*position));
+                rivals.push(rival.clone());
             }
         }
         Self { resume: merged.start, ..merged }
     }
 
-    /// Returns the value that `author` puts. It omits the positions whose entries are all trimmed.
+    /// Returns the value that `author` puts.
     pub(crate) fn encode(&self, stream: Stream<'_>, author: ActorId) -> Vec<u8> {
-        let mut out = Vec::with_capacity(96);
+        let mut out = Vec::with_capacity(128);
+        for id in [self.last_id, self.start, self.resume] {
+            put_id(&mut out, id);
+        }
         let entries_read = self.entries_read.map_or(0, |read| read.saturating_add(1));
-        let ids = [self.last_id, self.start, self.resume].into_iter().flat_map(|id| [id.ms, id.seq]);
-        let numbers = [entries_read, self.generation, foreign_writes(stream, author), self.forgotten.bits()];
-        let (run_first, run_last) = stream.seen().runs_of(author).last().unwrap_or_default();
-        let numbers = [run_first, run_last].into_iter().chain(numbers);
-        ids.chain(numbers).for_each(|number| varint::put(&mut out, number));
-        // The stamp of the put stands for `author`.
-        let authors = self.authors.iter().filter(|(actor, _)| *actor != author);
-        varint::put(&mut out, authors.clone().count() as u64);
-        authors.flat_map(|(actor, time)| [actor.get(), time.bits()]).for_each(|it| varint::put(&mut out, it));
-        let first = stream.iter().next().map_or(StreamId::MAX, StreamId::of);
-        let positions = self.positions.iter().filter(|position| position.id >= first);
-        positions
-            .flat_map(|Position { writer, since, until, id }| [writer.get(), *since, *until, id.ms, id.seq])
-            .for_each(|it| varint::put(&mut out, it));
+        for number in [entries_read, self.generation, foreign_writes(stream, author)] {
+            varint::put(&mut out, number);
+        }
+        self.basis.encode(stream.seen(), author, &mut out);
+        // Positions whose entries are all trimmed would pile up. A single one is not worth the search.
+        let first = match self.positions.len() {
+            0 | 1 => StreamId::MIN,
+            _ => stream.iter().next().map_or(StreamId::MAX, StreamId::of),
+        };
+        for position in self.positions.iter().filter(|position| position.id >= first) {
+            for number in [position.writer.get(), position.since, position.until] {
+                varint::put(&mut out, number);
+            }
+            put_id(&mut out, position.id);
+        }
         out
     }
 
     pub(super) fn decode(mut encoded: &[u8], stamp: Stamp, stream: Stream<'_>) -> Self {
         let from = &mut encoded;
         let [last_id, start, resume] = [(); 3].map(|()| take_id(from));
-        let [run_first, run_last] = [(); 2].map(|()| varint::take(from));
-        let has_run = |(first, last): (u64, u64)| first <= run_first && run_last <= last;
-        let [entries_read, generation, foreign, forgotten, authors] = [(); 5].map(|()| varint::take(from));
+        let [entries_read, generation, foreign] = [(); 3].map(|()| varint::take(from));
         let mut cursor = Self {
             last_id,
             entries_read: entries_read.checked_sub(1),
             generation,
-            is_ahead: run_last > 0 && !stream.seen().runs_of(stamp.actor).any(has_run),
             start,
+            positions: SmallVec::new(),
             resume: if foreign == foreign_writes(stream, stamp.actor) { resume } else { start },
-            forgotten: Hlc::from_bits(forgotten),
-            ..Self::default()
+            basis: Basis::decode(from, stamp),
+            has_changed: false,
         };
-        for _ in 0..authors.min(AUTHORS_LIMIT as u64) {
-            cursor.authors.push((ActorId::new(varint::take(from)), Hlc::from_bits(varint::take(from))));
-        }
-        cursor.note_author(stamp.actor, stamp.time);
         while !from.is_empty() {
             let [writer, since, until] = [(); 3].map(|()| varint::take(from));
             cursor.positions.push(Position { writer: ActorId::new(writer), since, until, id: take_id(from) });

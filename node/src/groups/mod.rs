@@ -1,4 +1,4 @@
-//! The consumer groups of a stream, as they are read. `engine/group_writer.rs` changes them.
+//! The consumer groups of a stream, as they are read. `engine/group_writer/` changes them.
 //!
 //! A group consists of [elements](Part) of its stream, so it is merged, replicated and saved with the entries. A put
 //! wins over a concurrent removal there, yet an acknowledgement must win over a concurrent delivery:
@@ -7,9 +7,11 @@
 //!   acknowledged entry pending.
 //! - Every change also puts the group's [`Cursor`], so concurrent changes leave *rival* cursors. A rival that has
 //!   passed an entry, and knows none of its remaining deliveries, has seen it acknowledged.
+//! - A cursor counts only where the deliveries that it [relies on](basis) have arrived.
 //!
 //! Readers apply these rules. The next writer stores the result, and leaves one cursor.
 
+mod basis;
 mod cursor;
 mod names;
 mod records;
@@ -17,6 +19,7 @@ mod records;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::iter::once;
 
 use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
@@ -31,7 +34,7 @@ pub(crate) use self::records::{Consumer, Pending};
 pub(crate) struct Group<'a> {
     pub(crate) stream: Stream<'a>,
     names: Names,
-    /// The concurrent cursors, or `None` if there is only one.
+    /// The cursors that count, or `None` if the stored elements are exact as they are.
     rivals: Option<Vec<Cursor>>,
 }
 
@@ -46,11 +49,18 @@ impl<'a> Group<'a> {
     pub(crate) fn open(stream: Stream<'a>, name: &[u8]) -> Option<(Self, Cursor)> {
         let stored = stream.group_element(&Names::cursor(name))?;
         let mut group = Self::settled(stream, Names::of(name));
-        let Some(puts) = stream.concurrent_puts(stored) else {
-            return Some((group, Cursor::decode(stored.value, stored.stamp, stream)));
+        let seen = stream.seen();
+        let rivals = match stream.concurrent_puts(stored) {
+            Some(puts) => puts.iter().map(|put| Cursor::decode(&put.value, put.stamp, stream)).collect(),
+            None => {
+                let only = Cursor::decode(stored.value, stored.stamp, stream);
+                if only.basis.is_present(seen, once(&only.basis)) && !only.basis.has_missed_writes(seen) {
+                    return Some((group, only));
+                }
+                vec![only]
+            }
         };
-        let rivals = puts.iter().map(|put| Cursor::decode(&put.value, put.stamp, stream)).collect();
-        let cursor = Cursor::merge(group.rivals.insert(rivals));
+        let cursor = Cursor::merge(group.rivals.insert(rivals), seen);
         Some((group, cursor))
     }
 
@@ -91,6 +101,12 @@ impl<'a> Group<'a> {
 
     pub(crate) fn pending_entry(&self, id: StreamId) -> Option<Pending> {
         self.resolve(self.stream.group_element(&self.names.of_entry(Part::Delivery, id))?)
+    }
+
+    /// Returns whether an entry with this ID or a higher one has a delivery.
+    pub(crate) fn has_delivery_from(&self, id: StreamId) -> bool {
+        let next = self.stream.group_element_from(&self.names.of_entry(Part::Delivery, id));
+        next.is_some_and(|next| next.name.starts_with(&self.names.prefix(Part::Delivery)))
     }
 
     /// Iterates over the pending entries from an ID on.
@@ -139,8 +155,8 @@ impl<'a> Group<'a> {
     fn resolve(&self, delivery: Element<'a>) -> Option<Pending> {
         let id = id_in(delivery.name);
         let is_known_to = |rival: &Cursor| match self.stream.concurrent_puts(delivery) {
-            Some(puts) => puts.iter().any(|put| rival.knows(put.stamp)),
-            None => rival.knows(delivery.stamp),
+            Some(puts) => puts.iter().any(|put| rival.basis.knows(put.stamp)),
+            None => rival.basis.knows(delivery.stamp),
         };
         if self.rivals.iter().flatten().any(|rival| !is_known_to(rival) && rival.has_passed(self.stream, id))
         {

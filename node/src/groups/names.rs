@@ -6,7 +6,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const SHARED_GENERATIONS: u64 = 64;
 
-pub(crate) type Name = SmallVec<[u8; 40]>;
+/// Enough for every name but that of a cursor.
+const INLINE_BYTES: usize = 40;
+
+pub(crate) type Name = SmallVec<[u8; INLINE_BYTES]>;
 
 /// The kinds of elements. All but the first and the last continue with the group's hash.
 #[derive(Debug, Clone, Copy)]
@@ -72,10 +75,16 @@ impl Names {
         self.extend(Part::Assignment, &[consumer.0, id.ms, id.seq])
     }
 
+    #[inline]
     fn extend(self, part: Part, words: &[u64]) -> Name {
-        let mut name = Name::from_slice(&[Stream::GROUP_PREFIX, part as u8]);
-        [self.0].iter().chain(words).for_each(|word| name.extend_from_slice(&word.to_be_bytes()));
-        name
+        let (mut name, mut len) = ([0; INLINE_BYTES], 10);
+        (name[0], name[1]) = (Stream::GROUP_PREFIX, part as u8);
+        name[2..len].copy_from_slice(&self.0.to_be_bytes());
+        for word in words {
+            name[len..len + 8].copy_from_slice(&word.to_be_bytes());
+            len += 8;
+        }
+        Name::from_buf_and_len(name, len)
     }
 }
 

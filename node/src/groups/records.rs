@@ -1,6 +1,7 @@
 //! Consumers and pending entries, and the values under which they are stored. All numbers but hashes are LEB128.
 
 use rumour_crdt::{StreamId, varint};
+use smallvec::SmallVec;
 
 use super::ConsumerId;
 
@@ -44,15 +45,14 @@ impl<'a> Consumer<'a> {
 }
 
 impl Pending {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(24);
-        out.extend_from_slice(&self.consumer.0.to_be_bytes());
-        varint::put(&mut out, self.delivered_ms);
-        varint::put(&mut out, self.deliveries);
+    pub(crate) fn encode(&self) -> SmallVec<[u8; 32]> {
+        let mut out = SmallVec::<[u8; 32]>::from_slice(&self.consumer.0.to_be_bytes());
+        varint::write(self.delivered_ms, |byte| out.push(byte));
+        varint::write(self.deliveries, |byte| out.push(byte));
         out
     }
 
-    pub(super) fn decode(id: StreamId, encoded: &[u8]) -> Self {
+    pub(crate) fn decode(id: StreamId, encoded: &[u8]) -> Self {
         let (consumer, mut rest) = encoded.split_first_chunk::<8>().unwrap_or((&[0; 8], &[][..]));
         let consumer = ConsumerId(u64::from_be_bytes(*consumer));
         Self { id, consumer, delivered_ms: varint::take(&mut rest), deliveries: varint::take(&mut rest) }

@@ -76,25 +76,129 @@ fn a_copy_keeps_a_late_entry_undelivered() {
     assert_eq!(Vec::from_iter(undelivered.map(|entry| StreamId::of(entry).ms)), [2, 3]);
 }
 
-#[test]
-fn a_cursor_does_not_count_without_the_deliveries_before_it() {
-    let (mut primary, mut successor) = (empty_state(), empty_state());
-    for delta in &additions() {
-        Lattice::join(&mut primary, delta);
-        Lattice::join(&mut successor, delta);
+/// A node that changes the group `g`, and keeps the deltas of its changes.
+struct Node {
+    actor: ActorId,
+    fields: Fields<Bytes>,
+    seq: u64,
+    deltas: Vec<Fields<Bytes>>,
+}
+
+impl Node {
+    /// Returns a node that has the five [additions].
+    fn new(actor: ActorId) -> Self {
+        let mut node = Self { actor, fields: empty_state(), seq: 100 * actor.get(), deltas: Vec::new() };
+        for delta in &additions() {
+            Lattice::join(&mut node.fields, delta);
+        }
+        node
     }
-    let mut cursor = Cursor::default();
-    for ms in 1..=3 {
-        let (stream, id) = (Stream::of(&primary).expect("there are entries"), StreamId { ms, seq: 0 });
-        cursor.advance(Position::of(stream, stream.range(id..=id).next().expect("the entry exists")));
-        let (delivery, mut delta) = (Names::of(b"g").of_entry(Part::Delivery, id), empty_delta());
-        primary.put_position(&delivery, b"", origin(WRITER, 100 * ms), Some(&mut delta));
-        let encoded = cursor.encode(Stream::of(&primary).expect("there are entries"), WRITER);
-        primary.put_position(&Names::cursor(b"g"), &encoded, origin(WRITER, 100 * ms + 1), Some(&mut delta));
-        if ms != 2 {
-            Lattice::join(&mut successor, &delta);
+
+    fn stream(&self) -> Stream<'_> {
+        Stream::of(&self.fields).expect("there are entries")
+    }
+
+    fn put(&mut self, name: &[u8], value: &[u8]) {
+        self.seq += 1;
+        self.fields.put_position(name, value, origin(self.actor, self.seq), self.deltas.last_mut());
+    }
+
+    fn add(&mut self, ms: u64) {
+        self.deltas.push(empty_delta());
+        self.put(&StreamId { ms, seq: 0 }.name(self.actor), b"");
+    }
+
+    /// Delivers up to `count` entries, and creates the group if it is absent. Returns the first parts of their IDs.
+    fn read(&mut self, count: usize) -> Vec<u64> {
+        let stream = self.stream();
+        let mut cursor = Group::open(stream, b"g").map_or_else(Cursor::default, |(_, cursor)| cursor);
+        let due = cursor.undelivered(stream).take(count).map(|entry| Position::of(stream, entry));
+        let delivered = Vec::from_iter(due);
+        self.deltas.push(empty_delta());
+        for position in &delivered {
+            cursor.advance(*position);
+            self.put(&Names::of(b"g").of_entry(Part::Delivery, position.id), b"");
+        }
+        let encoded = cursor.encode(self.stream(), self.actor);
+        self.put(&Names::cursor(b"g"), &encoded);
+        delivered.iter().map(|position| position.id.ms).collect()
+    }
+
+    fn acknowledge_all(&mut self) {
+        let deliveries = Group::settled(self.stream(), Names::of(b"g")).elements(Part::Delivery).collect();
+        self.fields.remove_selected(deliveries, None);
+        self.read(0);
+    }
+
+    fn receive(&mut self, from: &Self, changes: &[usize]) {
+        for at in changes {
+            Lattice::join(&mut self.fields, &from.deltas[*at]);
         }
     }
-    assert_eq!(consume(&mut successor), [2, 3, 4, 5]);
-    assert_eq!(consume(&mut primary), [4, 5]);
+
+    fn pending(&self) -> Vec<u64> {
+        let (group, _) = Group::open(self.stream(), b"g").expect("the group exists");
+        group.pending(StreamId::MIN).map(|pending| pending.id.ms).collect()
+    }
+}
+
+/// Returns a primary whose change 0 creates the group, and whose changes 1 to 3 deliver those entries.
+fn primary() -> Node {
+    let mut primary = Node::new(WRITER);
+    for count in [0, 1, 1, 1] {
+        primary.read(count);
+    }
+    primary
+}
+
+#[test]
+fn a_cursor_counts_only_with_the_deliveries_before_it() {
+    let primary = primary();
+    let cases: [(&[usize], u64); 5] =
+        [(&[0, 1, 2, 3], 4), (&[0, 1, 3], 2), (&[0, 2, 3], 1), (&[2, 3], 1), (&[3], 1)];
+    for (received, first_due) in cases {
+        let mut successor = Node::new(SUCCESSOR);
+        successor.receive(&primary, received);
+        assert_eq!(successor.read(9), Vec::from_iter(first_due..=5), "{received:?}");
+        assert!(successor.read(9).is_empty());
+    }
+}
+
+#[test]
+fn a_cursor_counts_only_with_the_deliveries_of_earlier_primaries() {
+    let (first, mut second, mut third) = (primary(), Node::new(SUCCESSOR), Node::new(ActorId::new(3)));
+    second.receive(&first, &[0, 1, 2, 3]);
+    assert_eq!(second.read(1), [4]);
+    third.receive(&first, &[0, 1]);
+    third.receive(&second, &[0]);
+    assert_eq!(third.read(9), [2, 3, 4, 5]);
+}
+
+#[test]
+fn a_missing_addition_repeats_no_delivery() {
+    let mut primary = primary();
+    primary.add(6);
+    primary.read(1);
+    let mut successor = Node::new(SUCCESSOR);
+    successor.receive(&primary, &[0, 1, 2, 3, 5]);
+    assert_eq!(successor.read(9), [5]);
+}
+
+#[test]
+fn a_missing_delivery_does_not_count_as_an_acknowledgement() {
+    let (primary, mut successor) = (primary(), Node::new(SUCCESSOR));
+    successor.receive(&primary, &[0, 1]);
+    assert_eq!(successor.read(1), [2]);
+    successor.receive(&primary, &[3]);
+    assert_eq!(successor.pending(), [1, 2, 3]);
+}
+
+#[test]
+fn a_late_delivery_does_not_undo_an_acknowledgement() {
+    let (primary, mut successor) = (primary(), Node::new(SUCCESSOR));
+    successor.receive(&primary, &[0, 1, 3]);
+    assert_eq!(successor.read(9), [2, 3, 4, 5]);
+    successor.acknowledge_all();
+    successor.receive(&primary, &[2]);
+    assert!(successor.pending().is_empty());
 }

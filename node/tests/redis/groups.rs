@@ -125,15 +125,18 @@ fn a_blocked_consumer_goes_first_and_learns_that_its_group_is_gone() {
 fn consumed_entries_leave_nothing_behind() {
     let (_door, mut client) = Door::with_client();
     client.say("XGROUP CREATE s g $ MKSTREAM");
-    let mut bytes_after = |jobs: std::ops::Range<u32>| {
+    // The size rises and falls as buffers are compacted.
+    let mut bytes_max = |jobs: std::ops::Range<u32>| {
+        let mut bytes_max = 0;
         for id in jobs {
             client.say(&format!("XADD s MAXLEN 1 {id} f v"));
             read(&mut client, "s", "ada");
             client.say(&format!("XCLAIM s g bob 0 {id}"));
             assert_eq!(client.say(&format!("XACK s g {id}")), line(":1"));
+            bytes_max = bytes_max.max(client.say("MEMORY USAGE s").number().unwrap());
         }
-        client.say("MEMORY USAGE s").number().unwrap()
+        bytes_max
     };
-    let (early, late) = (bytes_after(1..200), bytes_after(200..1_000));
+    let (early, late) = (bytes_max(1..200), bytes_max(200..1_000));
     assert!(late < early + 800, "{early} bytes became {late}");
 }

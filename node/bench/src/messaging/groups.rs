@@ -1,4 +1,4 @@
-//! Measures how fast the consumers of a group read and acknowledge the entries of one stream.
+//! Measures how fast clients add entries to one stream, read them as a group and acknowledge them.
 
 use std::thread;
 use std::time::Instant;
@@ -10,60 +10,64 @@ use crate::support::report::{Goal, Row};
 use crate::support::{Client, Reply, VALUE, interrupt};
 
 const CONSUMERS: usize = 8;
+const FEW_PENDING: usize = 10;
 
 pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
-    let (jobs, mut rows) = (setup.args.jobs as usize / 10, Vec::new());
+    let (many_pending, mut rows) = (setup.args.jobs as usize, Vec::new());
+    let batches = (many_pending / 10).div_ceil(CONSUMERS * PIPELINE);
     for (layout, ratio_min) in [(Layout::SINGLE, 1.0), (Layout::AWAITED, 0.8)] {
         let rates = setup.alternate(&setup.start(layout, &[])?, |system| {
-            Ok([rate(system, layout, jobs, 0)?, rate(system, layout, jobs, jobs)?])
+            Ok([rate(system, layout, batches, FEW_PENDING)?, rate(system, layout, batches, many_pending)?])
         })?;
-        for (backlog, rates) in [0, jobs].into_iter().zip(rates) {
-            let label = format!("{}, {backlog} pending, entries/s", layout.label);
+        for (backlog, rates) in [FEW_PENDING, many_pending].into_iter().zip(rates) {
+            let label = format!("{}, {backlog} pending, cycles/s", layout.label);
             rows.extend(rates.rows(label, 0, Goal::AtLeast(ratio_min)));
         }
     }
     Ok(rows)
 }
 
-/// Returns the rate at which `jobs` entries are consumed, while `backlog` older ones stay pending.
-fn rate(system: &System, layout: Layout, jobs: usize, backlog: usize) -> Result<f64> {
+/// Returns the rate at which each client's `batches` are consumed, while `backlog` older entries stay pending.
+fn rate(system: &System, layout: Layout, batches: usize, backlog: usize) -> Result<f64> {
     let mut client = Client::try_connect(system.fleet.addrs()[0])?;
     client.ask("DEL jobs")?;
     client.ask("XGROUP CREATE jobs workers $ MKSTREAM")?;
-    client.ask_all((0..backlog + jobs).map(|_| format!("XADD jobs * job {VALUE}")))?;
-    client
-        .ask_all((0..backlog).map(|_| "XREADGROUP GROUP workers stuck COUNT 1 STREAMS jobs >".to_owned()))?;
+    // The entries are short, so that a million fit in one key.
+    client.ask_all((0..backlog).map(|_| "XADD jobs * j 1".to_owned()))?;
+    let read = "XREADGROUP GROUP workers stuck COUNT 100 STREAMS jobs >";
+    client.ask_all((0..backlog.div_ceil(100)).map(|_| read.to_owned()))?;
     system.fleet.settle()?;
     let (addr, end, began) = (system.fleet.addrs()[0], system.pipeline_end(layout), Instant::now());
     let consumed = thread::scope(|scope| {
         let end = end.as_deref().map(str::trim_end);
-        let start = |name| scope.spawn(move || consume(Client::try_connect(addr)?, name, end));
+        let start = |name| scope.spawn(move || consume(Client::try_connect(addr)?, name, batches, end));
         let consumers = Vec::from_iter((0..CONSUMERS).map(start));
         let counts = consumers.into_iter().map(|it| it.join().map_err(|_| anyhow!("a consumer panicked"))?);
         counts.sum::<Result<usize>>()
     })?;
-    let took = began.elapsed();
+    let (took, jobs) = (began.elapsed(), CONSUMERS * batches * PIPELINE);
     ensure!(consumed == jobs, "the consumers got {consumed} of {jobs} entries");
     system.fleet.settle()?;
     Ok(jobs as f64 / took.as_secs_f64())
 }
 
-/// Acknowledges each batch in the pipeline that reads the next. Returns the number of entries.
-fn consume(mut client: Client, name: usize, end: Option<&str>) -> Result<usize> {
+/// Each pipeline acknowledges a batch, adds the next and reads it. Returns the number of entries read.
+fn consume(mut client: Client, name: usize, batches: usize, end: Option<&str>) -> Result<usize> {
+    let add = format!("XADD jobs * job {VALUE}");
     let read = format!("XREADGROUP GROUP workers {name} COUNT {PIPELINE} STREAMS jobs >");
     let (mut ids, mut consumed) = (Vec::<String>::new(), 0);
-    loop {
+    for _ in 0..batches {
         interrupt::check()?;
         let acknowledgement = (!ids.is_empty()).then(|| format!("XACK jobs workers {}", ids.join(" ")));
-        let requests = acknowledgement.into_iter().chain([read.clone()]).chain(end.map(str::to_owned));
+        let requests = acknowledgement.into_iter().chain(std::iter::repeat_n(add.clone(), PIPELINE));
+        let requests = requests.chain([read.clone()]).chain(end.map(str::to_owned));
         let replies =
             client.exchange(requests)?.into_iter().map(Reply::checked).collect::<Result<Vec<_>>>()?;
-        let Some(Reply::Many(streams)) = replies.get(usize::from(!ids.is_empty())) else {
-            return Ok(consumed);
-        };
-        ids = streams.first().and_then(ids_in).context("the reply to XREADGROUP is malformed")?;
+        let streams = replies.get(usize::from(!ids.is_empty()) + PIPELINE).and_then(items);
+        ids = streams.and_then(|it| ids_in(it.first()?)).context("the reply to XREADGROUP has no entries")?;
         consumed += ids.len();
     }
+    Ok(consumed)
 }
 
 fn ids_in(stream: &Reply) -> Option<Vec<String>> {

@@ -34,7 +34,8 @@ pub(crate) struct Args {
     /// Number of subscribers in the publish row.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(1..))]
     subscribers: u32,
-    /// Number of jobs in the memory and turnover rows. The queue row uses a fifth, and the groups row a tenth.
+    /// Number of jobs in the memory and turnover rows, and of pending ones in the groups rows. The queue row runs a
+    /// fifth as many, and the groups rows a tenth.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(5_000..))]
     jobs: u32,
     /// Number of pushes, and of pops, in the turnover row.

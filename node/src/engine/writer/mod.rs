@@ -116,6 +116,11 @@ impl<'a> Writer<'a> {
         self.store.actor()
     }
 
+    /// Returns the number of stored elements. Those of a stream include its groups.
+    pub(super) fn element_count(&self) -> usize {
+        self.state.as_ref().and_then(Entry::contents).map_or(0, |contents| contents.data().len())
+    }
+
     /// Returns the key's database.
     pub(super) fn database(&self) -> u8 {
         database_of(self.key)

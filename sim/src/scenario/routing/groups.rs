@@ -7,11 +7,14 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rand::Rng;
 use rand::rngs::SmallRng;
+use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
 use super::faults::{Fault, repeat_during};
-use super::key_named;
+use super::group_creation::Creators;
+use super::{CONVERGENCE_BOUND, key_named};
 use crate::cluster::Cluster;
+use crate::runner::World;
 use crate::scenario::common::require;
 use crate::workload::routed::{RoutedClient, call_once};
 use crate::workload::{Failed, Reply};
@@ -21,6 +24,9 @@ const GROUP: &str = "workers";
 const CONSUMERS_HEAD_START: Duration = Duration::from_millis(300);
 /// Maximum time from an addition until a blocked consumer has its entry.
 const WAKE_BOUND: Duration = Duration::from_millis(600);
+/// The number of entries by which reads trail additions. Both sides of a partition then deliver the same ones at first,
+/// and later their own.
+const BACKLOG: usize = 6;
 
 /// An entry's ID, and the number of its job.
 type Entry = (String, usize);
@@ -39,9 +45,18 @@ struct History {
 struct Consumers<'a> {
     cluster: &'a Cluster,
     fault: Fault,
+    /// Whether the primary may answer writes that its successor lacks, because they have overflowed its log.
+    may_miss_writes: bool,
     key: String,
     rng: RefCell<SmallRng>,
     history: RefCell<History>,
+}
+
+/// Gives a third of the runs replication logs that overflow whenever two keys change at once.
+pub(super) fn draw_tuning(world: &World) -> Tuning {
+    let overflows = world.rng("tuning").random_ratio(1, 3);
+    world.parameter("overflows", overflows);
+    if overflows { Tuning { outbox_keys_limit: 1, ..Tuning::default() } } else { Tuning::default() }
 }
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
@@ -49,10 +64,20 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     for fault in Fault::draw(cluster) {
         let key = create(cluster, format_args!("{fault:?}")).await?;
         let rng = RefCell::new(cluster.world().rng(&key));
-        let consumers = Consumers { cluster, fault, key, rng, history: RefCell::default() };
-        repeat_during(cluster, fault, "local", async |client| consumers.step(client).await).await?;
-        // The first reads see the merged state, and the last ones what a writer has made of it.
-        consumers.check_pending().await?;
+        let may_miss_writes = cluster.tuning().outbox_keys_limit == 1 && !fault.is_graceful();
+        let consumers = Consumers { cluster, fault, may_miss_writes, key, rng, history: RefCell::default() };
+        let creators = Creators::new(cluster, fault);
+        let step = async |client: &mut RoutedClient| {
+            let creates = consumers.rng.borrow_mut().random_ratio(1, 5);
+            if creates { creators.step(client).await } else { consumers.step(client).await }
+        };
+        repeat_during(cluster, fault, "local", step).await?;
+        // The first reads see the merged state, and the last ones what a writer has made of it. Writes that a crash
+        // has lost may have made entries pending, or created a group.
+        if !consumers.may_lose_writes() {
+            consumers.check_pending().await?;
+            creators.check().await?;
+        }
         consumers.drain().await?;
         consumers.check_pending().await?;
     }
@@ -62,28 +87,35 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
 async fn create(cluster: &Cluster, name: impl std::fmt::Display) -> Result<String, Failed> {
     let key = key_named(format_args!("jobs-{name}"));
     call_once(cluster, 0, "local", &["XGROUP", "CREATE", &key, GROUP, "$", "MKSTREAM"]).await?;
+    // The creation may have overflowed a log.
+    cluster.converge(CONVERGENCE_BOUND).await;
     Ok(key)
 }
 
 impl Consumers<'_> {
+    fn may_lose_writes(&self) -> bool {
+        self.may_miss_writes && self.fault == Fault::Crash
+    }
+
     async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
         let (kind, acknowledges, consumer) = {
             let mut rng = self.rng.borrow_mut();
             (rng.random_range(0..10), rng.random::<bool>(), rng.random_range(0..3).to_string())
         };
-        // Reads trail additions by a few entries. Both sides of a partition then deliver the same ones at first, and
-        // later their own.
-        let count = if consumer == "0" { "1" } else { "4" };
-        let id = match kind {
-            0..=2 => self.read(client, &consumer, count).await?.pop().map(|(id, _)| id),
-            3 => {
+        let count = if consumer == "0" { "1" } else { "3" };
+        let has_backlog = {
+            let history = self.history.borrow();
+            history.added.len() > history.deliveries.len() + BACKLOG
+        };
+        let received = match kind {
+            0..=3 if has_backlog => self.read(client, &consumer, count).await?,
+            4 => {
                 let claim = ["XAUTOCLAIM", &self.key, GROUP, &consumer, "100", "0", "COUNT", "1"];
-                let claimed = item(client.call(&claim).await?, 1)?;
-                entries(claimed)?.pop().map(|(id, _)| id)
+                entries(item(client.call(&claim).await?, 1)?)?
             }
             _ => return self.add(client).await,
         };
-        if let Some(id) = id.filter(|_| acknowledges) {
+        for (id, _) in received.into_iter().filter(|_| acknowledges) {
             self.history.borrow_mut().acknowledgements.entry(id.clone()).or_default();
             if client.call(&["XACK", &self.key, GROUP, &id]).await?.number()? == 1 {
                 self.history.borrow_mut().acknowledgements.insert(id, true);
@@ -127,9 +159,11 @@ impl Consumers<'_> {
     }
 
     async fn pending_at(&self, node: usize) -> Result<BTreeSet<String>, Failed> {
-        let list = ["XPENDING", &self.key, GROUP, "-", "+", "1000000"];
-        let pending = call_once(self.cluster, node, "local", &list).await?.items()?;
-        pending.into_iter().map(|pending| text(item(pending, 0)?)).collect()
+        pending_ids(self.cluster, node, "local", (&self.key, GROUP)).await
+    }
+
+    async fn stored(&self) -> Result<Vec<Entry>, Failed> {
+        entries(call_once(self.cluster, 0, "all", &["XRANGE", &self.key, "-", "+"]).await?)
     }
 
     /// Reads the remaining entries, and checks that each was delivered.
@@ -139,16 +173,20 @@ impl Consumers<'_> {
         let pending = self.pending_at(0).await?;
         let mut client = RoutedClient::connect(cluster, 0, "local").await?;
         while !self.read(&mut client, "last", "50").await?.is_empty() {}
+        // A member that lags gets the last deliveries late.
+        cluster.converge(CONVERGENCE_BOUND).await;
+        let stored = self.stored().await?;
         let History { added, deliveries, acknowledgements, .. } = &*self.history.borrow();
+        let owed = if self.may_lose_writes() { &stored } else { added };
         let was_claimed = |id: &String| pending.contains(id) || acknowledgements.contains_key(id);
         let lost =
-            Vec::from_iter(added.iter().filter(|it| !deliveries.contains_key(*it) && !was_claimed(&it.0)));
+            Vec::from_iter(owed.iter().filter(|it| !deliveries.contains_key(*it) && !was_claimed(&it.0)));
         require(cluster, lost.is_empty(), "a group delivers every entry", || {
             format!("{fault:?}: not {lost:?}")
         });
-        let count_max = if fault.splits() { 2 } else { 1 };
+        let count_max = 1 + usize::from(fault.splits()) + usize::from(self.may_miss_writes);
         let repeated = Vec::from_iter(deliveries.iter().filter(|(_, count)| **count > count_max));
-        require(cluster, repeated.is_empty(), "only a split delivers an entry twice", || {
+        require(cluster, repeated.is_empty(), "only a split or a missed write repeats a delivery", || {
             format!("{fault:?}: {repeated:?}")
         });
         Ok(())
@@ -156,19 +194,23 @@ impl Consumers<'_> {
 
     async fn check_pending(&self) -> Result<(), Failed> {
         let (cluster, fault) = (self.cluster, self.fault);
-        let all = entries(call_once(cluster, 0, "all", &["XRANGE", &self.key, "-", "+"]).await?)?;
+        let all = self.stored().await?;
         // Both sides of a partition may give out one ID, which is then pending for both entries or for none.
         let is_unique = |id: &String| all.iter().filter(|(other, _)| other == id).count() == 1;
         for node in 0..cluster.len() {
             let pending = self.pending_at(node).await?;
             let History { deliveries, acknowledgements, .. } = &*self.history.borrow();
-            let is_revived = |id: &&String| acknowledgements.get(*id) == Some(&true) && is_unique(id);
+            // The acknowledgement must have survived.
+            let is_revived = |id: &&String| {
+                acknowledgements.get(*id) == Some(&true) && is_unique(id) && !self.may_lose_writes()
+            };
             let revived = Vec::from_iter(pending.iter().filter(is_revived));
             require(cluster, revived.is_empty(), "an acknowledged entry is not pending", || {
                 format!("{fault:?}, at {node}: {revived:?}")
             });
             let is_dropped = |(id, _): &&Entry| !pending.contains(id) && !acknowledgements.contains_key(id);
-            let dropped = Vec::from_iter(deliveries.keys().filter(is_dropped));
+            let survivors = deliveries.keys().filter(|it| !self.may_lose_writes() || all.contains(it));
+            let dropped = Vec::from_iter(survivors.filter(is_dropped));
             require(cluster, dropped.is_empty(), "an entry is pending until it is acknowledged", || {
                 format!("{fault:?}, at {node}: {dropped:?}")
             });
@@ -177,11 +219,22 @@ impl Consumers<'_> {
     }
 }
 
+pub(super) async fn pending_ids(
+    cluster: &Cluster,
+    node: usize,
+    route: &str,
+    (key, group): (&str, &str),
+) -> Result<BTreeSet<String>, Failed> {
+    let list = ["XPENDING", key, group, "-", "+", "1000000"];
+    let pending = call_once(cluster, node, route, &list).await?.items()?;
+    pending.into_iter().map(|pending| text(item(pending, 0)?)).collect()
+}
+
 fn item(reply: Reply, index: usize) -> Result<Reply, Failed> {
     reply.items()?.into_iter().nth(index).ok_or_else(|| Failed::Other("an array is too short".to_owned()))
 }
 
-fn text(reply: Reply) -> Result<String, Failed> {
+pub(super) fn text(reply: Reply) -> Result<String, Failed> {
     Ok(String::from_utf8_lossy(&reply.value()?.unwrap_or_default()).into_owned())
 }
 

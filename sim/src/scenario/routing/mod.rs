@@ -7,6 +7,7 @@ mod counters;
 mod expiries;
 pub(super) mod failover;
 mod faults;
+mod group_creation;
 mod groups;
 mod hyperloglogs;
 mod interleavings;
@@ -60,7 +61,10 @@ pub(super) const QUEUES: Scenario = Scenario {
 pub(super) const GROUPS: Scenario = Scenario {
     name: "groups",
     summary: "a consumer group delivers every entry, and keeps it pending until it is acknowledged",
-    script: |world, nodes| Box::pin(run(world, nodes, groups::check)),
+    script: |world, nodes| {
+        let tuning = groups::draw_tuning(&world);
+        Box::pin(run_tuned(world, nodes, tuning, groups::check))
+    },
     ..ROUTING
 };
 
@@ -129,12 +133,21 @@ async fn check_routing(cluster: &Cluster) -> Result<(), Failed> {
 
 /// Starts a cluster whose size, links and clocks are drawn from the seed, and runs `check` on it.
 async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Cluster) -> Result<(), Failed>) -> Figures {
+    run_tuned(world, nodes, Tuning::default(), check).await
+}
+
+async fn run_tuned(
+    world: World,
+    nodes: usize,
+    tuning: Tuning,
+    check: impl AsyncFnOnce(&Cluster) -> Result<(), Failed>,
+) -> Figures {
     let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
     let mut rng = world.rng("routing");
     // With more nodes than replicas, each slot has its own primary.
     let nodes = if nodes == 3 && rng.random_ratio(1, 3) { rng.random_range(4..=5) } else { nodes };
     world.parameter("cluster_nodes", nodes);
-    let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Anyone);
+    let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Anyone);
     draw_conditions(&cluster, &mut rng);
     cluster.start_all().await;
     let checked =

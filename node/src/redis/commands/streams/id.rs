@@ -1,6 +1,7 @@
 //! Entry IDs as arguments and in replies.
 
 use rumour_crdt::StreamId;
+use smallvec::SmallVec;
 
 use super::error::StreamError;
 
@@ -92,6 +93,10 @@ pub(super) fn previous(StreamId { ms, seq }: StreamId) -> Option<StreamId> {
     Some(StreamId { ms: ms.checked_sub(borrows.into())?, seq })
 }
 
-pub(super) fn format(StreamId { ms, seq }: StreamId) -> String {
-    format!("{ms}-{seq}")
+pub(super) fn format(StreamId { ms, seq }: StreamId) -> SmallVec<[u8; 48]> {
+    let mut digits = itoa::Buffer::new();
+    let mut text = SmallVec::<[u8; 48]>::from_slice(digits.format(ms).as_bytes());
+    text.push(b'-');
+    text.extend_from_slice(digits.format(seq).as_bytes());
+    text
 }

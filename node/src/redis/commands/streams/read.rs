@@ -131,7 +131,7 @@ pub(crate) fn resolve_last_ids(session: &Session, args: Args<'_>) -> OwnedArgs {
     let mut words: Vec<Cow<'_, [u8]>> = args.from(0).map(Cow::from).collect();
     for (key, at) in streams(args).filter(|(_, at)| args.at(*at) == b"$") {
         let metadata = session.engine.inspect(key, |view| view?.stream().map(StreamMetadata::of));
-        words[at] = id::format(metadata.unwrap_or_default().last_id).into_bytes().into();
+        words[at] = id::format(metadata.unwrap_or_default().last_id).into_vec().into();
     }
     OwnedArgs::of(&words)
 }

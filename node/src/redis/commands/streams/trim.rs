@@ -72,6 +72,9 @@ impl Trim {
 
     /// Removes the oldest entries, and returns their number.
     pub(super) fn apply(self, stream: &mut StreamWriter<'_, '_>) -> Result<usize, CommandError> {
+        if !self.may_remove() {
+            return Ok(0);
+        }
         Ok(stream.remove(|stream| stream.iter().take(self.removals(stream)).collect())?)
     }
 

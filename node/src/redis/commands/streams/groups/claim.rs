@@ -89,14 +89,14 @@ impl Claim {
             deliveries: self.deliveries.unwrap_or(before.saturating_add(u64::from(!self.lists_ids))),
         };
         match present {
-            Some(present) if !exists => {
-                writer.drop_pending(&[present])?;
+            Some(_) if !exists => {
+                writer.drop_pending(&[id])?;
                 return Ok(Outcome::Deleted);
             }
             Some(present) if now_ms.saturating_sub(present.delivered_ms) >= self.idle_ms_min => {
                 writer.redeliver(present.consumer, counted(present.deliveries))?;
             }
-            None if exists && self.is_forced => writer.deliver(counted(1))?,
+            None if exists && self.is_forced => writer.add_pending(counted(1))?,
             _ => return Ok(Outcome::Skipped),
         }
         Ok(Outcome::Claimed)

@@ -1,8 +1,7 @@
 //! `XPENDING` and `XACK`.
 
-use std::collections::BTreeSet;
-
 use rumour_crdt::StreamId;
+use smallvec::SmallVec;
 
 use super::{group_of, no_key_or_group, write_number};
 use crate::groups::{ConsumerId, Group, Pending};
@@ -15,11 +14,10 @@ pub(crate) fn xack(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let acknowledged = session.engine.write(args.at(1), |key| {
         key.change_group(args.at(2), |writer| {
             // Redis checks the group before the IDs.
-            let ids = args.from(3).map(id::parse).collect::<Result<BTreeSet<_>, _>>()?;
-            let group = writer.group();
-            let pending = Vec::from_iter(ids.into_iter().filter_map(|id| group.pending_entry(id)));
-            writer.drop_pending(&pending)?;
-            Ok::<_, CommandError>(pending.len())
+            let mut ids = args.from(3).map(id::parse).collect::<Result<SmallVec<[_; 16]>, _>>()?;
+            ids.sort_unstable();
+            ids.dedup();
+            Ok::<_, CommandError>(writer.drop_pending(&ids)?)
         })
     })??;
     reply.count(acknowledged.unwrap_or(0));

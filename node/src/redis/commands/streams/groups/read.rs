@@ -21,6 +21,8 @@ use crate::redis::session::Session;
 
 /// The size of a reply after which it gets no further entry. A reply that overflows could not be taken back.
 const REPLY_BYTES_LIMIT: usize = 24 * 1024 * 1024;
+/// The room for which a reply's buffer is allocated at first.
+const REPLY_BYTES_USUAL: usize = 1024;
 /// The most that the protocol adds to an entry, and to each of its words.
 const FRAMING_BYTES: usize = 64;
 const WORD_FRAMING_BYTES: usize = 16;
@@ -63,7 +65,7 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
         exists.then_some(()).ok_or_else(|| missing(key))?;
         parse_start(start)?;
     }
-    let (mut parts, mut served) = (BytesMut::new(), 0);
+    let (mut parts, mut served) = (BytesMut::with_capacity(REPLY_BYTES_USUAL), 0);
     for (key, start) in options.streams(args) {
         let before = parts.len();
         let mut part = Part {
@@ -140,12 +142,18 @@ impl Part<'_> {
         let counters = Counters::of(stream);
         let delivered = Vec::from_iter(entries.into_iter().map(|entry| Position::of(stream, entry)));
         let (consumer, delivered_ms) = (ConsumerId::of(reader.consumer), writer.now_ms());
+        // Entries are pending already only after `SETID` or a merge. One search usually rules that out for all.
+        let may_be_pending = delivered.first().is_some_and(|it| writer.group().has_delivery_from(it.id))
+            || delivered.windows(2).any(|pair| pair[0].id == pair[1].id);
         for &position in &delivered {
             let id = position.id;
             writer.cursor.entries_read = counters.read_after(&writer.cursor, id);
             writer.cursor.advance(position);
-            if reader.acknowledges {
-                writer.deliver(Pending { id, consumer, delivered_ms, deliveries: 1 })?;
+            let pending = Pending { id, consumer, delivered_ms, deliveries: 1 };
+            match (reader.acknowledges, may_be_pending) {
+                (true, true) => writer.deliver(pending)?,
+                (true, false) => writer.add_pending(pending)?,
+                (false, _) => {}
             }
         }
         if is_exhausted {

@@ -1,6 +1,6 @@
 //! Changes to the [consumer groups](crate::groups) of a stream.
 
-use rumour_crdt::{Selection, Stream, StreamId, ValueType, varint};
+use rumour_crdt::{Element, Selection, Stream, StreamId, ValueType, varint};
 
 use super::elements::Projection;
 use super::{Writer, check_name};
@@ -34,7 +34,7 @@ impl<'a> Writer<'a> {
         let Some((group, cursor)) = self.stored_stream().and_then(|stream| Group::open(stream, name)) else {
             return Ok(None);
         };
-        let (names, before) = (Names::of(name), cursor.clone());
+        let names = Names::of(name);
         let settlement = group.has_rivals().then(|| Settlement::of(&group, names));
         let mut writer = GroupWriter { key: self, names, cursor, has_changed: settlement.is_some() };
         if let Some(Settlement { obsolete, unassigned }) = settlement {
@@ -42,7 +42,7 @@ impl<'a> Writer<'a> {
             unassigned.iter().try_for_each(|it| writer.put(&names.assignment(it.consumer, it.id), b""))?;
         }
         let result = change(&mut writer);
-        if writer.has_changed || writer.cursor != before {
+        if writer.has_changed || writer.cursor.has_changed() {
             writer.finish(name)?;
         }
         result.map(Some)
@@ -75,7 +75,7 @@ impl<'a> Writer<'a> {
         let mut next = Vec::new();
         varint::put(&mut next, generation.max(group.first_generation()).saturating_add(GENERATION_STEP));
         let all = PARTS.into_iter().flat_map(|part| group.elements(part)).chain([cursor]).collect();
-        self.remove_group_elements(all)?;
+        self.remove_selected(all)?;
         let marker = Names::of(name).generation();
         self.elements_unchecked(Projection::VALUES)?.put_position(|_, _| &marker[..], &next);
         Ok(true)
@@ -87,7 +87,7 @@ impl<'a> Writer<'a> {
             let Some((group, cursor)) = Group::open(source, name) else { continue };
             self.create_group(name, cursor.for_copy(source), |copy| {
                 group.consumers().into_iter().try_for_each(|consumer| copy.put_consumer(consumer))?;
-                group.pending(StreamId::MIN).try_for_each(|pending| copy.deliver(pending))
+                group.pending(StreamId::MIN).try_for_each(|pending| copy.add_pending(pending))
             })?;
         }
         Ok(())
@@ -102,11 +102,6 @@ impl<'a> Writer<'a> {
             Err(CacheError::KeyFull { bytes, limit }) if bytes - limit <= RESERVE_BYTES => Ok(()),
             checked => checked,
         }
-    }
-
-    fn remove_group_elements(&mut self, selection: Selection) -> Result<(), CacheError> {
-        let len = self.stored_stream().map_or(0, Stream::len) + selection.len();
-        self.remove_selected(selection, len).map(drop)
     }
 }
 
@@ -158,17 +153,21 @@ impl GroupWriter<'_, '_> {
     /// Removes a consumer, and returns the number of its pending entries, which are dropped.
     pub(crate) fn remove_consumer(&mut self, consumer: ConsumerId) -> Result<usize, CacheError> {
         let group = self.group();
-        let pending = Vec::from_iter(group.pending_of(consumer, StreamId::MIN));
+        let pending = Vec::from_iter(group.pending_of(consumer, StreamId::MIN).map(|it| it.id));
         let record = group.stream.group_element(&self.names.of_consumer(Part::Consumer, consumer));
         let record = Selection::from_iter(record);
         self.remove(record)?;
-        self.drop_pending(&pending).map(|()| pending.len())
+        self.drop_pending(&pending)
     }
 
     /// Makes an entry pending as if for the first time.
     pub(crate) fn deliver(&mut self, pending: Pending) -> Result<(), CacheError> {
-        let earlier = self.group().pending_entry(pending.id);
-        self.drop_pending(earlier.as_slice())?;
+        self.drop_pending(&[pending.id])?;
+        self.add_pending(pending)
+    }
+
+    /// Like [`deliver`](Self::deliver), for an entry that is known not to be pending.
+    pub(crate) fn add_pending(&mut self, pending: Pending) -> Result<(), CacheError> {
         self.put(&self.names.of_entry(Part::Delivery, pending.id), &pending.encode())?;
         self.put(&self.names.assignment(pending.consumer, pending.id), b"")
     }
@@ -186,21 +185,24 @@ impl GroupWriter<'_, '_> {
         self.put(&self.names.assignment(pending.consumer, pending.id), b"")
     }
 
-    /// Removes pending entries, none of which may be listed twice.
-    pub(crate) fn drop_pending(&mut self, pending: &[Pending]) -> Result<(), CacheError> {
-        if pending.is_empty() {
-            return Ok(());
-        }
+    /// Removes the pending entries with these IDs, none of which may be listed twice. Returns their number.
+    pub(crate) fn drop_pending(&mut self, ids: &[StreamId]) -> Result<usize, CacheError> {
         let (stream, names) = (self.group().stream, self.names);
-        let all_names = pending.iter().flat_map(|Pending { id, consumer, .. }| {
-            [
-                names.of_entry(Part::Delivery, *id),
-                names.of_entry(Part::Claim, *id),
-                names.assignment(*consumer, *id),
-            ]
-        });
-        let selection = all_names.filter_map(|name| stream.group_element(&name)).collect();
-        self.remove(selection)
+        let (mut selection, mut count) = (Selection::default(), 0);
+        for &id in ids {
+            let Some(delivery) = stream.group_element(&names.of_entry(Part::Delivery, id)) else { continue };
+            let claim = stream.group_element(&names.of_entry(Part::Claim, id));
+            let latest = claim.unwrap_or(delivery);
+            // A selection needs only the name. The stamp sets the order of the removals.
+            let name = names.assignment(Pending::decode(id, latest.value).consumer, id);
+            selection.push(delivery);
+            selection.push(Element { name: &name, ..latest });
+            if let Some(claim) = claim {
+                selection.push(claim);
+            }
+            count += 1;
+        }
+        self.remove(selection).map(|()| count)
     }
 
     fn put(&mut self, name: &[u8], value: &[u8]) -> Result<(), CacheError> {
@@ -211,7 +213,7 @@ impl GroupWriter<'_, '_> {
 
     fn remove(&mut self, selection: Selection) -> Result<(), CacheError> {
         self.has_changed |= !selection.is_empty();
-        self.key.remove_group_elements(selection)
+        self.key.remove_selected(selection).map(drop)
     }
 
     /// Puts the cursor. It comes last, because its stamp says which changes it knows.
@@ -220,3 +222,6 @@ impl GroupWriter<'_, '_> {
         self.put(&Names::cursor(name), &encoded)
     }
 }
+
+#[cfg(test)]
+mod tests;
