@@ -1,23 +1,23 @@
 #!/usr/bin/env python3
-"""Measures how many random mutants the swarm finds.
+"""Measures how many random mutants the unit tests and the swarm find.
 
-Draws a sample from the mutants that cargo-mutants lists, compiles all of them into one simulator, and runs `swarm` with one mutant
-switched on at a time. Missed mutants do not fail the script, because some of them cannot change behaviour.
+Draws a sample from the mutants that cargo-mutants lists, and compiles all of them into one build of the unit tests and the simulator.
+Both then run with one mutant switched on at a time. Missed mutants do not fail the script, because some cannot change behaviour.
 """
 
 import argparse
 import json
-import os
 import random
 import re
-import resource
-import signal
 import subprocess
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from typing import Any
+
+from runs import PROCESSORS, REPOSITORY, Run, check_out, output, run, simulate
 
 CARGO_MUTANTS_VERSION = "27.1.0"
 # The code that is mutated. Results are comparable only while this list stays the same.
@@ -37,12 +37,16 @@ FILES = {
         "node/src/runtime/sweeper.rs",
     ],
     "membership": ["node/src/cluster/{membership,configuration,agreement}/**", "node/src/runtime/{members.rs,configuration/**}"],
+    "routing": ["node/src/services/routing/{primaries,receipts}/**"],
 }
-TEST_FILES = ["**/tests.rs", "**/tests/**"]
+TEST_FILES = ["**/*tests.rs", "**/tests/**", "**/testing.rs", "**/fuzzing.rs"]
+# The libraries whose unit tests run.
+LIBRARIES = ["rumour_crdt", "rumour"]
 SWITCH = "RUMOUR_MUTANT"
 # A run that needs more than this has an endless loop: the longest seeds need less than half of it.
 HANG_CPU_S = 90
-MEMORY_BYTES_LIMIT = 6 << 30
+# The CPU time for a library's unit tests without a mutant.
+TESTS_CPU_S_LIMIT = 900
 
 
 @dataclass(frozen=True)
@@ -65,16 +69,12 @@ class Region:
     mutants: list[Mutant]
 
 
-def output(*command: str, cwd: Path) -> str:
-    return subprocess.run(command, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
+@dataclass(frozen=True)
+class Programs:
+    """The built simulator, and each program of unit tests with the folder of its crate."""
 
-
-def check_out(repository: Path, commit: str, copy: Path) -> None:
-    commit = output("git", "rev-parse", commit, cwd=repository).strip()
-    output("git", "worktree", "prune", cwd=repository)
-    if not copy.is_dir():
-        output("git", "worktree", "add", "--quiet", "--detach", str(copy), cwd=repository)
-    output("git", "checkout", "--quiet", "--force", "--detach", commit, cwd=copy)
+    simulator: Path
+    tests: dict[Path, Path]
 
 
 def parse_mutant(listed: dict[str, Any], copy: Path) -> Mutant:
@@ -145,91 +145,126 @@ def spans_of(message: dict[str, Any]) -> list[tuple[str, int]]:
     return places + [place for child in message["children"] for place in spans_of(child)]
 
 
-def build(copy: Path, regions: list[Region]) -> set[Mutant]:
-    """Builds the simulator, and returns the mutants that prevent that."""
-    command = ["cargo", "build", "--profile", "quick", "--locked", "-p", "rumour-sim", "--message-format=json", "--target-dir=target"]
+def build(copy: Path, regions: list[Region]) -> Programs | set[Mutant]:
+    """Builds the programs, or returns the mutants that prevent that."""
+    # The target `simulator` brings the simulator's binary into the same build, so that each dependency is compiled once.
+    targets = ["-p", "rumour-crdt", "-p", "rumour", "-p", "rumour-sim", "--lib", "--test", "simulator"]
+    command = ["cargo", "test", "--no-run", "--profile", "quick", "--locked", *targets, "--message-format=json", "--target-dir=target"]
     built = subprocess.run(command, cwd=copy, check=False, stdout=subprocess.PIPE, text=True)
-    messages = [json.loads(line).get("message") for line in built.stdout.splitlines()]
-    errors = [message for message in messages if message and message["level"] == "error"]
+    events = [json.loads(line) for line in built.stdout.splitlines()]
+    if built.returncode == 0:
+        programs = {(event["target"]["name"], event["profile"]["test"]): event for event in events if event.get("executable")}
+        tests = [programs[library, True] for library in LIBRARIES]
+        simulator = Path(programs["rumour-sim", False]["executable"])
+        return Programs(simulator, {Path(test["executable"]): Path(test["manifest_path"]).parent for test in tests})
+    errors = [event["message"] for event in events if "message" in event and event["message"]["level"] == "error"]
     broken: set[Mutant] = set()
     for error in errors:
         # The region of a single mutant precedes that of its function.
         blamed = (region.mutants for file, line in spans_of(error) for region in regions if region.file == file and line in region.lines)
         broken.update(next(blamed, []))
-    if built.returncode != 0 and not broken:
+    if not broken:
         raise SystemExit("".join(error["rendered"] for error in errors) + "the build failed, and no mutant is the cause")
     return broken
 
 
-def compile_sample(copy: Path, drawn: list[dict[str, Any]], size: int) -> list[Mutant]:
+def compile_sample(copy: Path, drawn: list[dict[str, Any]], size: int) -> tuple[list[Mutant], Programs]:
     """Returns the first `size` drawn mutants that compile. Spare ones are compiled too, which saves builds."""
     candidates = [parse_mutant(listed, copy) for listed in drawn[: 2 * size + 10]]
-    while broken := build(copy, plant(copy, candidates)):
-        candidates = [mutant for mutant in candidates if mutant not in broken]
-        print(*(f"does not compile: {name}" for name in sorted(mutant.name for mutant in broken)), sep="\n", flush=True)
-    return candidates[:size]
+    while isinstance(built := build(copy, plant(copy, candidates)), set):
+        candidates = [mutant for mutant in candidates if mutant not in built]
+        print(*(f"does not compile: {name}" for name in sorted(mutant.name for mutant in built)), sep="\n", flush=True)
+    return candidates[:size], built
 
 
-def run_seed(copy: Path, mutant: str, seed: int, cpu_s_limit: float) -> tuple[str | None, float]:
-    """Runs one seed of the swarm. Returns its first violation, if any, and the CPU time that it used."""
+class UnitTests:
+    """Runs the tests that need no other program. They must pass without a mutant."""
 
-    def set_limits() -> None:
-        resource.setrlimit(resource.RLIMIT_CPU, (max(1, round(cpu_s_limit)), resource.RLIM_INFINITY))
-        resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_LIMIT, MEMORY_BYTES_LIMIT))
-        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    def __init__(self, programs: Programs) -> None:
+        self.folders = programs.tests
+        self.cpu_s_limits: dict[Path, float] = {}
+        for program in self.folders:
+            control = self.run(program, "", TESTS_CPU_S_LIMIT)
+            if control.code != 0:
+                raise SystemExit(f"{control.printed}\n{program} fails without a mutant")
+            self.cpu_s_limits[program] = 3 * control.cpu_s + 10
 
-    # Only CPU time counts, so that other load on the machine does not change the result.
-    command = [str(copy / "target/quick/rumour-sim"), "run", "swarm", f"--seed={seed}", "--wall-budget-s=3600"]
-    before = os.times()
-    run = subprocess.run(command, env=os.environ | {SWITCH: mutant}, preexec_fn=set_limits, check=False, capture_output=True, text=True)
-    after = os.times()
-    cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
-    if run.returncode == 0:
-        return None, cpu_s
-    if run.returncode == -signal.SIGXCPU:
-        return "the run does not end" if cpu_s_limit >= HANG_CPU_S else None, max(cpu_s, cpu_s_limit)
-    violation = re.search(r"^violation: (.*)", run.stderr, re.MULTILINE)
-    return violation[1] if violation else f"exit code {run.returncode}: {run.stderr.strip()}", cpu_s
+    def run(self, program: Path, mutant: str, cpu_s_limit: float) -> Run:
+        # RUSTC_BOOTSTRAP allows the unstable option.
+        variables = {SWITCH: mutant, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(self.folders[program])}
+        return run([str(program), "--test-threads=1", "-Zunstable-options", "--fail-fast"], variables, cpu_s_limit, self.folders[program])
+
+    def hunt(self, mutant: Mutant) -> str | None:
+        """Returns the test that fails, crashes or does not end."""
+        for program, cpu_s_limit in self.cpu_s_limits.items():
+            tested = self.run(program, mutant.name, cpu_s_limit)
+            if tested.code != 0:
+                started: list[str] = re.findall(r"^test (\S+) .*?\.\.\. ", tested.printed, re.MULTILINE)
+                return f"found by {started[-1]}" if started else f"found: {tested.describe()}"
+        return None
 
 
-def hunt(copy: Path, mutant: Mutant, cpu_s_limit: float, clean_seeds: set[int]) -> bool:
-    """Runs seeds from 0 until one finds the mutant or the time is used up, and prints the result."""
-    used_s = 0.0
-    for seed in count():
-        violation, cpu_s = run_seed(copy, mutant.name, seed, min(cpu_s_limit - used_s, HANG_CPU_S))
-        used_s += cpu_s
-        if violation or used_s >= cpu_s_limit:
-            break
-    if violation and seed not in clean_seeds:
-        if false_alarm := run_seed(copy, "", seed, HANG_CPU_S)[0]:
-            raise SystemExit(f"seed {seed} fails without a mutant: {false_alarm}")
-        clean_seeds.add(seed)
-    result = f"found after {used_s:.0f} s by seed {seed}: {violation[:200]}" if violation else f"missed in {seed} seeds"
-    print(f"{mutant.name}\n    {result}", flush=True)
-    return violation is not None
+class Swarm:
+    """Runs seeds from 0 until one finds a mutant or its time is used up."""
+
+    def __init__(self, simulator: Path, cpu_s_limit: float) -> None:
+        self.simulator = simulator
+        self.cpu_s_limit = cpu_s_limit
+        self.controls: dict[int, Run] = {}
+
+    def run(self, mutant: str, seed: int, cpu_s_limit: float) -> Run:
+        return simulate(self.simulator, "swarm", seed, {SWITCH: mutant}, cpu_s_limit)
+
+    def hunt(self, mutant: Mutant) -> str | None:
+        used_s = 0.0
+        for seed in count():
+            left_s = self.cpu_s_limit - used_s
+            if left_s <= 0:
+                break
+            simulated = self.run(mutant.name, seed, min(left_s, HANG_CPU_S))
+            used_s += simulated.cpu_s
+            if simulated.is_cut_short and left_s < HANG_CPU_S:
+                break
+            if simulated.code != 0 and self.passes_without_mutant(seed):
+                return f"found after {used_s:.0f} s by seed {seed}: {simulated.describe()}"
+        return None
+
+    def passes_without_mutant(self, seed: int) -> bool:
+        if seed not in self.controls:
+            self.controls[seed] = self.run("", seed, HANG_CPU_S)
+            if self.controls[seed].code != 0:
+                print(f"seed {seed} fails without a mutant, and does not count: {self.controls[seed].describe()}", flush=True)
+        return self.controls[seed].code == 0
 
 
 def main() -> None:
-    repository = Path(__file__).resolve().parents[2]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("count", type=int, help="the number of mutants")
-    parser.add_argument("--seconds", type=float, default=120, help="CPU time for each mutant (default 120)")
+    parser.add_argument("--seconds", type=float, default=120, help="the swarm's CPU time for each mutant (default 120)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="repeats an earlier draw at the same commit")
     parser.add_argument("--exclude", type=Path, metavar="FILE", help="the output of an earlier run, whose mutants are not drawn again")
     parser.add_argument("--commit", default="HEAD", help="the commit to mutate (default HEAD)")
-    parser.add_argument("--copy", type=Path, default=repository / "target/mutants", help="the worktree to build in; it is overwritten")
+    parser.add_argument("--copy", type=Path, default=REPOSITORY / "target/mutants", help="the worktree to build in; it is overwritten")
     arguments = parser.parse_args()
 
     copy = arguments.copy.resolve()
-    check_out(repository, arguments.commit, copy)
+    check_out(arguments.commit, copy)
     excluded = set(map(without_position, arguments.exclude.read_text().splitlines())) if arguments.exclude else set()
     drawn = [listed for listed in list_mutants(copy) if without_position(listed["name"]) not in excluded]
     random.Random(arguments.seed).shuffle(drawn)
     print(f"drawing {arguments.count} of {len(drawn)} mutants with --seed {arguments.seed}", flush=True)
-    sample = compile_sample(copy, drawn, arguments.count)
-    clean_seeds: set[int] = set()
-    found = sum(hunt(copy, mutant, arguments.seconds, clean_seeds) for mutant in sample)
-    print(f"{found} of {len(sample)} found")
+    sample, programs = compile_sample(copy, drawn, arguments.count)
+    tests, swarm = UnitTests(programs), Swarm(programs.simulator, arguments.seconds)
+
+    found = by_tests = by_swarm = 0
+    with ThreadPoolExecutor(PROCESSORS) as pool:
+        for mutant, tested, simulated in pool.map(lambda mutant: (mutant, tests.hunt(mutant), swarm.hunt(mutant)), sample):
+            lines = [f"unit tests: {tested or 'missed'}", f"swarm: {simulated or 'missed'}"] if tested or simulated else ["missed by both"]
+            print(mutant.name, *lines, sep="\n    ", flush=True)
+            found += bool(tested or simulated)
+            by_tests += bool(tested)
+            by_swarm += bool(simulated)
+    print(f"{found} of {len(sample)} found: {by_tests} by the unit tests, and {by_swarm} by the swarm")
 
 
 if __name__ == "__main__":
