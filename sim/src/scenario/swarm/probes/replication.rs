@@ -129,16 +129,21 @@ pub(super) async fn probe_read_repair(stage: &mut Stage) -> Checked {
 pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
     const REPORTED: &str = "a node reports what a silent peer lacks";
     const LAG_RESOLUTION_MS: u64 = 400;
+    /// Enough prompt answers to halve the estimate of an owner's delay.
+    const WARM_UP_READS: usize = 70;
     let [writer, silent] = stage.pick();
-    let (meter, began) = (stage.cluster.meter(), Instant::now());
     let keys: Vec<String> = (0..3).map(|_| stage.key_of("owed", &[silent])).collect::<Result<_, _>>()?;
+    // An answer is late by the owner's usual delay, which is twice as long after a probe that invalidated.
+    let all = stage.cache(writer)?.with(Consistency::All);
+    for _ in 0..WARM_UP_READS {
+        all.get_many(&keys[1..]).await?;
+    }
+    let (meter, began) = (stage.cluster.meter(), Instant::now());
     stage.cluster.stall(silent);
     let (cache, mut written) = (stage.cache(writer)?, Vec::new());
     let owed = stage.write(writer, keys[0].clone(), 100)?;
-    // An answer is late after three times the estimate of its delay, which exceeds the delay by up to a fifth.
-    let late_trips = if stage.has_slowed_reads { 8 } else { 4 };
     // A full node waits a while for every owner if a copy may be stale.
-    let bound = stage.trips(late_trips + 2) + Duration::from_millis(if stage.is_full() { 350 } else { 40 });
+    let bound = stage.trips(6) + Duration::from_millis(if stage.is_full() { 350 } else { 40 });
     for key in &keys[1..] {
         let (began, quorum) = (Instant::now(), cache.with(Consistency::Quorum));
         quorum.set(key.clone(), key.clone()).await?;

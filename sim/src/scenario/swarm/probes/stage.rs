@@ -39,8 +39,6 @@ pub(super) struct Stage {
     pub(super) has_had_faults: bool,
     /// Whether an earlier probe has sent routed commands.
     pub(super) has_routed: bool,
-    /// Whether an earlier probe has read between invalidations, which doubles an owner's usual delay.
-    pub(super) has_slowed_reads: bool,
     names: u64,
 }
 
@@ -108,15 +106,7 @@ impl Stage {
         for node in 0..cluster.len() {
             cluster.limit_memory(node, MemoryLimit { bytes: setup.memory_bytes, policy: setup.policy });
         }
-        Self {
-            cluster,
-            rng,
-            setup,
-            has_had_faults: false,
-            has_routed: false,
-            has_slowed_reads: false,
-            names: 0,
-        }
+        Self { cluster, rng, setup, has_had_faults: false, has_routed: false, names: 0 }
     }
 
     pub(super) async fn found(&self) -> Checked {
