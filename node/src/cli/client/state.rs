@@ -15,6 +15,7 @@ pub(super) enum Setting {
     Name,
     ReadConsistency,
     WriteConsistency,
+    Route,
 }
 
 /// The effect of a successful command on its connection.
@@ -58,6 +59,7 @@ impl Effect {
             (b"client", [what, _]) if what.eq_ignore_ascii_case(b"setname") => set(Setting::Name),
             (b"hello", [version, options @ ..]) => Self::Set(hello(version, options)),
             (b"rumour.consistency", [_, ..]) => Self::Set(args.chunks(2).map(consistency).collect()),
+            (b"rumour.route", [_]) => set(Setting::Route),
             (b"reset", _) => Self::Reset,
             (b"multi", _) => Self::Multi,
             (b"exec", _) => Self::Exec,
@@ -205,6 +207,17 @@ mod tests {
             [&["AUTH app pw", "HELLO 3", "SELECT 2", "CLIENT SETNAME n"][..], &levels].concat()
         );
         assert!(setup(&after(&[("SELECT 1", "+OK"), ("RESET", "+RESET")])).is_empty());
+    }
+
+    #[test]
+    fn latest_chosen_route_is_restored() {
+        let state = after(&[
+            ("RUMOUR.ROUTE LOCAL", "+OK"),
+            ("rumour.route all", "+OK"),
+            ("RUMOUR.ROUTE some", "-ERR"),
+            ("RUMOUR.ROUTE", "+all"),
+        ]);
+        assert_eq!(setup(&state), ["rumour.route all"]);
     }
 
     #[test]
