@@ -177,6 +177,13 @@ fn scripts_do_not_affect_later_scripts() {
 }
 
 #[test]
+fn each_json_instance_has_its_own_settings() {
+    let source = "cjson.encode_number_precision(1) local first = cjson.new() first.encode_number_precision(2) \
+        return {cjson.encode(1/3), first.encode(1/3), first.new().encode(1/8), first.decode('[7]')[1]}";
+    assert_eq!(Fixture::new(0).eval(source).unwrap(), "*4 $3 0.3 $4 0.33 $5 0.125 :7");
+}
+
+#[test]
 fn random_numbers_depend_on_the_seed_and_differ_between_runs() {
     let draw_twice = |seed| {
         let mut lua = Fixture::new(seed);

@@ -4,8 +4,10 @@ mod decode;
 mod encode;
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use mlua::{IntoLua, Value};
+use mlua::{IntoLua, Lua, Value};
+use parking_lot::Mutex;
 
 use super::{Library, with_state};
 use crate::redis::scripting::values::{Arguments, DEPTH_LIMIT, LUA_DIGITS};
@@ -47,6 +49,28 @@ impl Default for Settings {
     }
 }
 
+/// A copy of the library, with its own settings.
+#[derive(Clone)]
+enum Instance {
+    /// The global `cjson`, whose settings are reset for each script.
+    Global,
+    /// A result of `cjson.new`.
+    Created(Arc<Mutex<Settings>>),
+}
+
+impl Instance {
+    fn with_settings<T>(&self, lua: &Lua, access: impl FnOnce(&mut Settings) -> T) -> T {
+        match self {
+            Self::Global => with_state(lua, |state| access(&mut state.json)),
+            Self::Created(settings) => access(&mut settings.lock()),
+        }
+    }
+
+    fn settings(&self, lua: &Lua) -> Settings {
+        self.with_settings(lua, |settings| *settings)
+    }
+}
+
 type Field = fn(&mut Settings) -> &mut i64;
 
 /// A parameter of a function that changes settings.
@@ -77,28 +101,37 @@ const fn on_or_off(field: Field) -> Parameter {
 }
 
 pub(super) fn install(cjson: &Library<'_>) -> mlua::Result<()> {
+    install_instance(cjson, &Instance::Global)
+}
+
+fn install_instance(cjson: &Library<'_>, instance: &Instance) -> mlua::Result<()> {
     cjson.table.set("null", Value::NULL)?;
     cjson.table.set("_NAME", "cjson")?;
     cjson.table.set("_VERSION", "2.1.0")?;
-    cjson.add("encode", |args, budget| {
-        let text = encode::encode(only_argument(args)?, with_state(args.lua, |state| state.json), budget)?;
+    let (encoder, decoder, shared_budget) = (instance.clone(), instance.clone(), Arc::clone(cjson.budget));
+    cjson.add("encode", move |args, budget| {
+        let text = encode::encode(only_argument(args)?, encoder.settings(args.lua), budget)?;
         args.lua.create_string(text)
     })?;
-    cjson.add("decode", |args, budget| {
+    cjson.add("decode", move |args, budget| {
         only_argument(args)?;
-        decode::decode(
-            args.lua,
-            &args.string(0)?.as_bytes(),
-            with_state(args.lua, |state| state.json),
-            budget,
-        )
+        decode::decode(args.lua, &args.string(0)?.as_bytes(), decoder.settings(args.lua), budget)
+    })?;
+    cjson.add("new", move |args, _| {
+        let created = Library { lua: args.lua, table: args.lua.create_table()?, budget: &shared_budget };
+        install_instance(&created, &Instance::Created(Arc::default()))?;
+        Ok(created.table)
     })?;
     for (name, parameters) in SETTERS {
+        let instance = instance.clone();
         cjson.add(name, move |args, _| {
             if args.values.len() > parameters.len() {
                 return Err(args.invalid(parameters.len(), "found too many arguments"));
             }
-            let values = parameters.iter().enumerate().map(|(index, parameter)| parameter.apply(args, index));
+            let values = parameters
+                .iter()
+                .enumerate()
+                .map(|(index, parameter)| parameter.apply(&instance, args, index));
             values.collect::<mlua::Result<mlua::MultiValue>>()
         })?;
     }
@@ -107,11 +140,11 @@ pub(super) fn install(cjson: &Library<'_>) -> mlua::Result<()> {
 
 impl Parameter {
     /// Changes the setting if the argument at `index` is present, and returns the value of the setting.
-    fn apply(&self, args: &Arguments<'_>, index: usize) -> mlua::Result<Value> {
+    fn apply(&self, instance: &Instance, args: &Arguments<'_>, index: usize) -> mlua::Result<Value> {
         let new = args.optional(index).map(|value| self.parse(args, index, value)).transpose()?;
         let (Self::Switch(field, _) | Self::Integer(field, _)) = self;
-        let current = with_state(args.lua, |state| {
-            let setting = field(&mut state.json);
+        let current = instance.with_settings(args.lua, |settings| {
+            let setting = field(settings);
             *setting = new.unwrap_or(*setting);
             *setting
         });
