@@ -1,6 +1,7 @@
 //! Compares the sorted set commands with a real Redis.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use crate::shared::effort;
 use crate::support::beside::Beside;
@@ -205,6 +206,25 @@ fn ranks_come_with_scores_when_asked_for() {
             assert_eq!(client.say(request), expected, "{request} in version {protocol}");
         }
     }
+}
+
+#[test]
+fn zlexcount_takes_no_longer_for_a_wide_range() {
+    let (_door, mut client) = Door::with_client();
+    for part in 0..10 {
+        let members = Vec::from_iter((0..5_000).map(|at| format!("0 {part}:{at:04}")));
+        assert_eq!(client.say(&format!("ZADD k {}", members.join(" "))).number(), Some(5_000));
+    }
+    // The fastest of many attempts does not depend on the machine's load.
+    let [narrow, wide] = [("[0:0000 [0:0000", 1), ("(0:0000 +", 49_999)].map(|(range, count)| {
+        let times = (0..50).map(|_| {
+            let began = Instant::now();
+            assert_eq!(client.say(&format!("ZLEXCOUNT k {range}")).number(), Some(count));
+            began.elapsed()
+        });
+        times.min().unwrap()
+    });
+    assert!(wide < 10 * narrow, "{wide:?} against {narrow:?}");
 }
 
 /// Tries every pair of bounds, including empty ranges and invalid bounds.

@@ -1,7 +1,6 @@
 //! The complexities that several commands share in `COMMAND DOCS`. They cover the work on one node and leave out the network.
 //!
-//! A collection is split into blocks of a few hundred elements (`rumour_crdt::Fields`). Binary search finds the block for a name or a
-//! score, which gives the `log N` terms. Finding a position sums the sizes of the blocks, which gives `N/256` and `N/512`.
+//! A large collection is a B+ tree (`rumour_crdt::Fields`). Finding a name, a score or a position gives the `log N` terms.
 
 pub(super) const CONSTANT: &str = "O(1)";
 pub(super) const BY_SUBCOMMAND: &str = "See the subcommands.";
@@ -19,19 +18,17 @@ pub(super) const ELEMENTS: &str = "O(M log N) for M requested elements in a coll
 pub(super) const COLLECTION: &str = "O(N) for a collection of N elements.";
 pub(super) const SCAN: &str = "O(C + log N) per call, for COUNT C and a collection of N elements.";
 pub(super) const RANDOM: &str =
-    "O(M * N/256) for M of N elements. O(N) if M exceeds 1000 or hash fields have an expiry.";
+    "O(M log N) for M of N elements. O(N) if M exceeds 1000 or hash fields have an expiry.";
 pub(super) const UNION: &str = "O(N log N) for N members in all inputs together.";
 pub(super) const INTERSECTION: &str =
     "O(K * M log N) for K inputs, of which the smallest has M members and the largest N.";
 pub(super) const DIFFERENCE: &str =
     "O(K * M log N) for K inputs, of which the first has M members and the largest N.";
-pub(super) const RANK: &str = "O(log N + N/512) for N members: the sizes of the index blocks are summed.";
-pub(super) const RANGE: &str = "O(log N + M) for M of N members, plus O(N/512) to seek to a rank or offset.";
-pub(super) const NAME_RANGE: &str = "O(log N + M) for M members counted, skipped or returned, out of N.";
+pub(super) const RANK: &str = "O(log N) for N members.";
+pub(super) const RANGE: &str = "O(log N + M) for M of N members.";
+pub(super) const NAME_RANGE: &str = "O(log N + M) for M members skipped or returned, out of N.";
 pub(super) const REMOVE_RANGE: &str = "O(M log N) for M of N members removed.";
-pub(super) const STORE_RANGE: &str =
-    "O(log N + M log M) for M of N members, plus O(N/512) to seek to a rank or offset.";
-pub(super) const REMOVE_RANKS: &str = "O(M log N + N/512) for M of N members removed.";
+pub(super) const STORE_RANGE: &str = "O(log N + M log M) for M of N members.";
 pub(super) const SLOT_KEYS: &str = "O(N) for N keys in the slot.";
 pub(super) const SLOTS: &str = "O(S * R) for the S = 16384 slots with R replicas each.";
 pub(super) const USERS: &str = "O(R) for R rules of all users together.";

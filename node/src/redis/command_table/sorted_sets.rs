@@ -93,7 +93,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .run(union_inter_diff::zinterstore),
     Command::new("zlexcount", 4, READONLY | FAST, SORTED_SET)
-        .doc(GROUP, "2.8.9", cost::NAME_RANGE, "Counts the members between two names.")
+        .doc(GROUP, "2.8.9", cost::RANK, "Counts the members between two names.")
         .keys(Keys::ONE)
         .run(range::zlexcount),
     Command::new("zmpop", -4, WRITE | MOVABLE_KEYS, SORTED_SET)
@@ -154,7 +154,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .run(remove::zremrangebylex),
     Command::new("zremrangebyrank", 4, WRITE, SORTED_SET)
-        .doc(GROUP, "2.0.0", cost::REMOVE_RANKS, "Removes the members between two ranks.")
+        .doc(GROUP, "2.0.0", cost::REMOVE_RANGE, "Removes the members between two ranks.")
         .keys(Keys::ONE)
         .run(remove::zremrangebyrank),
     Command::new("zremrangebyscore", 4, WRITE, SORTED_SET)

@@ -97,8 +97,13 @@ impl<'a> Bounds<'a> {
 
     /// Returns the number of members in the range.
     pub(crate) fn count(self, fields: &Fields<Score>) -> usize {
+        let order = fields.index();
+        let has_one_score =
+            || ends(order.members()).is_none_or(|(low, high)| low.0.total_cmp(&high.0).is_eq());
         match self {
-            Self::Score(min, max) => fields.index().members_by_score(min, max).count(),
+            Self::Score(min, max) => order.members_by_score(min, max).count(),
+            // With several scores, names outside the bounds may lie within the range, so each must be checked.
+            Self::Name(min, max) if has_one_score() => order.members_by_name(min, max).count(),
             other => other.visit(fields, false, |members| members.count()),
         }
     }
