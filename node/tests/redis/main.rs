@@ -52,5 +52,6 @@ mod throttle;
 mod tracking;
 mod transactions;
 mod turns;
+mod unrouted_writes;
 mod unsupported;
 mod writes_in_doubt;

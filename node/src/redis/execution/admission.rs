@@ -4,7 +4,6 @@ use super::authorization::authorize;
 use super::executor::Executor;
 use super::strong;
 use super::unknown_command::{unknown_at_sentinel, unknown_command, unknown_subcommand};
-use crate::base::route::Route;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::{COMMANDS, SENTINEL_COMMANDS};
 use crate::redis::protocol::{Args, CommandError, CommandResult};
@@ -113,11 +112,9 @@ impl Executor {
     #[cold]
     pub(super) fn sends_away(&mut self, command: &Command) -> bool {
         let session = &mut self.session;
-        let is_routing =
-            session.route.map_or_else(|| session.engine.routes_any(), |route| route != Route::Local);
         session.closing |= session.engine.is_stopping()
             && session.server.has_sockets
-            && (is_routing || command.is_coordinated());
+            && (session.routes_any() || command.is_coordinated());
         session.closing
     }
 

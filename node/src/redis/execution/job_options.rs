@@ -16,6 +16,8 @@ pub(super) struct JobOptions {
     is_tracking: bool,
     skips_own: bool,
     script_limits: ScriptLimits,
+    /// Whether the client's latest `SELECT` has failed, so that `FLUSHDB` must be refused.
+    select_refused: bool,
 }
 
 impl JobOptions {
@@ -25,6 +27,7 @@ impl JobOptions {
             is_tracking: session.tracking.is_some(),
             skips_own: session.tracking.as_ref().is_some_and(|tracking| tracking.skips_own),
             script_limits: if may_run_script { session.script_limits() } else { ScriptLimits::default() },
+            select_refused: session.select_refused,
         };
         if options == Self::default() {
             return JobKind::Redis;
@@ -35,9 +38,11 @@ impl JobOptions {
     /// Applies the options of a job to the session that executes it. Returns `None` if they are malformed.
     pub(super) fn apply(kind: &JobKind, session: &mut Session) -> Option<()> {
         if let JobKind::RedisWith(encoded) = kind {
-            let Self { is_tracking, skips_own, script_limits } = codec::decode(encoded).ok()?;
+            let Self { is_tracking, skips_own, script_limits, select_refused } =
+                codec::decode(encoded).ok()?;
             session.key_log = is_tracking.then(|| Box::new(KeyLog::new(&mut session.engine, skips_own)));
             session.forwarded_limits = Some(script_limits);
+            session.select_refused = select_refused;
         }
         Some(())
     }

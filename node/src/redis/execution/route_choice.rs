@@ -12,7 +12,7 @@ use crate::redis::protocol::Args;
 use crate::redis::session::Session;
 
 /// Returns the slot whose primary must execute a request, or `None` if this node executes it. Scripts without
-/// keys go to the primary of slot 0.
+/// keys, and flushes, go to the primary of slot 0.
 pub(super) fn routed_slot(
     session: &Session,
     transaction: &TransactionState,
@@ -27,13 +27,14 @@ pub(super) fn routed_slot(
     if command.has(flag::CALLS_FUNCTION) && session.engine.libraries().check_members().is_err() {
         return None;
     }
-    let route_of = |key: &[u8]| session.route.unwrap_or_else(|| session.engine.route_of(key));
-    let is_watching = || transaction.watched_keys().any(|key| route_of(key) >= Route::Decisions);
+    let is_watching = || transaction.watched_keys().any(|key| session.route_of(key) >= Route::Decisions);
     let is_routed = |command: &Command, args: Args<'_>, decides: bool| {
         let needed = if decides { Route::Decisions } else { Route::All };
         matches!(command.routing, Routing::Always)
             || time_to_block(command, args).is_some()
-            || routing_keys(command, args).any(|key| route_of(key) >= needed)
+            || routing_keys(command, args).any(|key| session.route_of(key) >= needed)
+            // A flush in a minority would erase the majority's answered writes when the partition ends.
+            || command.has(flag::FLUSHES) && session.routes_any() && session.engine.routing().needs_majority()
     };
     let Some(open) = transaction.open() else {
         let may_route = !runs_at_receiver(command, args) && !is_strong(&session.engine, command, args);
@@ -60,6 +61,16 @@ pub(super) fn runs_at_receiver(command: &Command, args: Args<'_>) -> bool {
     let uses_data =
         command.may_write() || command.has(flag::READONLY) || command.key_args(args).next().is_some();
     matches!(command.routing, Routing::Never) || !uses_data && !command.has(flag::SELECTS_DATABASE)
+}
+
+/// Returns whether a request is a write that no primary can execute, from a client whose reads are routed. Such a
+/// client expects every node to show the write once it is answered.
+pub(super) fn bypasses_primary(session: &Session, command: &Command, args: Args<'_>) -> bool {
+    matches!(command.routing, Routing::Never)
+        && command.has(flag::WRITE)
+        && command.accepts(args.len())
+        // An invalidation has no key, and follows the default namespace.
+        && session.route_of(command.key_args(args).next().unwrap_or_default()) == Route::All
 }
 
 /// Returns the [timeout](crate::redis::command::BlockTimeout) of any request.

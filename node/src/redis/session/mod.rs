@@ -211,6 +211,17 @@ impl Session {
         }
     }
 
+    /// Returns whether the client relies on routing, by its own choice or by that of the node or a namespace.
+    pub(crate) fn routes_any(&self) -> bool {
+        self.route.map_or_else(|| self.engine.routes_any(), |route| route != Route::Local)
+    }
+
+    /// Returns the route of a key on this connection.
+    #[inline]
+    pub(crate) fn route_of(&self, key: &[u8]) -> Route {
+        self.route.unwrap_or_else(|| self.engine.route_of(key))
+    }
+
     pub(crate) fn script_limits(&self) -> ScriptLimits {
         self.forwarded_limits.unwrap_or_else(|| *self.server.script_limits.lock())
     }

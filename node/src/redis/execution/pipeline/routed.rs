@@ -21,7 +21,7 @@ use crate::redis::execution::executor::Executor;
 use crate::redis::execution::fetched_keys::FetchedKeys;
 use crate::redis::execution::job_options::JobOptions;
 use crate::redis::execution::plan::Plan;
-use crate::redis::execution::route_choice::{routed_slot, runs_at_receiver};
+use crate::redis::execution::route_choice::{bypasses_primary, routed_slot, runs_at_receiver};
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
@@ -99,11 +99,7 @@ impl Pipeline {
         if !self.executor.session.engine.needs_primary() && self.routing.routed_for.is_none() {
             return true;
         }
-        let Some((command, slot)) = self.slot_of(args) else {
-            // Later commands may go to any primary, so all nodes must have a flush.
-            self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.has(flag::FLUSHES));
-            return true;
-        };
+        let Some((command, slot)) = self.slot_of(args) else { return self.runs_unrouted(args) };
         let needed = self.capability_for(command);
         // The guard of the term keeps the slot here until the batch ends.
         if self.routing.led != Some((None, needed)) && self.routing.led != Some((Some(slot), needed)) {
@@ -117,6 +113,19 @@ impl Pipeline {
         self.routing.needs_barrier |= writes;
         self.routing.held_since = None;
         self.executor.session.is_routed = true;
+        true
+    }
+
+    /// Like [`runs_here`](Self::runs_here), for a request without a primary. One that may not run is refused by
+    /// [`route`](Self::route).
+    fn runs_unrouted(&mut self, args: Args<'_>) -> bool {
+        let (session, Some(command)) = (&self.executor.session, COMMANDS.named(args)) else { return true };
+        let is_bypassing = bypasses_primary(session, command, args);
+        if is_bypassing && session.engine.routing().is_cut_off() {
+            return false;
+        }
+        // Later commands may go to any primary, so all nodes must have these writes.
+        self.routing.needs_barrier |= is_bypassing || command.has(flag::FLUSHES);
         true
     }
 

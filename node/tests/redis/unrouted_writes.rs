@@ -1,0 +1,49 @@
+//! Tests flushes and the `RUMOUR.*` writes, which no key sends to a primary, in clusters that route everything.
+
+use rumour::placement::Replicas;
+use rumour::{Partition, Route};
+
+use crate::support::cluster::Nodes;
+use crate::support::{assert_line, eventually, is_error, line};
+
+#[test]
+fn routed_reads_see_answered_extension_writes() {
+    let nodes = Nodes::start(3, |node| node.route(Route::All));
+    let (mut writer, mut reader) = (nodes[1].client(), nodes[2].client());
+    for round in 0..50 {
+        assert_eq!(writer.say(&format!("RUMOUR.SET k {round} TAGS 1 t")), line("+OK"));
+        assert_eq!(reader.say("GET k").text(), round.to_string());
+        assert_eq!(writer.say("RUMOUR.INVALIDATE TAG t"), line("+OK"));
+        assert_eq!(reader.say("GET k"), line("$-1"), "{round}");
+    }
+}
+
+#[test]
+fn only_a_majority_flushes_and_accepts_extension_writes() {
+    let mut nodes =
+        Nodes::start(3, |node| node.route(Route::All).replicas(Replicas::All).partition(Partition::Majority));
+    let first = Some(nodes[0].node.status().node);
+    eventually("the first node is the primary", || {
+        nodes.iter().all(|door| door.node.status().routing.is_some_and(|routing| routing.primary == first))
+    });
+    let mut client = nodes[2].client();
+    assert_eq!(client.say("SET k v"), line("+OK"));
+    assert_line(&mut client, "SELECT 16", "-ERR");
+    assert_line(&mut client, "FLUSHDB", "-ERR");
+    assert_eq!(client.say("EXISTS k"), line(":1"), "the primary knows of the failed SELECT");
+    assert_eq!(client.say("FLUSHALL"), line("+OK"));
+    assert_eq!(nodes[1].client().say("EXISTS k"), line(":0"));
+    assert_eq!(client.say("SET k v"), line("+OK"));
+
+    nodes.crash(0);
+    nodes.crash(0);
+    eventually("the last node is cut off", || nodes[0].node.status().routing.is_some_and(|it| it.is_cut_off));
+    let requests = ["FLUSHALL", "FLUSHDB", "RUMOUR.SET k other", "RUMOUR.INVALIDATE PREFIX k"];
+    // The node closes its connections once.
+    eventually("the requests are refused", || {
+        let Ok(replies) = nodes[0].client().try_say_all(&requests) else { return false };
+        assert!(replies.iter().all(|reply| is_error(reply, "TRYAGAIN")), "{replies:?}");
+        true
+    });
+    assert_eq!(nodes[0].client().say("DBSIZE"), line(":1"));
+}
