@@ -102,3 +102,30 @@ impl History {
         (self.latest, self.is_latest_new) = (Some(configuration.clone()), true);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::placement::Replicas;
+    use crate::cluster::placement::testing::{founded, member, members, name};
+
+    #[test]
+    fn change_names_the_added_removed_and_restarted_members_once() {
+        let mut history = History::default();
+        history.note(&founded(Replicas::All, members(1..=3)), 10);
+        history.note(&founded(Replicas::All, vec![member(1, 1), member(2, 9), member(4, 4)]), 20);
+        let ConfigurationChange { added, removed, restarted, .. } = history.take_latest().unwrap();
+        assert_eq!([added, removed, restarted], [4, 3, 2].map(|node| vec![name(node)]));
+        assert_eq!(history.take_latest(), None);
+        assert_eq!([3, 5].map(|node| history.knows(&name(node))), [true, false]);
+        history.clear_names();
+        assert!(!history.knows(&name(3)));
+    }
+
+    #[test]
+    fn oldest_change_is_dropped_at_the_limit() {
+        let (mut history, configuration) = (History::default(), founded(Replicas::All, members([1])));
+        (0..=CHANGES_LIMIT as u64).for_each(|at_ms| history.note(&configuration, at_ms));
+        assert!(history.changes().map(|change| change.at_ms).eq(1..=CHANGES_LIMIT as u64));
+    }
+}

@@ -55,3 +55,29 @@ impl Maintenance {
         self.0.get(node).map(|window| window.until_ms).filter(|until_ms| now_ms < *until_ms)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::placement::testing::name;
+
+    #[test]
+    fn latest_window_wins_although_its_clock_is_behind() {
+        let mut ahead = Maintenance::default();
+        ahead.say(name(1), 9_000, 2_000);
+        let mut behind = ahead.clone();
+        behind.say(name(1), 3_000, 1_000);
+        assert!(!behind.merge(ahead.clone(), 2_000));
+        assert_eq!([(); 2].map(|()| ahead.merge(behind.clone(), 2_000)), [true, false]);
+        assert_eq!([2_999, 3_000].map(|now_ms| ahead.until_ms(&name(1), now_ms)), [Some(3_000), None]);
+    }
+
+    #[test]
+    fn windows_are_bounded_in_number_and_in_age() {
+        let (mut windows, limit_ms) = (Maintenance::default(), MAINTENANCE_LIMIT.as_millis() as u64);
+        (0..=MEMBERS_LIMIT).for_each(|node| windows.say(name(node), 1, 0));
+        windows.merge(Maintenance::default(), limit_ms);
+        assert_eq!((windows.0.len(), windows.is_empty()), (MEMBERS_LIMIT, false));
+        assert!(!windows.merge(windows.clone(), limit_ms + 1) && windows.is_empty());
+    }
+}

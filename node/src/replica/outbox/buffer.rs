@@ -228,3 +228,58 @@ impl Buffer {
         (self.shared_bytes, self.has_keys, self.unstored) = (0, false, None);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::Minter;
+
+    use super::*;
+
+    const WRITER: ActorId = ActorId::new(1);
+
+    fn write_of(key: &[u8]) -> KeyWrite<'_> {
+        KeyWrite { key, slot: 0, is_foreign: true, priority: Priority::Normal, tracker: None }
+    }
+
+    fn value(bytes: usize) -> Entry {
+        Entry::value(vec![b'v'; bytes].into(), None, Minter::new(WRITER).mint(1_000, None), None)
+    }
+
+    #[test]
+    fn keys_are_replaced_by_their_entries_and_a_unit_reads_each_once() {
+        let read = |key: &[u8]| match key {
+            b"small" => Some(value(1)),
+            b"large" => Some(value(2 * INLINE_BYTES_LIMIT)),
+            _ => None,
+        };
+        for is_unit in [false, true] {
+            let mut buffer = Buffer::default();
+            for key in ["small", "large", "absent", "small"] {
+                buffer.push(write_of(key.as_bytes()), Payload::Change(&Change::Whole), WRITER);
+            }
+            buffer.resolve_keys(is_unit, WRITER, &read);
+            let records = [0, 1, 2, 3].map(|index| buffer.pending(&buffer.items[index]).record());
+            assert_eq!(records.map(|record| record.form().is_inline()), [true, false, false, !is_unit]);
+            assert_eq!((records[1].form(), records[2].form()), (Form::Shared, Form::Key));
+            assert!(records.iter().all(|record| record.tag & FOREIGN != 0 && !record.is_delta()));
+            assert_eq!(buffer.items[3].is_repeat, is_unit);
+            assert!((2 * INLINE_BYTES_LIMIT..3 * INLINE_BYTES_LIMIT).contains(&buffer.bytes()));
+            buffer.clear();
+            assert_eq!(buffer.bytes(), 0);
+        }
+    }
+
+    #[test]
+    fn unstored_records_keep_the_routing_of_the_first() {
+        let (entry, mut bytes, mut buffer) = (value(1), Vec::new(), Buffer::default());
+        assert!(WriteRecord::encode(&entry, WRITER, &mut bytes));
+        let record = WriteRecord::parse(&bytes, WRITER).unwrap();
+        buffer.push(write_of(b"stored"), Payload::Record(record), WRITER);
+        assert!(!buffer.has_unstored());
+        for routing in [5, 6] {
+            buffer.push(write_of(b"unstored"), Payload::Unstored(record, routing), WRITER);
+        }
+        assert!(buffer.has_unstored());
+        assert_eq!((buffer.unstored, buffer.unstored_records().count()), (Some((5, entry.newest().time)), 2));
+    }
+}

@@ -251,7 +251,92 @@ impl Review<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::confirmations::Confirmed;
     use super::*;
+    use crate::store::OwnerView;
+
+    const ME: ActorId = ActorId::new(1);
+    const OWNER: ActorId = ActorId::new(2);
+    const KEY: (usize, u64) = (3, 77);
+    const WRITE: EvictedWrite = EvictedWrite { time: Hlc::from_parts(900, 0), version: 1 };
+
+    /// A shard that has evicted a write of this node, which the other owner has not confirmed.
+    struct Evicted {
+        recent: RecentEvictions,
+        confirmations: Confirmations,
+        debts: Debts,
+    }
+
+    impl Evicted {
+        fn new(is_connected: bool) -> Self {
+            let (mut recent, mut confirmations) = (RecentEvictions::default(), Confirmations::new(ME));
+            confirmations.track(&[OwnerView { actor: OWNER, is_connected }], Hlc::from_bits(1));
+            recent.raise_horizon(KEY.0, WRITE.time);
+            recent.push(KEY, ME, WRITE, false);
+            Self { recent, confirmations, debts: Debts::new(ME) }
+        }
+
+        /// Returns whether the write still waits, and whether it has become a debt.
+        fn review(&mut self, now_ms: u64, due: Option<(ActorId, Hlc)>) -> (bool, bool) {
+            let Self { recent, confirmations, debts } = self;
+            let (clock, mut writers) = (Hlc::from_parts(now_ms, 0), Vec::new());
+            recent.review(&mut Review {
+                confirmations: &*confirmations,
+                debts: &mut *debts,
+                clock,
+                due,
+                writers: &mut writers,
+            });
+            (writers.iter().any(|(.., waits)| *waits), debts.doubt(KEY.1, confirmations).is_some())
+        }
+    }
+
+    #[test]
+    fn unconfirmed_write_waits_only_for_a_connected_owner_that_is_not_being_purged() {
+        let (waits, is_owed, due) =
+            ((true, false), (false, true), |owner, ms| Some((owner, Hlc::from_parts(ms, 0))));
+        assert_eq!(Evicted::new(false).review(1_000, None), is_owed);
+        for (now_ms, due, expected) in [
+            (999 + PATIENCE_MS, None, waits),
+            (1_000 + PATIENCE_MS, None, is_owed),
+            (1_001, due(OWNER, 999), waits),
+            (1_001, due(ME, 1_000), waits),
+            (1_001, due(OWNER, 1_000), is_owed),
+        ] {
+            let mut evicted = Evicted::new(true);
+            assert_eq!(evicted.review(1_000, None), waits);
+            assert_eq!(evicted.review(now_ms, due), expected, "at {now_ms} ms, due {due:?}");
+        }
+    }
+
+    #[test]
+    fn confirmed_write_is_remembered_by_its_key_and_later_for_the_whole_shard() {
+        let (mut evicted, before) = (Evicted::new(true), Hlc::from_parts(899, 0));
+        evicted.confirmations.report(ME, &Confirmed([(OWNER, WRITE.time)].into()), WRITE.time);
+        for (now_ms, is_forgotten) in
+            [(1_000, false), (999 + RETENTION_MS, false), (1_000 + RETENTION_MS, true)]
+        {
+            assert_eq!(evicted.review(now_ms, None), (false, false));
+            let asked = [(KEY, before), (KEY, WRITE.time), ((KEY.0, 78), before), ((4, 78), before)];
+            let answers = asked.map(|(key, time)| evicted.recent.may_have_evicted_after(key, time));
+            assert_eq!(answers, [true, false, is_forgotten, false], "at {now_ms} ms");
+            let doubts = evicted.recent.doubts(KEY, &evicted.confirmations);
+            assert_eq!(doubts.last().map(|doubt| doubt.settled), Some(Hlc::from_parts(1_000, 0)));
+            assert_eq!(evicted.recent.is_empty(), is_forgotten);
+        }
+    }
+
+    #[test]
+    fn evictions_of_a_key_are_merged_until_they_are_reviewed() {
+        let mut evicted = Evicted::new(true);
+        let later = EvictedWrite { time: Hlc::from_parts(950, 0), version: 2 };
+        evicted.recent.push(KEY, ME, later, true);
+        evicted.review(1_000, None);
+        evicted.recent.push(KEY, ME, later, true);
+        let doubts = evicted.recent.doubts(KEY, &evicted.confirmations);
+        let waiting = Vec::from_iter(doubts[1..].iter().map(|doubt| (doubt.write, doubt.is_delta)));
+        assert_eq!(waiting, [(EvictedWrite { version: 0, ..later }, false), (later, true)]);
+    }
 
     #[test]
     fn tags_cover_the_remembered_keys_and_stay_few() {

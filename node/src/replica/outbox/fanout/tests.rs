@@ -1,7 +1,7 @@
 use super::*;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
-use crate::replica::outbox::Change;
+use crate::replica::outbox::{Change, HandoffStatus};
 
 /// Returns a fanout of node 3 with room for one key per peer, and its queues for nodes 1 and 2.
 fn routed(routes: Routes) -> (Fanout, [Arc<PeerQueue>; 2]) {
@@ -97,4 +97,41 @@ fn key_waits_only_for_absent_peers_once_every_connected_peer_has_it() {
         assert_eq!(fanout.waits_only_for_absent(&key), expected, "{peers:?}");
         assert_eq!(fanout.holds(&key), peers.iter().any(|(_, is_queued)| *is_queued), "{peers:?}");
     }
+}
+
+#[test]
+fn write_stays_unstored_only_while_all_owners_are_connected_peers() {
+    let owners = Arc::new(Owners::of(&founded(copies(2), members(1..=3))));
+    let [foreign, own] = [false, true]
+        .map(|is_own| slot_of(key_where(|slot| owners.now(slot).contains(&2) == is_own).as_bytes()));
+    let (fanout, [a, b]) = routed(Routes { owners, former: vec![false; 3] });
+    let routing = |slot| fanout.routing_for_unstored(slot, 1_000_000);
+    a.change(|outbox| outbox.connected(1));
+    let link = b.change(|outbox| outbox.connected(2));
+    let before = routing(foreign);
+    assert!(before.is_some() && routing(own).is_none());
+    fanout.requiring_copies(|| assert_eq!(routing(foreign), None));
+    assert!(routing(foreign) > before, "writes that began earlier must be stored");
+    b.change(|outbox| outbox.disconnected(link));
+    assert_eq!(routing(foreign), None);
+}
+
+#[test]
+fn backlog_is_known_after_a_repair_and_until_the_log_is_cleared() {
+    let (fanout, key) = (Fanout::new(10, 1_000, Arc::default()), Bytes::from_static(b"k"));
+    let (peer, queue) = (name(1), fanout.queue(&name(1)));
+    queue.change(|outbox| outbox.connected(1));
+    assert!(!fanout.is_up_to_date(&key, 1) && !fanout.has_logged(), "no session has shown what it lacks");
+    queue.change(Outbox::finish_repair);
+    assert!(fanout.is_all_queued(&peer) && fanout.is_up_to_date(&key, 1) && !fanout.is_up_to_date(&key, 2));
+    assert!(fanout.enqueue_for(&peer, &key, None) && fanout.has_logged());
+    let mut keys = vec![&b"k"[..], b"other"];
+    fanout.retain_unawaited(&mut keys);
+    assert_eq!((keys, fanout.queued()), (vec![&b"other"[..]], 1));
+    queue.change(|outbox| outbox.record_handoff(false));
+    let statuses = [(); 2].map(|()| queue.change(Outbox::take_handoff_status));
+    assert_eq!(statuses, [HandoffStatus::Failed, HandoffStatus::UnderWay]);
+    queue.change(|outbox| outbox.clear(|_| false));
+    assert_eq!(queue.change(Outbox::take_handoff_status), HandoffStatus::Done);
+    assert!(!fanout.is_all_queued(&peer));
 }
