@@ -1,5 +1,6 @@
 //! The node's status, readiness checks and write admission.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -112,6 +113,9 @@ impl Engine {
     /// restart, loses no data that another member holds. The node stays ready while it catches up with later
     /// membership changes. If the lock group is about to make the node a voter, readiness waits for that too.
     ///
+    /// Once any node has evicted, a starting node also waits until its peers have purged its outdated keys and it
+    /// has fetched them again. That takes between 3 and 30 s.
+    ///
     /// A node with a new name also waits until every member is connected and has caught up, for at most
     /// `accept_loss_after`. For a node with a member's name, it is enough to have copied its slots from all other
     /// nodes while nodes that are down block membership changes. A node whose seeds all lead back to itself is
@@ -144,6 +148,9 @@ impl Engine {
         }
         drop(cluster);
         established?;
+        if self.inner.is_settling.load(SeqCst) {
+            return Err(NotReady::CatchingUp);
+        }
         if self.locks().awaits_promotion() { Err(NotReady::NoVoter) } else { Ok(()) }
     }
 

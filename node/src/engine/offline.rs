@@ -132,6 +132,7 @@ pub(super) fn offline_replica(
         units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
+        is_settling: false.into(),
         progress_changed: tokio::sync::Notify::new(),
         confirms: std::sync::atomic::AtomicBool::new(false),
         consistency_patience: Tuning::default().consistency_patience,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc};
@@ -113,6 +114,10 @@ impl Replica {
                 Vec::from_iter(actors.iter().map(|actor| (*actor, cluster.progress_of(actor.get()))));
             (cluster.routes(), places, progress, cluster.is_established(), cluster.has_caught_up())
         };
+        let is_joining = !is_established || self.is_settling.load(SeqCst);
+        if is_joining {
+            self.fanout.confirm_from_start(|| self.clock.is_pristine());
+        }
         let holds = self.slot_state.lock().holds.clone();
         let owners = Vec::from_iter(
             actors.iter().map(|&actor| OwnerView { actor, is_connected: is_connected(actor) }),
@@ -164,6 +169,7 @@ impl Replica {
             };
             confirmations.assign(slots_of, clock);
         }
+        confirmations.finish_tracking(is_joining);
     }
 
     /// Returns the incarnations that may be owed purges, whether any of them may be running, and the watermark.

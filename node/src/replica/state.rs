@@ -93,6 +93,8 @@ pub(crate) struct Replica {
     pub(crate) departing: RankedMutex<Departing>,
     /// Only the store's peer state may be locked under this lock.
     pub(crate) filling: RankedMutex<Filling>,
+    /// Whether this node has caught up for the first time, and still awaits the purges that follow in a full cluster.
+    pub(crate) is_settling: AtomicBool,
     /// Notified when the set of owners that count towards a quorum changes.
     pub(crate) progress_changed: Notify,
     /// Whether the last write that needed other owners was acknowledged by enough of them in time.

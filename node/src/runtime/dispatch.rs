@@ -12,6 +12,7 @@ use super::configuration::AsksForAll;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
+use super::settling::Settle;
 use super::stop::{Goodbye, PausePops};
 use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
@@ -20,7 +21,7 @@ use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::replica::removal::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::ClientRequest;
-use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
+use crate::services::eviction::{Confirm, Hints, HotKeysRequest, LastConfirmation};
 use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
 use crate::services::loading::LoadRequest;
@@ -107,6 +108,8 @@ impl Runtime {
             Settlement::KIND => request.serve::<Settlement>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
             Confirm::KIND => request.serve::<Confirm>(eviction).await,
+            LastConfirmation::KIND => request.serve::<LastConfirmation>(eviction).await,
+            Settle::KIND => request.serve::<Settle>(self).await,
             DeliveryRequest::KIND => request.serve::<DeliveryRequest>(removal).await,
             MergedRequest::KIND => request.serve::<MergedRequest>(removal).await,
             Hints::KIND => request.serve::<Hints>(eviction).await,

@@ -54,8 +54,23 @@ impl Runtime {
             if store.take_missing_unevictable() {
                 self.replica.request_repairs();
             }
+            self.send_debts(&peers);
             self.start_due_sessions(&peers, &mut sessions);
             self.recall_missed();
+        }
+    }
+
+    /// Sends a joining node's debts ahead of its repairs. Until a peer has them, this node's doubts keep every node
+    /// from recalling that peer's copies.
+    fn send_debts(&self, peers: &[Peer]) {
+        let is_due = |peer: &&Peer| {
+            let confirmations = &self.replica.store.peers().confirmations;
+            confirmations.is_joining() && confirmations.awaits_debts(actor_of(peer))
+        };
+        for peer in peers.iter().filter(is_due) {
+            let (sync, link) = (Arc::clone(&self.services.sync), peer.clone());
+            let job = Job::SendDebts(actor_of(peer));
+            self.jobs.spawn(&self.peers, job, async move { sync.send_debts(&link).await });
         }
     }
 
@@ -88,8 +103,15 @@ impl Runtime {
         }
     }
 
-    /// Recalls keys that clients have missed on this node although they keep changing on another owner.
+    /// Recalls keys that this node lacks and wants, and that keep changing on another owner.
     fn recall_missed(self: &Arc<Self>) {
+        let serves_slots = {
+            let cluster = self.replica.cluster.lock();
+            cluster.is_established() || cluster.is_ready_early()
+        };
+        if !serves_slots || self.jobs.is_running(Job::RecallMissed) {
+            return;
+        }
         let keys = self.replica.store.take_missed();
         if !keys.is_empty() {
             let engine = self.engine();

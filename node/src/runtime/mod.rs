@@ -22,6 +22,7 @@ mod members;
 mod open;
 mod report;
 mod seeds;
+mod settling;
 mod snapshots;
 mod stop;
 mod suspension;
@@ -113,6 +114,7 @@ enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     RecallMissed,
+    SendDebts(rumour_crdt::ActorId),
     Drain,
     CompareFormerSlots,
 }

@@ -225,6 +225,7 @@ fn replica(
         units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
+        is_settling: false.into(),
         progress_changed: Notify::new(),
         confirms: AtomicBool::new(false),
         consistency_patience: config.tuning.consistency_patience,

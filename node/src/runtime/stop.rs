@@ -160,6 +160,7 @@ impl Runtime {
         )
         .await;
         self.services.locks.stop().await;
+        self.services.eviction.send_last_confirmation().await;
         self.say_goodbye(for_good).await;
         self.peers.stop.cancel();
         self.transport.close().await;

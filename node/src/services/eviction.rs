@@ -4,17 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
 use crate::base::worker;
-use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_3, actor_of};
+use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_3, VERSION_4, actor_of, unavailable};
 use crate::replica::Replica;
 use crate::store::{Confirmed, Hint, HotKeys};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for each of its last acknowledgements and the replies to its last report.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Asks a writer how far the other owners have its writes. Carries the sender's clock.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +36,17 @@ impl Rpc for Confirm {
 pub(crate) struct Confirmation {
     pub(crate) clock: Hlc,
     pub(crate) confirmed: Confirmed,
+}
+
+/// The report of a node that stops and will write nothing more. Without it, only a repair would confirm that the
+/// other owners have its last writes, and that repair would purge them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LastConfirmation(Confirmation);
+
+impl Rpc for LastConfirmation {
+    const KIND: u8 = 120;
+    const SINCE: u16 = VERSION_4;
+    type Reply = ();
 }
 
 /// Reports reads to another owner, which replies with the positions of the keys that it wants.
@@ -88,6 +104,35 @@ impl EvictionService {
         }
     }
 
+    /// Sends this node's last report. It must have stopped writing.
+    pub(crate) async fn send_last_confirmation(&self) {
+        let store = &self.replica.store;
+        if !store.has_evicted_keys() {
+            return;
+        }
+        let (end, deadline) = (self.replica.clock.send_time(), Instant::now() + LAST_REPORT_TIMEOUT);
+        let peers = loop {
+            // Confirmations stay a moment behind the clock.
+            sleep(RECHECK_INTERVAL).await;
+            let peers = self.peers.track_owners();
+            let is_confirmed =
+                peers.iter().all(|peer| store.peers().confirmations.own_until(actor_of(peer)) >= end);
+            if is_confirmed || Instant::now() >= deadline {
+                break peers;
+            }
+        };
+        let confirmed = store.peers().confirmations.own_report().ended_at(end);
+        let report = LastConfirmation(Confirmation { clock: self.replica.clock.send_time(), confirmed });
+        let mut sent = Vec::new();
+        for peer in &peers {
+            if LastConfirmation::is_supported_by(peer) {
+                sent.push(report.send(peer, LAST_REPORT_TIMEOUT));
+            }
+        }
+        // A peer that misses the report receives it from another one, or falls back on a repair.
+        join_all(sent).await;
+    }
+
     pub(crate) fn send_hints(self: &Arc<Self>, peers: &[Peer]) {
         let store = &self.replica.store;
         let is_limited = |peer: &&Peer| store.peers().confirmations.capacity(actor_of(peer)).is_limited;
@@ -129,6 +174,18 @@ impl Serve<Confirm> for EvictionService {
         self.replica.store.note_evictions();
         let confirmed = self.replica.store.peers().confirmations.own_report();
         Ok(Confirmation { clock: self.replica.clock.send_time(), confirmed })
+    }
+}
+
+impl Serve<LastConfirmation> for EvictionService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        LastConfirmation(Confirmation { clock, confirmed }): LastConfirmation,
+    ) -> Result<(), RequestRefused> {
+        let clock = self.peers.advance_clock_past(clock).map_err(unavailable)?;
+        self.replica.store.peers().confirmations.report(ActorId::new(from.incarnation), &confirmed, clock);
+        Ok(())
     }
 }
 

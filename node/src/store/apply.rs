@@ -314,6 +314,10 @@ impl Store {
                 open.mark_held_elsewhere(hash);
             }
             drop(open);
+            // While the key keeps changing, every copy that sync brings is outdated on arrival.
+            if entry.contents().is_some() && self.held.contains(slot) && self.has_room() {
+                self.hints.note_missed(key);
+            }
             if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
                 self.memory.misses_unevictable.store(true, Relaxed);
                 self.complete.remove(slot);

@@ -90,6 +90,55 @@ fn node_that_has_not_caught_up_updates_the_keys_that_it_has_evicted() {
     assert_eq!(output_of(outcome), (true, vec![Ok(41); COUNTED]));
 }
 
+/// Node 0 evicts the counters all the time. The others have room for everything, but obey purges.
+#[test]
+fn counters_survive_a_rolling_restart_of_the_owners_that_hold_them() {
+    let outcome = run(Settings::new(1), |world| async move {
+        let cluster = Cluster::new(world, 3, Tuning::default(), Writers::Anyone);
+        for (node, bytes) in [100_000, 50_000_000, 50_000_000].into_iter().enumerate() {
+            cluster
+                .limit_memory(node, MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru });
+        }
+        cluster.start_all().await;
+        let (mut totals, mut lost, mut step) = ([0; 21], Vec::new(), 0);
+        let mut count = async |nodes: [usize; 2], seconds: u64| {
+            let until = Instant::now() + Duration::from_secs(seconds);
+            while Instant::now() < until {
+                let (cache, key) = (cluster.cache(nodes[step % 2]).unwrap(), step % totals.len());
+                cache.set(format!("+filler-{step}"), vec![b'v'; 8_000]).await.unwrap();
+                let total = cache.counter(format!("+counted-{key}")).add(1).await.unwrap();
+                lost.extend((total <= totals[key]).then_some((step, key, totals[key])));
+                (totals[key], step) = (total, step + 1);
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        sleep(Duration::from_secs(5)).await;
+        for (restarted, other) in [(1, 2), (2, 1)] {
+            count([0, other], 4).await;
+            cluster.stop(restarted).await.unwrap();
+            // Slow links make the fill outlast the time in which evictions must be confirmed.
+            let slow = LinkFaults { latency_ms: 100, ..LinkFaults::NONE };
+            for node in [0, other] {
+                cluster.slow_down(node, restarted, Some(slow));
+            }
+            cluster.start(restarted).await.unwrap();
+            count([0, other], 10).await;
+            cluster.wait_until_serving(restarted).await;
+            for node in [0, other] {
+                cluster.slow_down(node, restarted, None);
+            }
+            while cluster.engine(restarted).unwrap().check_ready().is_err() {
+                count([0, other], 1).await;
+            }
+        }
+        count([0, 1], 8).await;
+        cluster.heal();
+        cluster.end().await;
+        lost
+    });
+    assert_eq!(output_of(outcome), []);
+}
+
 const COUNTERS: [&str; 2] = ["+counted-0", "+counted-1"];
 const SET: &str = "+set";
 

@@ -169,7 +169,13 @@ impl Runtime {
         let given = self.given();
         let (has, known) = {
             let mut cluster = self.replica.cluster.lock();
-            (cluster.catch_up(given), cluster.progress().known)
+            let is_first = !cluster.is_established();
+            let has = cluster.catch_up(given);
+            if has && is_first {
+                // Under the lock, or the node would be ready for a moment.
+                self.begin_settling();
+            }
+            (has, cluster.progress().known)
         };
         self.check_cluster_survived(has);
         if has {

@@ -91,6 +91,15 @@ impl SyncService {
         Ok(())
     }
 
+    /// Sends a peer the debts that a repair would, so that its copies need not be doubted until that has ended.
+    pub(crate) async fn send_debts(&self, peer: &Peer) {
+        let began = self.replica.clock.send_time();
+        if self.pay(peer, Stage::Repair).await.is_ok() {
+            let clock = self.replica.clock.send_time();
+            self.replica.store.peers().confirmations.note_checked(actor_of(peer), began, clock);
+        }
+    }
+
     /// Sends a peer the debts that concern it.
     async fn pay(&self, peer: &Peer, stage: Stage) -> Result<(), PeerError> {
         let (store, owner) = (&self.replica.store, actor_of(peer));
@@ -133,13 +142,19 @@ impl SyncService {
 
     /// Takes over a debt and drops this node's copies that the debt marks as possibly stale. Returns this
     /// node's clock afterwards.
-    async fn apply_purge(&self, purge: Purge) -> Result<Hlc, PeerError> {
+    async fn apply_purge(&self, sender: ActorId, purge: Purge) -> Result<Hlc, PeerError> {
         let (store, counters) = (&self.replica.store, &self.replica.counters);
         let clock = self.peers.advance_clock_past(purge.clock)?;
         let handover =
             Handover { creditor: purge.creditor, debt: Arc::new(purge.debt), is_paid: purge.is_paid };
         store.note_evictions();
-        let doubted = store.peers().debts.take_over(&handover, clock);
+        let doubted = {
+            let peers = &mut *store.peers();
+            if !peers.debts.knows(&handover) {
+                peers.confirmations.note_new_debt(sender, clock);
+            }
+            peers.debts.take_over(&handover, clock)
+        };
         self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
@@ -242,10 +257,10 @@ impl Serve<Settlement> for SyncService {
 }
 
 impl Serve<Purge> for SyncService {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, purge: Purge) -> Result<Hlc, RequestRefused> {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, purge: Purge) -> Result<Hlc, RequestRefused> {
         if !purge.debt.is_well_formed() {
             return Err(malformed("the filter of a purge has the wrong size"));
         }
-        self.apply_purge(purge).await.map_err(unavailable)
+        self.apply_purge(ActorId::new(from.incarnation), purge).await.map_err(unavailable)
     }
 }

@@ -240,7 +240,8 @@ impl Review<'_> {
         let is_purged = |owner| self.due.is_some_and(|(due, until)| due == owner && at <= until);
         let waits = !is_overdue
             && !lacking().any(is_purged)
-            && lacking().any(|owner| self.confirmations.is_connected(owner));
+            && lacking()
+                .any(|owner| self.confirmations.is_connected(owner) || self.confirmations.is_joining());
         for owner in lacking().filter(|_| !waits) {
             self.debts.add(owner, (slot, hash), (writer, write), self.clock);
         }

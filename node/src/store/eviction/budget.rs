@@ -211,6 +211,11 @@ impl Store {
         &self.memory.growth
     }
 
+    /// Returns whether this node is far from evicting, so that it should hold every key of its slots.
+    pub(crate) fn has_room(&self) -> bool {
+        self.memory.used() < self.memory.bytes_limit() / 8 * 7 && !self.memory.has_shares.load(Relaxed)
+    }
+
     /// Returns how many entries from peers were discarded.
     pub(crate) fn discarded(&self) -> u64 {
         self.memory.discarded.load(Relaxed)

@@ -1,6 +1,7 @@
 //! Access hints: owners notify each other of the keys that their clients read, so that all of them keep those
 //! keys.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
@@ -33,15 +34,15 @@ pub(in crate::store) struct Hints {
     /// Whether any other owner may evict.
     pub(in crate::store) are_wanted: AtomicBool,
     pub(in crate::store) are_waiting: AtomicBool,
-    /// Keys that clients have missed here although another owner holds them.
-    missed: Mutex<Vec<Bytes>>,
+    /// Keys that another owner holds, and that clients have missed here or that this node has room for.
+    missed: Mutex<BTreeSet<Bytes>>,
 }
 
 impl Hints {
     pub(in crate::store) fn note_missed(&self, key: &[u8]) {
         let mut missed = self.missed.lock();
-        if missed.len() < MISSED_LIMIT {
-            missed.push(Bytes::copy_from_slice(key));
+        if missed.len() < MISSED_LIMIT && !missed.contains(key) {
+            missed.insert(Bytes::copy_from_slice(key));
         }
     }
 }
@@ -92,8 +93,8 @@ impl Store {
             .then(|| Bytes::copy_from_slice(record.key()))
     }
 
-    /// The keys that clients have missed since the last call although another owner holds them.
+    /// Returns the keys to recall in the background, each only once.
     pub(crate) fn take_missed(&self) -> Vec<Bytes> {
-        std::mem::take(&mut self.hints.missed.lock())
+        Vec::from_iter(std::mem::take(&mut *self.hints.missed.lock()))
     }
 }

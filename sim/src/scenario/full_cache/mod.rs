@@ -5,6 +5,7 @@ mod keys;
 pub(super) mod notices;
 pub(super) mod outage;
 pub(super) mod quorum_race;
+pub(super) mod restart;
 pub(super) mod snapshot;
 pub(super) mod stale;
 

@@ -64,6 +64,16 @@ pub(super) const NEW_OR_MISS: &[Shown] = &[Shown::New, Shown::Miss];
 
 /// Writes keys to all owners, isolates the stale node, and replaces the keys with a quorum. `evictors` then evict them.
 pub(super) async fn outdate(cluster: &Cluster, keys: &[Key], evictors: &[usize]) -> Result<(), Setback> {
+    outdate_behind(isolate, cluster, keys, evictors).await
+}
+
+/// Like [`outdate`], with a given way to isolate a node.
+async fn outdate_behind(
+    isolate: fn(&Cluster, usize),
+    cluster: &Cluster,
+    keys: &[Key],
+    evictors: &[usize],
+) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("outage");
     let writer = cache_of(cluster, WRITER)?;
     for key in keys {
@@ -117,11 +127,11 @@ async fn stale_owner(cluster: &Cluster) -> Result<(), Setback> {
 async fn crashed_writer(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, 3).await;
     let keys = keys(12);
-    outdate(cluster, &keys, &[WITNESS]).await?;
+    // A paused node would find the writer's messages in its socket.
+    outdate_behind(Cluster::isolate, cluster, &keys, &[WITNESS]).await?;
     cluster.crash(WRITER);
-    // Without this partition, the writer's messages to a paused node would still arrive.
-    cluster.cut(Cut::BothWays, &[WRITER], &[STALE]);
-    cluster.resume(STALE);
+    // A repair may have brought the keys back to the witness, which could then send them instead of a purge.
+    evict(cluster, WITNESS, &[WITNESS], &names(&keys)).await?;
     sleep(Duration::from_millis(cluster.world().rng("restart").random_range(100..8_000))).await;
     cluster.join_sides();
     start(cluster, WRITER).await;

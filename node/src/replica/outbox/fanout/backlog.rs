@@ -166,6 +166,17 @@ impl Fanout {
         stranded.max(usize::from((0..SLOTS as u16).any(has_overflowed)))
     }
 
+    /// Lets the linked peers confirm this node's writes without a repair, if it `has_no_writes` so far.
+    pub(crate) fn confirm_from_start(&self, has_no_writes: impl Fn() -> bool) {
+        for queue in self.queues.read().by_node.values() {
+            let mut outbox = queue.outbox.lock();
+            // Under the queue's lock, because the peer could miss a write between the two steps.
+            if has_no_writes() {
+                outbox.note_no_writes();
+            }
+        }
+    }
+
     /// Returns whether any peer's log has ever had a record.
     pub(crate) fn has_logged(&self) -> bool {
         self.queues.read().by_node.values().any(|queue| queue.outbox.lock().has_logged())

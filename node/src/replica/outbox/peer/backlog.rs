@@ -108,7 +108,7 @@ impl Outbox {
     /// writes. All writes up to `queued` must have been queued. Must be called regularly, as the interval
     /// sets the precision of the result.
     pub(crate) fn confirmed(&mut self, queued: Hlc) -> Option<(u64, Hlc)> {
-        let end = self.is_all_queued().then(|| self.log.end());
+        let end = ((self.acquainted || self.is_from_start) && !self.lacks_unlogged()).then(|| self.log.end());
         let (incarnation, until) = self.confirmed.advance(end, Mark { at: queued, seq: 0 })?;
         Some((incarnation, until.at))
     }
@@ -139,8 +139,13 @@ impl Outbox {
 
     /// Records that the peer may have missed writes that were never queued for it.
     pub(crate) fn mark_writes_missed(&mut self) {
-        self.acquainted = false;
+        (self.acquainted, self.is_from_start) = (false, false);
         self.interrupt_marks();
+    }
+
+    /// Records that this node has not written yet, so that a linked peer cannot have missed its writes.
+    pub(in crate::replica::outbox) fn note_no_writes(&mut self) {
+        self.is_from_start |= self.linked.is_some();
     }
 
     /// Records that sync has just handed a key to this queue. `is_queued` is false if the queue had no room

@@ -59,6 +59,8 @@ pub(crate) struct Outbox {
     units: Units,
     /// Whether a sync session has delivered the writes that the peer missed before this log tracked them.
     acquainted: bool,
+    /// Whether this log has tracked all of this node's own writes, because it had made none before.
+    is_from_start: bool,
     /// Whether the log has had every foreign copy that waits for another owner. Sync does not deliver those.
     has_all_waiting: bool,
     overflowed: bool,
@@ -332,7 +334,7 @@ impl Outbox {
         self.delivery.acknowledged.interrupt();
         self.interrupt_marks();
         self.confirm_delivered();
-        (self.acquainted, self.overflowed, self.making_up) = (false, false, false);
+        (self.acquainted, self.is_from_start, self.overflowed, self.making_up) = Default::default();
         self.has_all_waiting = false;
         for key in foreign {
             self.push_key(&key, Priority::Foreign);

@@ -5,6 +5,7 @@
 //! This module does not depend on the store, the network or a clock.
 
 mod owner;
+mod repairs;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,8 @@ pub(crate) use owner::{OwnerSlots, OwnerView};
 
 /// Placeholder for the unknown writers of a state that another node has merged and forwarded.
 pub(in crate::store) const ANY_WRITER: ActorId = Stamp::ZERO.actor;
+/// Takes the place of an owner in a writer's last report. Its time follows all writes of that writer.
+const END_OF_WRITES: ActorId = ANY_WRITER;
 /// Maximum number of writers that are remembered, and of owners in one report.
 const WRITERS_LIMIT: usize = 2048;
 
@@ -49,6 +52,11 @@ pub(crate) struct Confirmations {
     floor_adopted: Hlc,
     /// The local time at which the owners or their slots last changed.
     assigned: Hlc,
+    /// Whether this node is still joining. It cannot tell when the other owners gained their slots, and has not
+    /// connected to all of them yet.
+    is_joining: bool,
+    /// Whether this node has gained a slot in which it had foreign copies.
+    has_adopted: bool,
     writers: BTreeMap<ActorId, Confirmed>,
     owners: BTreeMap<ActorId, Owner>,
     /// The local time at which each writer's latest batch was merged.
@@ -56,6 +64,12 @@ pub(crate) struct Confirmations {
 }
 
 impl Confirmed {
+    /// Makes this the last report of a writer that has written nothing after `end`.
+    pub(crate) fn ended_at(mut self, end: Hlc) -> Self {
+        self.0.insert(END_OF_WRITES, end);
+        self
+    }
+
     fn lowest(&self) -> Option<Hlc> {
         self.0.values().copied().min()
     }
@@ -64,7 +78,19 @@ impl Confirmed {
 impl Confirmations {
     pub(in crate::store) fn new(me: ActorId) -> Self {
         let (floor, updated, floor_adopted, assigned, writers, owners, received) = Default::default();
-        Self { me, floor, updated, floor_adopted, assigned, writers, owners, received }
+        let (is_joining, has_adopted) = (false, false);
+        Self {
+            me,
+            floor,
+            updated,
+            floor_adopted,
+            assigned,
+            is_joining,
+            has_adopted,
+            writers,
+            owners,
+            received,
+        }
     }
 
     /// Replaces the list of the other owners.
@@ -90,7 +116,7 @@ impl Confirmations {
                 && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
                 && before != now
             {
-                owner.gained = clock;
+                (owner.gained, owner.routed_after) = (clock, Hlc::MAX);
                 owner.note_missed(clock);
                 owner.note_suspected(clock);
                 owner.copied_until = owner.copied_until.min(self.floor);
@@ -103,6 +129,21 @@ impl Confirmations {
         self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.progress = progress);
     }
 
+    /// Ends an update of the owners, their slots and their progress.
+    pub(crate) fn finish_tracking(&mut self, is_joining: bool) {
+        self.is_joining = is_joining;
+        if !is_joining {
+            let informed = self.informed_at(ANY_WRITER);
+            for owner in self.owners.values_mut().filter(|owner| owner.progress.caught_up_at < Hlc::MAX) {
+                owner.routed_after = owner.routed_after.min(informed);
+            }
+        }
+    }
+
+    pub(crate) fn is_joining(&self) -> bool {
+        self.is_joining
+    }
+
     /// Merges a writer's report, which may have been relayed. `clock` must be past the clock of the message
     /// that carried it.
     pub(crate) fn report(&mut self, writer: ActorId, confirmed: &Confirmed, clock: Hlc) {
@@ -110,7 +151,9 @@ impl Confirmations {
             return;
         }
         let known = self.writers.entry(writer).or_default();
-        known.0.retain(|owner, _| confirmed.0.contains_key(owner) || self.owners.contains_key(owner));
+        known.0.retain(|owner, _| {
+            *owner == END_OF_WRITES || confirmed.0.contains_key(owner) || self.owners.contains_key(owner)
+        });
         for (owner, until) in confirmed.0.iter().take(WRITERS_LIMIT) {
             let known = known.0.entry(*owner).or_default();
             *known = (*known).max(*until);
@@ -151,7 +194,9 @@ impl Confirmations {
     /// new owners were not sent it, and may have copied its slot before it arrived.
     pub(crate) fn note_replicated(&mut self, writer: ActorId, time: Hlc, clock: Hlc) {
         if time <= self.informed_at(writer) {
-            let gainers = self.owners.values_mut().filter(|owner| owner.gained > self.floor);
+            let floor = self.floor;
+            let gainers =
+                self.owners.values_mut().filter(|owner| owner.gained > floor && time <= owner.routed_after);
             gainers.for_each(|owner| owner.note_unrouted(time, clock));
         }
     }
@@ -159,7 +204,7 @@ impl Confirmations {
     /// Handles foreign copies in slots that this node has just gained. They are no longer offered to the other
     /// owners, and no earlier repair has compared them. `oldest` is the time of their oldest write.
     pub(crate) fn note_adopted(&mut self, oldest: Hlc, clock: Hlc) {
-        self.assigned = clock;
+        (self.assigned, self.has_adopted) = (clock, true);
         self.owners.values_mut().for_each(|owner| owner.note_unrouted(oldest, clock));
     }
 
@@ -215,9 +260,13 @@ impl Confirmations {
     fn merged_until(&self, owner: ActorId) -> Hlc {
         let relayed = self.owners.get(&owner).map_or(Hlc::MAX, |owner| owner.before_relayed);
         let repaired = self.has_all_unless(owner, |known| known.missed).min(relayed);
-        let until = |writer: &ActorId| match *writer == self.me || self.is_connected(*writer) {
-            true => self.until(*writer, owner),
-            false => self.until(*writer, owner).max(repaired),
+        let until = |writer: &ActorId| {
+            let end = self.writers.get(writer).and_then(|confirmed| confirmed.0.get(&END_OF_WRITES));
+            match self.until(*writer, owner) {
+                until if end.is_some_and(|end| until >= *end) => Hlc::MAX,
+                until if *writer == self.me || self.is_connected(*writer) => until,
+                until => until.max(repaired),
+            }
         };
         let writers = self.owners.keys().chain(self.writers.keys()).filter(|writer| **writer != ANY_WRITER);
         writers.map(until).min().unwrap_or_default()
@@ -272,10 +321,12 @@ impl Confirmations {
         let is_behind = move |actor: &ActorId| self.until(writer, *actor) < time;
         let is_any_behind = holders.clone().any(|(actor, _)| is_behind(actor));
         let is_unrouted = time > self.floor && time <= self.informed_at(writer);
+        // Every owner is new to a joining node, but the writers knew those that had the slot before.
+        let was_known = move |owner: &Owner| self.is_joining && !self.has_adopted && owner.has_kept(slot);
         holders
             .filter(move |(actor, owner)| {
                 is_any_behind && (is_behind(actor) || owner.was_gaining(slot, time))
-                    || is_unrouted && owner.may_have_missed(slot, time)
+                    || is_unrouted && owner.may_have_missed(slot, time) && !was_known(owner)
             })
             .map(|(actor, _)| *actor)
     }
@@ -329,27 +380,9 @@ impl Confirmations {
         self.owners.contains_key(&owner)
     }
 
-    /// Whether an owner has gained slots since `time`, and so may have copied values that were stale then.
-    pub(in crate::store) fn has_gained_since(&self, owner: ActorId, time: Hlc) -> bool {
-        self.owners.get(&owner).is_some_and(|owner| owner.gained >= time)
-    }
-
-    /// Whether an owner may have copied from a creditor before its purge, and no repair has covered that. A creditor
-    /// that was lost may not have passed its debts on.
-    pub(in crate::store) fn needs_paid_debts(&self, owner: ActorId) -> bool {
-        self.owners.get(&owner).is_some_and(|owner| owner.suspected.max(owner.missed) >= owner.repaired)
-    }
-
     /// Returns the local time at which this node first knew an owner, or zero if it does not know it.
     pub(crate) fn met_at(&self, owner: ActorId) -> Hlc {
         self.owners.get(&owner).map_or(Hlc::ZERO, |owner| owner.met)
-    }
-
-    /// Returns the owners that have gained slots since `time` and have not yet received this node's debts in
-    /// a repair.
-    pub(in crate::store) fn unchecked_since(&self, time: Hlc) -> impl Iterator<Item = ActorId> {
-        let is_unchecked = move |owner: &Owner| owner.gained >= time && owner.suspected >= owner.repaired;
-        self.owners.iter().filter(move |(_, owner)| is_unchecked(owner)).map(|(actor, _)| *actor)
     }
 
     pub(crate) fn capacity(&self, owner: ActorId) -> Capacity {
@@ -364,51 +397,6 @@ impl Confirmations {
 
     pub(crate) fn set_capacity(&mut self, owner: ActorId, capacity: Capacity) {
         self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.capacity = Some(capacity));
-    }
-
-    /// Requests a repair with the owners that have gained slots since `time`.
-    pub(crate) fn request_repairs_if_gained(&mut self, time: Hlc, clock: Hlc) {
-        let gainers = self.owners.values_mut().filter(|owner| owner.gained >= time);
-        gainers.for_each(|owner| owner.note_suspected(clock));
-    }
-
-    /// Handles a lost connection. Requests a repair with that peer, and with the owners that may lack its
-    /// last writes.
-    pub(crate) fn note_lost_link(&mut self, peer: ActorId, clock: Hlc) {
-        let received = self.received.get(&peer).copied().unwrap_or_default();
-        let is_affected = |owner: &ActorId| *owner == peer || self.until(peer, *owner) < received;
-        for owner in Vec::from_iter(self.owners.keys().copied().filter(is_affected)) {
-            self.owners.entry(owner).and_modify(|owner| owner.note_missed(clock));
-        }
-    }
-
-    pub(crate) fn request_repair(&mut self, owner: ActorId, clock: Hlc) {
-        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.note_missed(clock));
-    }
-
-    /// Requests a repair with every owner.
-    pub(crate) fn request_repairs(&mut self, clock: Hlc) {
-        self.owners.values_mut().for_each(|owner| owner.repair_wanted = clock);
-    }
-
-    /// Handles a write that arrived by sync and not by replication. Requests a repair with the owners that
-    /// may lack it too.
-    pub(crate) fn note_relayed(&mut self, from: ActorId, slot: u16, write: Stamp, clock: Hlc) {
-        for actor in Vec::from_iter(self.lacking(slot, write.writer(), write.time)) {
-            if let Some(owner) = self.owners.get_mut(&actor).filter(|_| actor != from) {
-                owner.note_relayed(write.time, clock);
-            }
-        }
-    }
-
-    pub(crate) fn needs_repair(&self, owner: ActorId) -> bool {
-        self.owners.get(&owner).is_none_or(|owner| owner.repair_wanted >= owner.repaired)
-    }
-
-    /// Records that a repair that began at this local time has delivered all entries and owed purges to an
-    /// owner.
-    pub(crate) fn note_repaired(&mut self, owner: ActorId, began: Hlc) {
-        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.note_repaired(began));
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct Owner {
     /// The nodes that this owner copied from may have lacked writes after this time. `Hlc::MAX` once a repair
     /// has delivered them.
     pub(super) copied_until: Hlc,
+    /// Every member has sent it the later writes to all its slots. `Hlc::MAX` until that is known.
+    pub(super) routed_after: Hlc,
     /// The writes held here that were never sent to this owner, and that no repair has delivered yet.
     pub(super) unrouted: Option<Unrouted>,
     /// The local times at which a repair last became necessary, and at which the latest complete one began.
@@ -43,6 +45,10 @@ pub(super) struct Owner {
     pub(super) missed: Hlc,
     /// When a repair last became necessary because the owner may have copied values that a debt marks as stale.
     pub(super) suspected: Hlc,
+    /// When this node last suspected the owner, or took over a debt that the owner may not know.
+    pub(super) debts_due: Hlc,
+    /// The local time by which the owner has applied those debts, if they were sent ahead of a repair.
+    pub(super) checked: Option<Hlc>,
     /// Just before the oldest write that sync has brought here since the latest repair, and that the owner may lack.
     pub(super) before_relayed: Hlc,
 }
@@ -70,11 +76,14 @@ impl Owner {
             met: clock,
             gained: clock,
             copied_until: floor,
+            routed_after: Hlc::MAX,
             unrouted: None,
             repair_wanted: clock,
             repaired: Hlc::ZERO,
             missed: clock,
             suspected: clock,
+            debts_due: clock,
+            checked: None,
             before_relayed: Hlc::MAX,
         }
     }
@@ -89,8 +98,17 @@ impl Owner {
     /// Whether it was still gaining a slot at this time. It may then hold stale copies that no confirmation accounts for: its own
     /// from the time when it was no owner, and those of the owners that it copies from.
     pub(super) fn was_gaining(&self, slot: u16, time: Hlc) -> bool {
-        let was_owner = self.slots.as_ref().is_none_or(|slots| slots.former.contains(slot));
-        time < self.progress.caught_up_at && !(was_owner && self.progress.was_complete)
+        time < self.progress.caught_up_at && !self.has_kept(slot)
+    }
+
+    /// Whether it had all of a slot before the latest move.
+    pub(super) fn has_kept(&self, slot: u16) -> bool {
+        self.progress.was_complete && self.slots.as_ref().is_none_or(|slots| slots.former.contains(slot))
+    }
+
+    /// Whether it may have copied values that a debt marks as stale, and no repair has covered that.
+    pub(super) fn is_suspected(&self) -> bool {
+        self.suspected >= self.repaired
     }
 
     /// Whether it may lack a write that its writer did not send to it.
@@ -116,6 +134,11 @@ impl Owner {
 
     pub(super) fn note_suspected(&mut self, clock: Hlc) {
         (self.repair_wanted, self.suspected) = (clock, clock);
+        self.note_debts_due(clock);
+    }
+
+    pub(super) fn note_debts_due(&mut self, clock: Hlc) {
+        (self.debts_due, self.checked) = (clock, None);
     }
 
     pub(super) fn note_relayed(&mut self, time: Hlc, clock: Hlc) {

@@ -132,6 +132,48 @@ fn only_a_lost_link_holds_back_the_writes_of_a_writer_that_is_gone() {
     );
 }
 
+#[test]
+fn stopped_writer_holds_back_only_the_owners_that_lack_its_last_writes() {
+    for (acknowledged, expected) in [(59, 59), (60, 100)] {
+        let mut confirmations = of_three();
+        confirmations.report(
+            WRITER,
+            &confirmed(&[(ME, 60), (OWNER, acknowledged)]).ended_at(at(60)),
+            at(100),
+        );
+        // A peer relays an earlier report.
+        confirmations.report(WRITER, &confirmed(&[(ME, 10), (OWNER, 10)]), at(100));
+        assert_eq!(confirmations.until(ANY_WRITER, OWNER), at(expected));
+    }
+}
+
+#[test]
+fn owner_that_all_writers_knew_misses_nothing_in_the_next_move() {
+    let mut confirmations = with_late_writer();
+    confirmations.finish_tracking(false);
+    confirmations.note_repaired(NEW, at(110));
+    confirmations.set_progress(WRITER, OwnerProgress { informed_at: Hlc::MAX, ..OwnerProgress::default() });
+    confirmations.finish_tracking(false);
+    confirmations.note_replicated(WRITER, at(85), at(120));
+    assert!(!confirmations.needs_repair(NEW));
+    confirmations.note_replicated(WRITER, at(75), at(120));
+    assert!(confirmations.needs_repair(NEW));
+}
+
+#[test]
+fn joining_node_trusts_the_owners_that_had_the_slot_before() {
+    let mut confirmations = of_three();
+    confirmations.set_progress(WRITER, OwnerProgress { informed_at: at(80), ..OwnerProgress::default() });
+    confirmations.finish_tracking(true);
+    confirmations.note_replicated(WRITER, at(40), at(100));
+    let lacks = |confirmations: &Confirmations| lacking(confirmations, 40).contains(&OWNER);
+    assert!(lacks(&confirmations));
+    confirmations.set_progress(OWNER, OwnerProgress { was_complete: true, ..OwnerProgress::default() });
+    assert!(!lacks(&confirmations));
+    confirmations.note_adopted(at(40), at(110));
+    assert!(lacks(&confirmations), "no writer has sent it the foreign copies");
+}
+
 /// This node may have merged the state after the repair.
 #[test]
 fn repair_does_not_confirm_a_merged_state_whose_writer_can_be_asked() {

@@ -154,8 +154,11 @@ impl Debts {
     /// Cancels debts whose writes have been confirmed meanwhile, and forgets those that the watermark has passed.
     pub(in crate::store) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
         let floor = confirmations.floor();
-        self.accounts.retain(|_, account| account.changed >= floor);
         self.filled.take_if(|(_, until)| *until < floor);
+        // A peer may still know a debt, which this node would apply again if it forgot that it has.
+        let was_filled = self.filled.is_some();
+        self.accounts
+            .retain(|_, account| account.changed >= floor || was_filled && !account.applied.is_empty());
         for (creditor, account) in &mut self.accounts {
             let is_confirmed = |debt: &Arc<Debt>| {
                 !confirmations.may_have_copied(*creditor, debt.oldest)
@@ -256,6 +259,13 @@ impl Debts {
         }
     }
 
+    /// Returns whether this node has taken over all of a debt before.
+    pub(crate) fn knows(&self, Handover { creditor, debt, .. }: &Handover) -> bool {
+        self.accounts.get(creditor).is_some_and(|account| {
+            account.paid.iter().chain(&account.unpaid).any(|known| debt.is_within(&known.origins))
+        })
+    }
+
     /// Returns whether any debt is known, paid or not.
     pub(in crate::store) fn has_any(&self) -> bool {
         !self.accounts.is_empty()
@@ -286,7 +296,12 @@ impl Debts {
                 doubt.write = doubt.write.merged(write);
                 doubt.settled = doubt.settled.max(if is_paid { account.paid_at } else { Hlc::ZERO });
                 doubt.lacking.extend((!is_paid).then_some(*creditor));
-                doubt.lacking.extend(confirmations.unchecked_since(debt.oldest));
+                for (suspect, checked) in confirmations.suspects_since(debt.oldest) {
+                    match checked {
+                        Some(checked) => doubt.settled = doubt.settled.max(checked),
+                        None => doubt.lacking.push(suspect),
+                    }
+                }
             }
         }
         found

@@ -80,6 +80,21 @@ fn new_owner_is_doubted_and_sent_paid_debts_only_until_it_is_repaired() {
 }
 
 #[test]
+fn suspected_owner_is_trusted_from_the_time_when_it_has_applied_all_debts() {
+    let (mut debts, mut confirmations) = node(DEBTOR);
+    owe(&mut debts, 7, 1);
+    let doubt = |confirmations: &Confirmations| {
+        debts.doubt(7, confirmations).map(|doubt| (doubt.lacking.contains(&THIRD), doubt.settled))
+    };
+    confirmations.note_checked(THIRD, at(10), at(12));
+    confirmations.note_new_debt(THIRD, at(13));
+    assert_eq!(doubt(&confirmations), Some((false, at(12))));
+    confirmations.note_new_debt(CREDITOR, at(15));
+    confirmations.note_checked(THIRD, at(14), at(16));
+    assert_eq!(doubt(&confirmations), Some((true, Hlc::ZERO)));
+}
+
+#[test]
 fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
     let (mut debtor, confirmations) = node(DEBTOR);
     owe(&mut debtor, 7, 10);

@@ -223,6 +223,8 @@ impl Store {
         };
         doubt.write.time.millis() + CONFIRMATION_MS <= now.millis()
             && peers.debts.has_any()
+            // A joining node needs a repair with every owner, but does not wait for it to send its debts.
+            && !peers.confirmations.is_joining()
             && copies.iter().all(awaits_sync)
     }
 

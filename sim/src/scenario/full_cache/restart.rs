@@ -1,0 +1,108 @@
+//! A rolling restart must not reset the counters that the owners with spare memory hold.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use rand::Rng;
+use rand::seq::SliceRandom;
+use rumour::{Consistency, Tuning};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require, write_filler,
+};
+use crate::cluster::{Cluster, node_name};
+use crate::scenario::Scenario;
+use crate::scenario::common::start;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "full-restart",
+    summary: "each node restarts once the previous one is ready, while a small one evicts busy counters: none is reset",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), full_restart),
+};
+
+/// The small node evicts a counter before its next increment.
+const COUNTERS: usize = 25;
+/// The first value of each counter. A counter that was reset does not reach it again.
+const START: i64 = 1_000_000;
+/// Shorter than the time after which a node gives up waiting for its purges.
+const READY_BOUND: Duration = Duration::from_secs(25);
+
+/// The state that the operator and the clients share.
+#[derive(Default)]
+struct Rollout {
+    /// The node that clients do not use.
+    avoided: Cell<Option<usize>>,
+    is_over: Cell<bool>,
+}
+
+fn counter_name(number: usize) -> String {
+    format!("+counter-{}", number % COUNTERS)
+}
+
+async fn full_restart(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    let cache = cache_of(cluster, 1)?.with(Consistency::All);
+    for number in 0..COUNTERS {
+        cache.counter(counter_name(number)).add(START).await?;
+    }
+    sleep(SPREAD).await;
+    let rollout = Rollout::default();
+    let restart = async {
+        let restarted = restart_in_turn(cluster, &rollout).await;
+        rollout.is_over.set(true);
+        restarted
+    };
+    let (restarted, counted) = tokio::join!(restart, count(cluster, &rollout));
+    restarted.and(counted)
+}
+
+async fn restart_in_turn(cluster: &Cluster, rollout: &Rollout) -> Result<(), Setback> {
+    let (mut rng, mut order) = (cluster.world().rng("restarts"), [0, 1, 2]);
+    order.shuffle(&mut rng);
+    let awaits_readiness: bool = rng.random();
+    cluster.world().parameter("clients_await_readiness", awaits_readiness);
+    sleep(Duration::from_secs(2)).await;
+    for node in order {
+        rollout.avoided.set(Some(node));
+        cluster.stop(node).await?;
+        sleep(Duration::from_millis(rng.random_range(100..3_000))).await;
+        start(cluster, node).await;
+        cluster.wait_until_serving(node).await;
+        rollout.avoided.set(awaits_readiness.then_some(node));
+        let (cache, deadline) = (cache_of(cluster, node)?, Instant::now() + READY_BOUND);
+        while let Err(reason) = cache.engine().check_ready() {
+            if Instant::now() >= deadline {
+                return Err(format!("{} is not ready: {reason}", node_name(node)).into());
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+    rollout.avoided.set(None);
+    sleep(SPREAD).await;
+    Ok(())
+}
+
+async fn count(cluster: &Cluster, rollout: &Rollout) -> Result<(), Setback> {
+    let (mut rng, mut step) = (cluster.world().rng("clients"), 0);
+    while !rollout.is_over.get() {
+        sleep(Duration::from_millis(40)).await;
+        let node: usize = rng.random_range(0..3);
+        if rollout.avoided.get() == Some(node) {
+            continue;
+        }
+        let (cache, name) = (cache_of(cluster, node)?, counter_name(step));
+        step += 1;
+        match write_filler(&cache).await.and(cache.counter(name.clone()).add(1).await) {
+            Ok(total) => require(cluster, total > START, "a rolling restart resets no counter", || {
+                format!("{name} is {total} at {}", node_name(node))
+            }),
+            Err(_) if rollout.avoided.get() == Some(node) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
