@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rumour_crdt::{Amount, Kind, Member};
 
 use super::{await_room, change, edit, edit_growing, expiry_ms, read, write};
-use crate::engine::{Access, Edit, Engine, Ttl, check_name, check_value, element_bytes};
+use crate::engine::{Access, Edit, Engine, Ttl, check_name, check_value};
 use crate::error::CacheError;
 
 /// A map from field names to values, under one key.
@@ -91,7 +91,7 @@ impl<'a> Map<'a> {
             let present = map.integer(field, |text| std::str::from_utf8(text).ok()?.parse().ok());
             let total =
                 present.ok_or(CacheError::NotAnInteger)?.checked_add(by).ok_or(CacheError::Overflow)?;
-            map.check_room(element_bytes(field, 0))?;
+            map.check_room_for([(field, 0)].into_iter())?;
             map.increment(field, Amount::Integer(by))?;
             Ok(total)
         })

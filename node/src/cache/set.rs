@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rumour_crdt::{Fields, Kind, PayloadRef};
 
 use super::{edit, edit_growing, read};
-use crate::engine::{Edit, Engine, check_name, element_bytes};
+use crate::engine::{Edit, Engine, check_name};
 use crate::error::CacheError;
 
 /// A set of distinct members, under one key.
@@ -51,7 +51,7 @@ impl<'a> SetOf<'a> {
         let member = member.as_ref();
         check_name(member.len())?;
         edit_growing(self.engine, &self.key, Edit::one(Kind::Set, member.len()), |set| {
-            set.check_room(element_bytes(member, 0))?;
+            set.check_room_for([(member, 0)].into_iter())?;
             // Write even an existing member, so that this insert wins over a concurrent removal.
             set.put(member, PayloadRef::Member)
         })

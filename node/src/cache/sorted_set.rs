@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rumour_crdt::{Amount, Fields, Kind, Name, PayloadRef};
 
 use super::{edit, edit_growing, read};
-use crate::engine::{Edit, Engine, check_name, element_bytes};
+use crate::engine::{Edit, Engine, check_name};
 use crate::error::CacheError;
 
 /// A set of members ordered by score, stored under one key. Members with equal scores are ordered by name.
@@ -59,7 +59,7 @@ impl<'a> SortedSet<'a> {
             return Err(CacheError::NotANumber);
         }
         edit_growing(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| {
-            set.check_room(element_bytes(member, 0))?;
+            set.check_room_for([(member, 0)].into_iter())?;
             set.put(member, PayloadRef::Score(score))
         })
         .await
@@ -77,7 +77,7 @@ impl<'a> SortedSet<'a> {
             if !by.is_finite() || !(set.score(member).unwrap_or(0.0) + by).is_finite() {
                 return Err(CacheError::NotFinite);
             }
-            set.check_room(element_bytes(member, 0))?;
+            set.check_room_for([(member, 0)].into_iter())?;
             set.increment(member, Amount::Float(by))?;
             Ok(set.score(member).unwrap_or(by))
         })

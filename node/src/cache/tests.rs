@@ -134,6 +134,7 @@ async fn full_key_rejects_growth_but_allows_removal() {
     for field in 0..PAYLOAD_BYTES_LIMIT / VALUE_BYTES_LIMIT - 1 {
         map.put(format!("f{field}"), value.clone()).await.unwrap();
     }
+    assert_eq!(map.put("f0", value.clone()).await, Ok(false), "replacing a value takes no room");
     let version = node.engine().version(b"k").unwrap();
     let refused = map.put("one more", value.clone()).await.unwrap_err();
     assert!(matches!(refused, CacheError::KeyFull { limit: PAYLOAD_BYTES_LIMIT, .. }), "{refused}");

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rumour_crdt::{Amount, Draft, ElementRef, Kind, PayloadRef, Score};
 
-use super::Writer;
 use super::writer::{check_payload, float_amount, integer_total};
+use super::{Writer, element_bytes};
 use crate::error::CacheError;
 use crate::replica::clock::NodeClock;
 
@@ -76,6 +76,23 @@ impl Editor<'_, '_> {
             }
             Self::Writer { writer, .. } => writer.check_room(adding),
         }
+    }
+
+    /// Checks that the key has room for these elements, each given by its name and the length of its value. An
+    /// element that exists counts only as much as its value grows, so that a full key can still be updated.
+    pub(crate) fn check_room_for<'n>(
+        &self,
+        elements: impl Iterator<Item = (&'n [u8], usize)> + Clone,
+    ) -> Result<(), CacheError> {
+        // Only a key that is nearly full needs to look its elements up.
+        self.check_room(elements.clone().map(|(name, len)| element_bytes(name, len)).sum())
+            .or_else(|_| self.check_room(elements.map(|(name, len)| self.growth(name, len)).sum()))
+    }
+
+    #[cold]
+    fn growth(&self, name: &[u8], len: usize) -> usize {
+        self.element(name, |old| len.saturating_sub(old.plain_text().map_or(0, <[u8]>::len)))
+            .unwrap_or_else(|| element_bytes(name, len))
     }
 
     /// Replaces an element's value, and returns whether the element is new.

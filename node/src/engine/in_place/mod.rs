@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rumour_crdt::{ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType};
 
 use super::editor::Editor;
-use super::{Engine, Ttl, element_bytes};
+use super::{Engine, Ttl};
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
@@ -107,7 +107,7 @@ impl Engine {
     ) -> Result<bool, CacheError> {
         let edit = Edit::one(Kind::Map, field.len() + value.len());
         let added = self.edit_simply(key, edit, Operation::Put { field, value }, |map| {
-            map.check_room(element_bytes(field, value.len()))?;
+            map.check_room_for([(field, value.len())].into_iter())?;
             let is_new = match shared {
                 Some(shared) => map.put_shared(field, shared)?,
                 None => map.put(field, PayloadRef::Bytes(value))?,

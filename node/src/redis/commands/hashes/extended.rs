@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rumour_crdt::Kind;
 
-use crate::engine::{Condition, SetExpiry, Writer, element_bytes};
+use crate::engine::{Condition, Editor, SetExpiry, Writer};
 use crate::redis::commands::arguments::{integer, name, owned};
 use crate::redis::commands::hashes::expire::{expire_field, expiry_of};
 use crate::redis::commands::hashes::get::write_text;
@@ -101,7 +101,8 @@ pub(crate) fn hsetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         if !holds {
             return Ok(false);
         }
-        key.check_room(pairs().map(|(field, value)| element_bytes(field, value.len())).sum())?;
+        Editor::Writer { writer: key, kind: Kind::Map }
+            .check_room_for(pairs().map(|(field, value)| (field, value.len())))?;
         for (field, value) in pairs() {
             let present = expiry_of(key, field);
             let at_ms = match expiry {

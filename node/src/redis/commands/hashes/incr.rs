@@ -2,7 +2,7 @@
 
 use rumour_crdt::{Amount, Kind};
 
-use crate::engine::{Edit, element_bytes};
+use crate::engine::Edit;
 use crate::error::CacheError;
 use crate::redis::commands::arguments::{float, integer, name};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
@@ -13,7 +13,7 @@ pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
     let total = session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len()), |map| {
         let present = map.integer(field, parse_i64).ok_or(CommandError::HashNotAnInteger)?;
         let total = present.checked_add(by).ok_or(CacheError::Overflow)?;
-        map.check_room(element_bytes(field, 0))?;
+        map.check_room_for([(field, 0)].into_iter())?;
         map.increment(field, Amount::Integer(by))?;
         Ok::<_, CommandError>(total)
     })??;
@@ -32,7 +32,7 @@ pub(crate) fn hincrbyfloat(session: &mut Session, args: Args<'_>, reply: &mut Re
         if !(number + by).is_finite() {
             return Err(CacheError::NotFinite.into());
         }
-        map.check_room(element_bytes(field, 0))?;
+        map.check_room_for([(field, 0)].into_iter())?;
         map.increment(field, Amount::Float(by))?;
         Ok::<_, CommandError>(map.element(field, |field| field.text()).unwrap_or_default())
     })??;

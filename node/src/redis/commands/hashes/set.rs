@@ -21,7 +21,7 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
     let pairs = || (2..args.len()).step_by(2).map(|at| (args.at(at), args.at(at + 1)));
     let edit = Edit::of(Kind::Map, pairs().map(|(field, value)| (field, value.len())));
     session.engine.edit(args.at(1), edit, |map| {
-        map.check_room(pairs().map(|(field, value)| element_bytes(field, value.len())).sum())?;
+        map.check_room_for(pairs().map(|(field, value)| (field, value.len())))?;
         let mut new = 0;
         for (field, value) in pairs() {
             new += usize::from(map.put(field, PayloadRef::Bytes(value))?);
