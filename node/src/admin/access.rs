@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use arc_swap::ArcSwap;
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
@@ -20,8 +20,8 @@ use crate::door::SecretDigest;
 pub struct AdminTokens(Arc<ArcSwap<Vec<(SecretDigest, Right)>>>);
 
 impl AdminTokens {
-    /// Replaces the tokens, effective from the next request. `changing` tokens have full access; `reading`
-    /// tokens are read-only and cannot see cached values.
+    /// Replaces the tokens, and ends the event streams of those that have lost their access. `changing` tokens have
+    /// full access; `reading` tokens are read-only and cannot see cached values.
     pub fn set(&self, changing: &[impl AsRef<str>], reading: &[impl AsRef<str>]) {
         let changing = changing.iter().map(|token| (SecretDigest::of(token.as_ref()), Right::Change));
         let reading = reading.iter().map(|token| (SecretDigest::of(token.as_ref()), Right::Read));
@@ -73,11 +73,30 @@ pub(super) struct Refusals {
     pub(super) connections: Counter,
 }
 
-/// Middleware that attaches the caller's [`Right`] to a request, or refuses the request.
+/// The access that a request was given, for responses that can outlast their token.
+#[derive(Clone)]
+pub(super) struct Grant {
+    pub(super) right: Right,
+    access: Arc<Access>,
+    authorization: Option<HeaderValue>,
+}
+
+impl Grant {
+    /// Returns whether the current tokens would give the request less access.
+    pub(super) fn is_revoked(&self) -> bool {
+        let authorization = self.authorization.as_ref().and_then(|value| value.to_str().ok());
+        self.access.tokens.permission_of(authorization, self.access.needs_token) < self.right
+    }
+}
+
+/// Middleware that attaches the caller's [`Right`] and [`Grant`] to a request, or refuses the request.
 pub(super) async fn guard(State(access): State<Arc<Access>>, mut request: Request, next: Next) -> Response {
-    match access.check(request.method(), request.uri().path(), request.headers()) {
+    let checked = access.check(request.method(), request.uri().path(), request.headers());
+    match checked {
         Ok(right) => {
+            let authorization = request.headers().get(header::AUTHORIZATION).cloned();
             request.extensions_mut().insert(right);
+            request.extensions_mut().insert(Grant { right, access, authorization });
             next.run(request).await
         }
         Err((code @ StatusCode::UNAUTHORIZED, why)) => {

@@ -1,6 +1,7 @@
 //! Streams cluster events as server-sent events.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
@@ -8,43 +9,59 @@ use axum::response::Sse;
 use axum::response::sse::{Event as Sent, KeepAlive};
 use futures_util::Stream;
 use futures_util::stream::unfold;
+use tokio::time::timeout;
 
-use super::access::Right;
+use super::access::{Grant, Right};
 use super::redaction;
 use crate::engine::Engine;
 use crate::report::events::{Event, Events, RememberedEvent};
 
+/// How long an idle stream can stay open after its token was removed.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Streams all future events as JSON. Conflicts are included only if the caller may see values.
 pub(super) async fn events(
     State(engine): State<Engine>,
-    Extension(right): Extension<Right>,
+    Extension(grant): Extension<Grant>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(&engine, right, |_| true)
+    told(&engine, grant, |_| true)
 }
 
 /// Streams conflicts only, plus a notice when a slow reader has missed events.
 pub(super) async fn conflicts(
     State(engine): State<Engine>,
+    Extension(grant): Extension<Grant>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(&engine, Right::Change, |event| matches!(event, Event::Conflict(_) | Event::Lagged { .. }))
+    told(&engine, grant, |event| matches!(event, Event::Conflict(_) | Event::Lagged { .. }))
 }
 
 fn told(
     engine: &Engine,
-    right: Right,
+    grant: Grant,
     which: fn(&Event) -> bool,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>> + use<>> {
-    let state = (engine.events(), engine.clone());
-    let events = unfold(state, move |(mut events, engine)| async move {
-        let sent = next(&mut events, &engine, right, which).await?;
-        Some((Ok(sent), (events, engine)))
+    let state = (engine.events(), engine.clone(), grant);
+    let events = unfold(state, move |(mut events, engine, grant)| async move {
+        let sent = next(&mut events, &engine, &grant, which).await?;
+        Some((Ok(sent), (events, engine, grant)))
     });
     Sse::new(events).keep_alive(KeepAlive::default())
 }
 
-async fn next(events: &mut Events, engine: &Engine, right: Right, which: fn(&Event) -> bool) -> Option<Sent> {
+async fn next(
+    events: &mut Events,
+    engine: &Engine,
+    grant: &Grant,
+    which: fn(&Event) -> bool,
+) -> Option<Sent> {
+    let right = grant.right;
     loop {
-        let event = events.next().await?;
+        let received = timeout(RECHECK_INTERVAL, events.next()).await;
+        if grant.is_revoked() {
+            return None;
+        }
+        let Ok(event) = received else { continue };
+        let event = event?;
         if which(&event) && (right == Right::Change || !matches!(event, Event::Conflict(_))) {
             return Some(
                 Sent::default()

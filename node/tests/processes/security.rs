@@ -189,6 +189,17 @@ fn admin_port_checks_tokens_origins_and_hosts() {
     assert_eq!(request(metrics, "GET /api/v1/status", "Host: localhost").unwrap().0, 404);
     assert!(one_line(&node.run(&["status"]), 1).contains("--token-file"));
     assert!(node.run(&["status", "--token-file", "read"]).status.success());
+
+    let (mut events, mut buffer) = (TcpStream::connect(local(node.spec.admin())).unwrap(), [0; 4096]);
+    events.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+    let headers = "Host: localhost\r\nAuthorization: Bearer later\r\nConnection: close";
+    events.write_all(format!("GET /api/v1/events HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
+    eventually("the stream is open", || {
+        events.read(&mut buffer).is_ok_and(|len| buffer[..len].starts_with(b"HTTP/1.1 200"))
+    });
+    dir.write("read", "reading\n");
+    node.signal("HUP");
+    eventually("the stream ends with its token", || events.read(&mut buffer).is_ok_and(|len| len == 0));
 }
 
 #[test]
