@@ -47,7 +47,8 @@ impl fmt::Display for Health {
 pub struct Verdict {
     /// The overall health.
     pub health: Health,
-    /// How many more nodes may fail before some key has no copy left.
+    /// How many more nodes may fail before some key has no copy left, or before the majority is lost if
+    /// routed commands need one.
     pub may_fail: u64,
     /// The most severe problem.
     pub cause: Option<String>,
@@ -133,7 +134,8 @@ pub(super) fn judge(
     let some = |ailment| Some(ailing(&[ailment])).filter(|nodes| !nodes.is_empty());
     let (me, gone) = (&status.node, ailing(&[MemberProblem::Away, MemberProblem::Maintenance]));
     let placed = status.configuration.as_ref().map(|known| &known.members[..]).unwrap_or_default();
-    let has_majority = 2 * placed.iter().filter(|node| gone.contains(node)).count() < placed.len();
+    let reachable = placed.iter().filter(|node| !gone.contains(node)).count();
+    let spare = reachable.checked_sub(placed.len() / 2 + 1);
     let bring_back = match gone.as_slice() {
         [one] => format!(
             "Restart {one}, or fix the network to it. If it is permanently lost, run `rumour forget {one}`."
@@ -143,7 +145,10 @@ pub(super) fn judge(
             .to_owned(),
     };
     let failing = latest.filter(|sample| sample.errors_per_s > FAILED_SHARE * sample.ops_per_s);
-    let may_fail = slots.copies_min.saturating_sub(1);
+    let mut may_fail = slots.copies_min.saturating_sub(1);
+    if status.routing.as_ref().is_some_and(|routing| routing.needs_majority) {
+        may_fail = may_fail.min(spare.unwrap_or(0) as u64);
+    }
     let verdict = |health, cause: String, action: &str| Verdict {
         health,
         may_fail,
@@ -163,6 +168,9 @@ pub(super) fn judge(
         degraded(format!("{me} is joining"), action)
     } else if matches!(not_ready, Some(NotReady::MembersDown { .. })) {
         degraded(format!("{me} is new, and not ready while {} unreachable", are(&gone)), &bring_back)
+    } else if matches!(not_ready, Some(NotReady::NoMajority)) && !gone.is_empty() {
+        let cause = format!("{} unreachable, so {me} has no majority", are(&gone));
+        verdict(Health::Unavailable, cause, &bring_back)
     } else if let Some(why) = not_ready {
         let waiting = status.snapshots.as_ref().and_then(|snapshots| snapshots.waiting.clone());
         let why = waiting.unwrap_or_else(|| why.to_string());
@@ -174,7 +182,7 @@ pub(super) fn judge(
         degraded(cause, "Start more nodes, or restart this one without seeds and --bootstrap-expect.")
     } else if let Some(Warning { cause, action }) = membership {
         degraded(cause.clone(), action)
-    } else if !has_majority {
+    } else if spare.is_none() {
         let effect = "without a majority, quorums may fail and no slots move";
         degraded(format!("{} unreachable: {effect}", are(&gone)), &bring_back)
     } else if let Some(away) = some(MemberProblem::Away) {
@@ -242,7 +250,7 @@ pub(super) fn warnings(status: &Status, history: &History) -> Vec<Warning> {
         by_cause.entry((&warning.cause, &warning.action)).or_default().insert(node);
     }
     let at = |((cause, action), nodes): ((&str, &str), BTreeSet<_>)| {
-        Warning::new(format!("At {} {cause}", names(&Vec::from_iter(nodes))), action)
+        Warning::new(format!("At {}: {cause}", names(&Vec::from_iter(nodes))), action)
     };
     let mut warnings: Vec<Warning> = by_cause.into_iter().map(at).collect();
     let differ: Vec<&NodeId> = history
@@ -271,5 +279,41 @@ pub(super) fn names(nodes: &[&NodeId]) -> String {
     match names.split_last() {
         Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
         _ => names.concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Engine;
+    use crate::engine::testing::engine_at;
+    use crate::report::status::{ConfigurationStatus, RoutingStatus};
+
+    #[tokio::test]
+    async fn only_a_minority_may_fail_if_routed_commands_need_a_majority() {
+        let nodes: [NodeId; 3] = ["x", "y", "z"].map(|name| name.parse().unwrap());
+        let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
+        status.routing = Some(RoutingStatus { needs_majority: true, ..RoutingStatus::default() });
+        status.configuration = Some(ConfigurationStatus {
+            number: 1,
+            generation: 1,
+            founded_ms: 1,
+            replicas: "all".to_owned(),
+            members: nodes.to_vec(),
+            is_member: true,
+            caught_up: true,
+        });
+        let verdict = |down: usize, not_ready: Option<NotReady>| {
+            // The status lists none of the three as running, so those that are retained count as stopped.
+            let mut gone = members(&status, &History::default(), |_| Place::default());
+            gone.retain(|(_, member)| nodes[..down].contains(&member.node));
+            let copies_min = 3 - down as u64;
+            let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min, moving: false };
+            judge(&status, not_ready, None, &gone, slots, None)
+        };
+        assert_eq!([0, 1].map(|down| verdict(down, None).may_fail), [1, 0]);
+        let minority = verdict(2, Some(NotReady::NoMajority));
+        assert_eq!(minority.health, Health::Unavailable);
+        assert!(minority.cause.unwrap().starts_with("x and y are unreachable, so "));
     }
 }

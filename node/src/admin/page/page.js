@@ -180,27 +180,15 @@ const HEALTH = {
   unavailable: ["bad", "Unavailable", "✕"],
 };
 
-/** @param {Member[]} members How many more may fail before the rest are no majority; negative if they are none. */
-function spareMembers(members) {
-  const admitted = members.filter((member) => member.slots > 0);
-  const reachable = admitted.filter(({ state }) => state !== "down" && state !== "suspect");
-  return reachable.length - Math.floor(admitted.length / 2) - 1;
-}
-
 /** @param {Overview} overview */
-function margin({ verdict, slots, members, routing }) {
-  /** @param {number} n */
-  const nodes = (n) => count(n, verdict.health === "healthy" ? "node" : "more node");
+function margin({ verdict, slots, routing }) {
   if (slots.ownerless > 0) return "Some keys have no copy that this node can reach.";
-  // Service then ends with the majority, long before the last copy of a key is gone.
-  if (routing?.needs_majority) {
-    const spare = Math.min(verdict.may_fail, spareMembers(members));
-    if (spare < 0) return "The reachable nodes are no majority, so they refuse routed commands.";
-    if (spare === 0) return "No node may fail: the rest would be no majority.";
-    return `${nodes(spare)} may fail, and the rest are still a majority.`;
-  }
-  if (verdict.may_fail === 0) return "No node may fail: some keys would have no copy left.";
-  return `${nodes(verdict.may_fail)} may fail, and every key still has a copy.`;
+  const [danger, safety] = routing?.needs_majority
+    ? ["routed commands need a majority", "the rest are still a majority"]
+    : ["some keys would have no copy left", "every key still has a copy"];
+  if (verdict.may_fail === 0) return `No node may fail: ${danger}.`;
+  const nodes = count(verdict.may_fail, verdict.health === "healthy" ? "node" : "more node");
+  return `${nodes} may fail, and ${safety}.`;
 }
 
 /** @param {Routing} routing */
