@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use rumour::NamespaceSettings;
 use rumour::redis::LogFilter;
+use rumour::settings::ports::script_limits;
 use rumour::settings::watched_files::{CHECK_INTERVAL, WatchedFiles};
 use rumour::settings::written::{Merged, Written};
 use tokio::time::{MissedTickBehavior, interval};
@@ -14,8 +15,17 @@ use super::server::Server;
 use super::signals::Hangups;
 
 /// The settings that can change without a restart, besides namespaces.
-const CHANGEABLE: [&str; 5] =
-    ["log", "redis_max_clients", "redis_max_clients_per_address", "redis_rate", "redis_rate_per_address"];
+const CHANGEABLE: [&str; 9] = [
+    "log",
+    "redis_max_clients",
+    "redis_max_clients_per_address",
+    "redis_rate",
+    "redis_rate_per_address",
+    "client_output_buffer_limit",
+    "lua_time_limit",
+    "lua_step_limit",
+    "lua_memory_limit",
+];
 
 pub(super) struct Reloader<'a> {
     /// The settings from flags and the environment.
@@ -50,7 +60,11 @@ impl Reloader<'_> {
     fn apply(&self, Merged { args, written }: &Merged, namespaces: &mut Vec<NamespaceSettings>) {
         let logged = self.log.set(args.log.as_deref().unwrap_or(DEFAULT_FILTER));
         let mut problems = Vec::from_iter(logged.err().map(|why| format!("log: {why}")));
-        self.server.redis_limits.iter().for_each(|limits| limits.set(files::client_limits(args)));
+        if let Some(limits) = &self.server.redis_limits {
+            limits.set(files::client_limits(args));
+            limits.set_for_scripts(script_limits(args));
+            args.client_output_buffer_limit.unwrap_or_default().apply_to(&self.server.node.engine());
+        }
         let cache = self.server.node.cache();
         // Remove old namespaces first, because a new one may reuse a prefix.
         let stays = |former: &NamespaceSettings| {

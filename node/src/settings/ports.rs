@@ -147,7 +147,7 @@ pub fn limits(args: &RunArgs) -> ClientLimits {
     limits
 }
 
-fn script_limits(args: &RunArgs) -> ScriptLimits {
+pub fn script_limits(args: &RunArgs) -> ScriptLimits {
     let default = ScriptLimits::default();
     let memory_bytes = args.lua_memory_limit.map(|size| usize::try_from(size.0).unwrap_or(usize::MAX));
     ScriptLimits {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::engine::Engine;
 use crate::services::pubsub::BacklogLimits;
 
 /// How far a subscriber or a monitor may fall behind before it is disconnected.
@@ -40,6 +41,11 @@ pub enum InvalidBufferLimit {
 }
 
 impl OutputBufferLimit {
+    /// Makes this the limit of a running node's subscribers and monitors, including the present ones.
+    pub fn apply_to(self, engine: &Engine) {
+        engine.pubsub().subscribers.set_limits(self.0);
+    }
+
     /// Applies the groups in `text`. The class of replicas has no effect, because none connects to this port.
     pub(crate) fn updated(mut self, text: &str) -> Result<Self, InvalidBufferLimit> {
         let text = text.to_ascii_lowercase();

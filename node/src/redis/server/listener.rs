@@ -6,6 +6,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join, join3};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -47,17 +48,25 @@ pub struct RedisDoor {
     admission: Arc<Admission>,
     log_filter: Option<Arc<dyn LogFilter>>,
     buffer_limit: Option<OutputBufferLimit>,
-    script_limits: ScriptLimits,
+    script_limits: Arc<Mutex<ScriptLimits>>,
 }
 
 /// A handle for changing the limits of a Redis port, even while it is serving.
 #[derive(Debug, Clone)]
-pub struct LimitsHandle(Arc<Admission>);
+pub struct LimitsHandle {
+    admission: Arc<Admission>,
+    scripts: Arc<Mutex<ScriptLimits>>,
+}
 
 impl LimitsHandle {
-    /// Replaces all limits, including the configured `max_clients`. Open connections stay open.
+    /// Replaces the connection and rate limits, including the configured `max_clients`. Open connections stay open.
     pub fn set(&self, limits: ClientLimits) {
-        self.0.set_limits(limits);
+        self.admission.set_limits(limits);
+    }
+
+    /// Replaces the limits of scripts. Those that are running keep theirs.
+    pub fn set_for_scripts(&self, limits: ScriptLimits) {
+        *self.scripts.lock() = limits;
     }
 }
 
@@ -85,7 +94,7 @@ impl RedisDoor {
             admission: Admission::new(ClientLimits::new(config.max_clients)),
             log_filter: None,
             buffer_limit: None,
-            script_limits: ScriptLimits::default(),
+            script_limits: Arc::default(),
             config,
         })
     }
@@ -127,13 +136,14 @@ impl RedisDoor {
     /// Sets the limits of the scripts that this port's clients send, at whichever node they run.
     #[must_use]
     pub fn limiting_scripts(self, script_limits: ScriptLimits) -> Self {
-        Self { script_limits, ..self }
+        self.limits().set_for_scripts(script_limits);
+        self
     }
 
-    /// Returns a handle for changing the connection and rate limits.
+    /// Returns a handle for changing the limits of connections, rates and scripts.
     #[must_use]
     pub fn limits(&self) -> LimitsHandle {
-        LimitsHandle(Arc::clone(&self.admission))
+        LimitsHandle { admission: Arc::clone(&self.admission), scripts: Arc::clone(&self.script_limits) }
     }
 
     /// Makes `SCAN`, `KEYS` and `RANDOMKEY` return only keys that this node holds, for clients that ask every
@@ -194,7 +204,7 @@ impl RedisDoor {
         engine.announce_redis(self.port.addr, self.config.advertise);
         let mut server = ServerState::new(engine, self.port.addr, stats, COMMANDS.names());
         if let Some(limit) = self.buffer_limit {
-            server.engine.pubsub().subscribers.set_limits(limit.0);
+            limit.apply_to(&server.engine);
             server.sentinel.subscribers.set_limits(limit.0);
         }
         (server.users, server.admission, server.log_filter) = (self.users, self.admission, self.log_filter);
@@ -203,7 +213,7 @@ impl RedisDoor {
         server.covers_all_clients = self.covers_all_clients;
         server.sentinel.name = self.master_name;
         server.shutdown = self.shutdown;
-        server.script_limits = self.script_limits.into();
+        server.script_limits = self.script_limits;
         let (server, tls) = (Arc::new(server), self.tls.as_ref());
         server.engine.clients().add_port(Arc::<ServerState>::downgrade(&server));
         let redis = self.port.serve(&server, tls, Box::pin(stop.cancelled()));

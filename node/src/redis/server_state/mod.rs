@@ -75,7 +75,7 @@ pub(crate) struct ServerState {
     pub(crate) monitors: Monitors,
     /// The slow log threshold in microseconds. A negative value disables the log.
     pub(crate) slow_us: AtomicI64,
-    pub(crate) script_limits: Mutex<ScriptLimits>,
+    pub(crate) script_limits: Arc<Mutex<ScriptLimits>>,
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` return only the keys that this node holds.
     pub(crate) lists_own_keys: bool,
     /// Whether `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK` cover the clients of all nodes.
@@ -125,7 +125,7 @@ impl ServerState {
             log_filter: None,
             monitors: Monitors::default(),
             slow_us: AtomicI64::new(SLOW.as_micros() as i64),
-            script_limits: Mutex::default(),
+            script_limits: Arc::default(),
             lists_own_keys: false,
             covers_all_clients: false,
             sentinel: Sentinel::default(),

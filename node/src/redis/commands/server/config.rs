@@ -132,7 +132,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     server.admission.set_limits(limits);
     server.slow_us.store(slow_us, Relaxed);
     *server.script_limits.lock() = scripts;
-    session.engine.pubsub().subscribers.set_limits(buffer.0);
+    buffer.apply_to(&session.engine);
     match events.map(|events| session.engine.pubsub().set_events(events)) {
         Some(spread) => session.confirm_after(spread, reply),
         None => reply.ok(),
