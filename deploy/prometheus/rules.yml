@@ -14,6 +14,9 @@ groups:
       - record: job:rumour_versions:count
         expr: count by (job) (group by (job, version) (rumour_build_info or on (job, instance) rumour_ready))
 
+      - record: job:rumour_members_away_for_maintenance:max
+        expr: max by (job) (rumour_members_away_for_maintenance)
+
       - alert: RumourClusterDown
         expr: |
           (group by (job) (up{job=~".*rumour.*"}) unless on (job) rumour_ready == 1)
@@ -25,8 +28,11 @@ groups:
           runbook: docs/runbook.md#rumourclusterdown
 
       # Based on scrapes, because peers do not report a node that shut down gracefully as down.
+      # Instances cannot be matched with names, so maintenance explains a number of them.
       - alert: RumourNodeDown
-        expr: up{job=~".*rumour.*"} == 0 and on (job) rumour_ready == 1
+        expr: |
+          up{job=~".*rumour.*"} == 0 and on (job) rumour_ready == 1
+          unless on (job) sum by (job) (1 - up) <= job:rumour_members_away_for_maintenance:max
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -35,7 +41,9 @@ groups:
 
       # Counts only members that RumourNodeDown does not already report.
       - alert: RumourMemberUnreachable
-        expr: max by (job) (rumour_members{state="down"}) > sum by (job) (1 - up)
+        expr: |
+          max by (job) (rumour_members{state="down"}) > sum by (job) (1 - up)
+          unless on (job) max by (job) (rumour_members{state="down"}) <= job:rumour_members_away_for_maintenance:max
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -51,9 +59,11 @@ groups:
           summary: '{{ $value }} of 16384 slots of {{ $labels.job }} have no reachable owner.'
           runbook: docs/runbook.md#rumourslotsownerless
 
-      # During a rolling restart, one owner or another is always missing.
+      # During a rolling restart or maintenance, an owner is missing on purpose.
       - alert: RumourSlotsShort
-        expr: max by (job) (rumour_slots_short) > 0 unless on (job) job:rumour_rolling_restart:present
+        expr: |
+          max by (job) (rumour_slots_short) > 0
+          unless on (job) (job:rumour_rolling_restart:present or job:rumour_members_away_for_maintenance:max > 0)
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -42,6 +42,34 @@ tests:
         exp_samples:
           - {labels: '{alertname="RumourNodeDown", job="rumour", instance="b"}', value: 1}
 
+  - name: maintenance explains one missing node, but not a second
+    interval: 1m
+    input_series:
+      - *up
+      - *ready
+      - {series: 'up{job="rumour", instance="b"}', values: 1x29 0x30}
+      - {series: 'up{job="rumour", instance="c"}', values: 1x4 0x55}
+      - {series: 'rumour_members{job="rumour", instance="a", state="down"}', values: 0x4 1x24 2x30}
+      - {series: 'rumour_slots_short{job="rumour", instance="a"}', values: 0x4 16384x55}
+      - &away {series: 'rumour_members_away_for_maintenance{job="rumour", instance="a"}', values: 0x4 1x55}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 29m, exp_samples: []}
+      - expr: *fired
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="RumourNodeDown", job="rumour", instance="b"}', value: 1}
+          - {labels: '{alertname="RumourNodeDown", job="rumour", instance="c"}', value: 1}
+
+  - name: a member in maintenance is no longer scraped
+    interval: 1m
+    input_series:
+      - *up
+      - *ready
+      - *away
+      - {series: 'rumour_members{job="rumour", instance="a", state="down"}', values: 0x4 1x55}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 15m, exp_samples: []}
+
   - name: other jobs are not ours
     interval: 1m
     input_series:

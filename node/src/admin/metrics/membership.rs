@@ -1,4 +1,4 @@
-//! Metrics for blocked membership changes and suspended slots.
+//! Metrics for maintenance, blocked membership changes and suspended slots.
 
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
@@ -7,12 +7,23 @@ use prometheus_client::registry::Registry;
 
 use super::Text;
 use super::health::{gauge, gauges, seconds};
+use crate::cluster::membership::MemberState;
 use crate::report::status::{MembershipStatus, Status};
 
 pub(super) fn register(registry: &mut Registry, status: &Status) {
-    let MembershipStatus { blocked, suspended, slots_lost, .. } = &status.membership;
+    let MembershipStatus { blocked, suspended, slots_lost, in_maintenance, .. } = &status.membership;
+    let reachable = status
+        .members
+        .iter()
+        .filter(|member| !matches!(member.state, MemberState::Suspect | MemberState::Down));
+    let away = in_maintenance.iter().filter(|node| reachable.clone().all(|member| member.node != **node));
     let known = status.configuration.as_ref();
     for (name, help, value) in [
+        (
+            "members_away_for_maintenance",
+            "Members in maintenance that are stopped or unreachable",
+            Some(away.count() as f64),
+        ),
         (
             "membership_blocked_since_timestamp_seconds",
             "When membership changes became blocked; 0 if they are not blocked",

@@ -68,6 +68,9 @@ pub struct MembershipStatus {
     pub slots_lost: u64,
     /// Connected nodes that are not members yet.
     pub awaiting_admission: Vec<NodeId>,
+    /// The members that are in maintenance, whether they are running or not.
+    #[serde(default)]
+    pub in_maintenance: Vec<NodeId>,
 }
 
 impl BlockReason {
@@ -96,7 +99,10 @@ impl ClusterConfig {
         let is_outside = |node: &&Share| {
             self.configuration().is_some_and(|known| !known.names(node.incarnation)) && !self.is_dead(node)
         };
+        let members = self.configuration().into_iter().flat_map(|known| known.members());
+        let is_kept = |member: &&Share| self.maintenance.until_ms(&member.node, now_ms).is_some();
         MembershipStatus {
+            in_maintenance: names_of(members.filter(is_kept)),
             blocked: self.blocker.clone(),
             suspended,
             slots_lost: self.slots_lost,

@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::admin::get;
 use crate::slots::settled_cluster;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, keygen, local, one_line, run, run_line, wait_for,
-    write_keys,
+    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, eventually, keygen, local, one_line, run,
+    run_line, wait_for, write_keys,
 };
 
 pub(crate) fn output(dir: &TempDir, words: &str) -> String {
@@ -52,11 +52,14 @@ fn overview_reports_health_and_its_cause() {
     let said = output(&dir, &format!("maintenance 15m --node c {admin}"));
     assert!(said.starts_with("c keeps its slots until"), "{said}");
     assert!(nodes[1].status()["members"][2]["maintenance_until_ms"].is_u64());
+    eventually("it is not away yet", || metric(&nodes[0], "rumour_members_away_for_maintenance") == 0.0);
     nodes[2].kill();
     wait_overview(&nodes[0], "that was planned", |seen| {
         seen["verdict"]["cause"] == "c is away for maintenance"
     });
+    assert_eq!(metric(&nodes[0], "rumour_members_away_for_maintenance"), 1.0);
     output(&dir, &format!("maintenance off --node c {admin}"));
+    assert_eq!(metric(&nodes[0], "rumour_members_away_for_maintenance"), 0.0);
     let seen = wait_overview(&nodes[0], "one is gone", |seen| seen["verdict"]["cause"] == "c is unreachable");
     assert_eq!((&seen["verdict"]["health"], &seen["verdict"]["may_fail"]), (&"degraded".into(), &0.into()));
     assert_eq!(seen["members"][0]["node"], "c");
@@ -189,7 +192,11 @@ fn settings_are_checked_printed_and_reloaded() {
     };
     reload("redis_max_client = 60", "did you mean `redis_max_clients`?");
     let more = "log = 'warn'\nzone = 'z'\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
-    reload(&format!("{}{more}", settings.replace("50", "60")), "changing zone requires a restart");
+    let limits = "lua_time_limit = 7\nclient_output_buffer_limit = 'pubsub 3000 2000 9'\n";
+    reload(&format!("{}{limits}{more}", settings.replace("50", "60")), "changing zone requires a restart");
+    assert_eq!(get("lua-time-limit"), pair("lua-time-limit", "7"));
+    let Reply::Many(buffer) = get("client-output-buffer-limit") else { panic!("the reply is an array") };
+    assert_eq!(buffer[1], Reply::bulk("normal 0 0 0 slave 0 0 0 pubsub 3000 2000 9"));
     assert_eq!((get("maxclients"), get("loglevel")), (pair("maxclients", "60"), pair("loglevel", "warn")));
     assert!(node.status()["namespaces"]["n"].is_object());
     assert!(matches!(client.say("CONFIG SET loglevel debgu"), Reply::Error(_)));
