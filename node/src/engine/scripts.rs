@@ -1,18 +1,24 @@
 //! What scripts need from the engine: their sources, and keys that they did not declare.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-use super::{Access, Engine, PinGuard};
+use super::{Access, Engine, Intent, PinGuard};
 use crate::base::worker;
 use crate::error::CacheError;
 use crate::services::libraries::LibraryService;
 use crate::services::long_scripts::LongScriptService;
+use crate::services::reads::Wanted;
 use crate::services::scripts::ScriptService;
 
 /// How far the writes of one script may take the store beyond its memory limit.
 const OVERDRAFT_BYTES: u64 = 64 * 1024 * 1024;
+/// How long a script waits for one recall, which gives up on a silent owner after 2 s.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
     pub(crate) fn scripts(&self) -> &Arc<ScriptService> {
@@ -27,13 +33,13 @@ impl Engine {
         &self.services().long_scripts
     }
 
-    /// Prepares a key of a served slot that was not fetched, because a script names it only while it runs. A key
-    /// that is absent here counts as missing. If `is_update` is set, it starts a new epoch, which supersedes any
-    /// state that this node has evicted.
+    /// Prepares a key of a served slot that was not fetched, because a script names it only while it runs. Unless
+    /// the intent is a plain read, a key that this node may have evicted is recalled while the script waits. A runtime
+    /// with one thread cannot wait, so the key counts as missing there, and an update supersedes its evicted state.
     ///
     /// A key on disk is read while the script waits. A runtime with one thread cannot do that, so the call then
     /// fails with [`CacheError::Evicted`], and the key is read for the next attempt.
-    pub(crate) fn adopt_undeclared(&self, key: &[u8], is_update: bool) -> Result<PinGuard, CacheError> {
+    pub(crate) fn adopt_undeclared(&self, key: &[u8], intent: Intent) -> Result<PinGuard, CacheError> {
         let mut pinned = PinGuard::none();
         if self.lacks(key, Access::Read) {
             let (engine, key) = (self.clone(), Bytes::copy_from_slice(key));
@@ -43,9 +49,31 @@ impl Engine {
                 CacheError::Evicted
             })?;
         }
-        if is_update && !self.reserve(key) {
+        if intent != Intent::Read && self.is_state_uncertain(key) {
+            pinned.join(self.recall_blocking(key, intent)?);
+        }
+        if intent == Intent::Write && !self.reserve(key) {
             self.change(key, |key, lacks| lacks.then(|| key.replace()))?;
         }
+        Ok(pinned)
+    }
+
+    /// Recalls a key from the other owners, if this thread may block.
+    fn recall_blocking(&self, key: &[u8], intent: Intent) -> Result<PinGuard, CacheError> {
+        let keys = vec![Bytes::copy_from_slice(key)];
+        let mut pinned = PinGuard::new(&self.inner, keys.clone());
+        let recall = async {
+            let (reads, keys) = (Arc::clone(&self.services().reads), keys.clone());
+            let (sender, fetched) = oneshot::channel();
+            // A merge that would expire the key waits for the end of the script, so it must not run on this thread.
+            self.spawn(async move { _ = sender.send(reads.fetch(keys, Wanted::Latest, intent).await) });
+            timeout(RECALL_TIMEOUT, fetched).await
+        };
+        let Ok(fetched) = worker::block_on(recall) else { return Ok(pinned) };
+        let fetched = fetched.ok().and_then(Result::ok).ok_or(CacheError::Evicted)?;
+        self.count_fetched(&keys, &fetched);
+        self.apply_fetched(&mut pinned, fetched, intent);
+        pinned.check(key).map_err(|_| CacheError::Evicted)?;
         Ok(pinned)
     }
 

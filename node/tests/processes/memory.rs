@@ -79,6 +79,35 @@ fn evicted_key_is_a_miss_for_plain_reads_and_is_recalled_for_updates() {
 }
 
 #[test]
+fn primary_recalls_the_evicted_keys_that_a_request_decides_on() {
+    let small = Spec::keyed(&TempDir::new(), "small").with("--max-memory", "300kb");
+    let small = small.with("--eviction", "allkeys-lru").serve();
+    let large = Spec::keyed(&small.spec.dir, "large").seed(small.spec.peer()).serve();
+    let nodes = [small, large];
+    wait_settled(&nodes);
+    let mut here = nodes[0].client();
+    here.say_all(&["MSET plain a lock a pair a watched a read a", "INCRBY counted 40"]);
+    assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
+    evict(&nodes[0]);
+    let answers = [
+        ("RUMOUR.ROUTE ALL", "OK"),
+        // The small node is the primary, and a plain read stays local there.
+        ("GET plain", "nil"),
+        ("SET lock b NX", "nil"),
+        ("SET new b NX", "OK"),
+        ("MSETNX pair b other b", "0"),
+        ("WATCH watched", "OK"),
+        ("GET watched", "a"),
+    ];
+    for (command, answer) in answers {
+        assert_eq!(text(&here.say(command)), answer, "{command}");
+    }
+    let script =
+        b"return {redis.call('get', 'read'), redis.call('incr', 'counted'), redis.call('incr', 'fresh')}";
+    assert_eq!(text(&here.call(&[b"EVAL", script, b"0"])), "a 41 1");
+}
+
+#[test]
 fn reads_of_collections_recall_them_unless_they_were_emptied_or_deleted() {
     let [small, _large] = small_and_large();
     let mut here = small.client();

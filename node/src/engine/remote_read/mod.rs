@@ -186,7 +186,7 @@ impl Engine {
         kept
     }
 
-    fn count_fetched(&self, keys: &[Bytes], fetched: &Fetched) {
+    pub(super) fn count_fetched(&self, keys: &[Bytes], fetched: &Fetched) {
         let counters = &self.inner.counters;
         let is_missing = |key: &Bytes| {
             [&fetched.large, &fetched.absent, &fetched.stale].iter().any(|keys| keys.contains(key))

@@ -184,8 +184,8 @@ impl Command {
         self.may_write() && !self.deletes && !self.is_blind_write(args)
     }
 
-    /// Returns whether a request writes only keys that are absent. An owner treats a key that it has evicted
-    /// as absent.
+    /// Returns whether a request writes only keys that are absent. Unless the request is routed, an owner
+    /// treats a key that it has evicted as absent.
     pub(crate) fn is_if_absent(&self, args: Args<'_>) -> bool {
         self.if_absent.is_some_and(|is_if_absent| is_if_absent(args))
     }

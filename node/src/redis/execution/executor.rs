@@ -117,8 +117,9 @@ impl Executor {
     #[inline(never)]
     fn pin_keys(&self, command: &Command, args: Args<'_>) -> (PinGuard, bool) {
         let engine = &self.session.engine;
-        let depends =
-            |command: &Command, args: Args<'_>| command.is_update(args) && !command.is_if_absent(args);
+        let depends = |command: &Command, args: Args<'_>| {
+            command.is_update(args) && (self.session.is_routed || !command.is_if_absent(args))
+        };
         match self.transaction.open() {
             Some(open) if command.is(Control::Exec) => {
                 let queued = open.queued().filter(|Queued { command, args }| {

@@ -95,12 +95,16 @@ impl PendingRequest {
         let mut read_intent = Intent::Read;
         let mut add = |command: &Command, args: Args<'a>| {
             read_intent = read_intent.max(command.read_intent());
+            // The client decides on what it reads next, and a primary must not show it a key as missing.
+            if session.is_routed && command.is(Control::Watch) {
+                read_intent = Intent::ReadCollection;
+            }
             if matters(command, args) {
                 keys.extend(command.key_args(args));
                 level = level.max(level_of(command, args));
             }
             let is_local = || command.key_args(args).all(|key| !engine.lacks(key, Access::Read));
-            if command.is_update(args) && !(command.is_if_absent(args) && is_local()) {
+            if command.is_update(args) && (session.is_routed || !(command.is_if_absent(args) && is_local())) {
                 depending.extend(command.key_args(args));
             }
         };

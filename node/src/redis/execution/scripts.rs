@@ -11,7 +11,7 @@ use super::unknown_command::unknown_in_script;
 use crate::base::database::name_of;
 use crate::base::kill_switch::KillSwitch;
 use crate::base::worker;
-use crate::engine::Engine;
+use crate::engine::{Engine, Intent};
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
@@ -237,9 +237,18 @@ impl Target for Executor {
         let may_lack = engine.has_evicted_keys() || !engine.serves_all();
         let mut pins = Vec::new();
         for key in may_lack.then(|| command.key_args(args)).into_iter().flatten() {
+            let is_declared = || declared.from(0).any(|declared| declared == key);
             if engine.serves(key) {
-                pins.push(engine.adopt_undeclared(key, command.is_update(args))?);
-            } else if !declared.from(0).any(|declared| declared == key) && !engine.is_strong(key) {
+                // A script decides on what it reads. Its declared keys were recalled before it began.
+                let intent = match command.is_update(args) {
+                    true => Intent::Write,
+                    false if !command.may_write() && engine.is_state_uncertain(key) && !is_declared() => {
+                        Intent::ReadCollection
+                    }
+                    false => Intent::Read,
+                };
+                pins.push(engine.adopt_undeclared(key, intent)?);
+            } else if !is_declared() && !engine.is_strong(key) {
                 return Err(other(
                     "the script used an undeclared key that this node does not own: declare it, give it the \
                      hash tag of the first declared key, or found the cluster with --replicas all",
