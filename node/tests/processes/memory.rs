@@ -80,18 +80,18 @@ fn evicted_key_is_a_miss_for_plain_reads_and_is_recalled_for_updates() {
 
 #[test]
 fn primary_recalls_the_evicted_keys_that_a_request_decides_on() {
-    let small = Spec::keyed(&TempDir::new(), "small").with("--max-memory", "300kb");
-    let small = small.with("--eviction", "allkeys-lru").serve();
-    let large = Spec::keyed(&small.spec.dir, "large").seed(small.spec.peer()).serve();
+    let small = Spec::keyed(&TempDir::new(), "first").with("--max-memory", "300kb");
+    let small = small.with("--eviction", "allkeys-lru").with("--route", "all").serve();
+    let large = Spec::keyed(&small.spec.dir, "large").seed(small.spec.peer()).with("--route", "all").serve();
     let nodes = [small, large];
     wait_settled(&nodes);
+    let slots_led = || nodes[0].status()["routing"]["slots"].as_u64();
+    wait_value("the small node is the primary", slots_led, |slots| *slots > Some(0));
     let mut here = nodes[0].client();
     here.say_all(&["MSET plain a lock a pair a watched a read a", "INCRBY counted 40"]);
     assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
     evict(&nodes[0]);
     let answers = [
-        ("RUMOUR.ROUTE ALL", "OK"),
-        // The small node is the primary, and a plain read stays local there.
         ("GET plain", "nil"),
         ("SET lock b NX", "nil"),
         ("SET new b NX", "OK"),
