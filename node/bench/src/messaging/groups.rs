@@ -11,15 +11,16 @@ use crate::support::{Client, Reply, VALUE, interrupt};
 
 const CONSUMERS: usize = 8;
 const FEW_PENDING: usize = 10;
+const REMOVED_AT_ONCE: usize = 100;
 
 pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
     let (many_pending, mut rows) = (setup.args.jobs as usize, Vec::new());
     let batches = (many_pending / 10).div_ceil(CONSUMERS * PIPELINE);
     for (layout, ratio_min) in [(Layout::SINGLE, 1.0), (Layout::AWAITED, 0.8)] {
-        let rates = setup.alternate(&setup.start(layout, &[])?, |system| {
-            Ok([rate(system, layout, batches, FEW_PENDING)?, rate(system, layout, batches, many_pending)?])
-        })?;
-        for (backlog, rates) in [FEW_PENDING, many_pending].into_iter().zip(rates) {
+        let systems = setup.start(layout, &[])?;
+        for backlog in [FEW_PENDING, many_pending] {
+            systems.iter().try_for_each(|system| fill(system, backlog))?;
+            let [rates] = setup.alternate(&systems, |system| Ok([rate(system, layout, batches)?]))?;
             let label = format!("{}, {backlog} pending, cycles/s", layout.label);
             rows.extend(rates.rows(label, 0, Goal::AtLeast(ratio_min)));
         }
@@ -27,8 +28,8 @@ pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Returns the rate at which each client's `batches` are consumed, while `backlog` older entries stay pending.
-fn rate(system: &System, layout: Layout, batches: usize, backlog: usize) -> Result<f64> {
+/// Creates the stream and its group, with `backlog` entries that stay pending.
+fn fill(system: &System, backlog: usize) -> Result<()> {
     let mut client = Client::try_connect(system.fleet.addrs()[0])?;
     client.ask("DEL jobs")?;
     client.ask("XGROUP CREATE jobs workers $ MKSTREAM")?;
@@ -37,25 +38,35 @@ fn rate(system: &System, layout: Layout, batches: usize, backlog: usize) -> Resu
     let read = "XREADGROUP GROUP workers stuck COUNT 100 STREAMS jobs >";
     client.ask_all((0..backlog.div_ceil(100)).map(|_| read.to_owned()))?;
     system.fleet.settle()?;
+    Ok(())
+}
+
+/// Returns the rate at which each client's `batches` are consumed. Their entries are removed afterwards, so that
+/// every round begins with the same stream.
+fn rate(system: &System, layout: Layout, batches: usize) -> Result<f64> {
     let (addr, end, began) = (system.fleet.addrs()[0], system.pipeline_end(layout), Instant::now());
     let consumed = thread::scope(|scope| {
         let end = end.as_deref().map(str::trim_end);
         let start = |name| scope.spawn(move || consume(Client::try_connect(addr)?, name, batches, end));
         let consumers = Vec::from_iter((0..CONSUMERS).map(start));
-        let counts = consumers.into_iter().map(|it| it.join().map_err(|_| anyhow!("a consumer panicked"))?);
-        counts.sum::<Result<usize>>()
+        let ids = consumers.into_iter().map(|it| it.join().map_err(|_| anyhow!("a consumer panicked"))?);
+        ids.collect::<Result<Vec<Vec<String>>>>()
     })?;
     let (took, jobs) = (began.elapsed(), CONSUMERS * batches * PIPELINE);
-    ensure!(consumed == jobs, "the consumers got {consumed} of {jobs} entries");
+    let ids = consumed.concat();
+    ensure!(ids.len() == jobs, "the consumers got {} of {jobs} entries", ids.len());
+    let removal = |ids: String| [format!("XACK jobs workers {ids}"), format!("XDEL jobs {ids}")];
+    Client::try_connect(addr)?
+        .ask_all(ids.chunks(REMOVED_AT_ONCE).map(|ids| ids.join(" ")).flat_map(removal))?;
     system.fleet.settle()?;
     Ok(jobs as f64 / took.as_secs_f64())
 }
 
-/// Each pipeline acknowledges a batch, adds the next and reads it. Returns the number of entries read.
-fn consume(mut client: Client, name: usize, batches: usize, end: Option<&str>) -> Result<usize> {
+/// Each pipeline acknowledges a batch, adds the next and reads it. Returns the IDs of the entries read.
+fn consume(mut client: Client, name: usize, batches: usize, end: Option<&str>) -> Result<Vec<String>> {
     let add = format!("XADD jobs * job {VALUE}");
     let read = format!("XREADGROUP GROUP workers {name} COUNT {PIPELINE} STREAMS jobs >");
-    let (mut ids, mut consumed) = (Vec::<String>::new(), 0);
+    let (mut ids, mut consumed) = (Vec::<String>::new(), Vec::new());
     for _ in 0..batches {
         interrupt::check()?;
         let acknowledgement = (!ids.is_empty()).then(|| format!("XACK jobs workers {}", ids.join(" ")));
@@ -65,7 +76,7 @@ fn consume(mut client: Client, name: usize, batches: usize, end: Option<&str>) -
             client.exchange(requests)?.into_iter().map(Reply::checked).collect::<Result<Vec<_>>>()?;
         let streams = replies.get(usize::from(!ids.is_empty()) + PIPELINE).and_then(items);
         ids = streams.and_then(|it| ids_in(it.first()?)).context("the reply to XREADGROUP has no entries")?;
-        consumed += ids.len();
+        consumed.extend_from_slice(&ids);
     }
     Ok(consumed)
 }
