@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Cache, expiry_ms};
+use super::Cache;
+use super::access::expiry_ms;
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Levels, PinGuard, SetExpiry, SetOptions, tags_of};
 use crate::error::CacheError;

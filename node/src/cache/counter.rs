@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::Kind;
 
-use super::{await_room, change, edit_growing, read, write};
+use super::access::{await_room, change, edit_growing, read, write};
 use crate::engine::{Access, Edit, Engine};
 use crate::error::CacheError;
 

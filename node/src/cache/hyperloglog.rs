@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::{Lattice, Registers};
 
-use super::{change, prepare};
+use super::access::{change, prepare};
 use crate::engine::{Access, Engine, Intent, registers_of};
 use crate::error::CacheError;
 

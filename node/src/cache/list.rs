@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rumour_crdt::ValueType;
 use tokio::time::Instant;
 
-use super::read;
+use super::access::read;
 use crate::engine::{End, Engine, ListChange, ListOperation};
 use crate::error::CacheError;
 

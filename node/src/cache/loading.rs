@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::{Cache, basis};
+use super::Cache;
+use super::access::basis;
 use crate::caching::loads::{Keep, Lifetime, Outcome};
 use crate::caching::namespace::Counted;
 use crate::engine::{Engine, LoadTurn, Wanted, check_value, tags_of};

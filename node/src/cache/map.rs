@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rumour_crdt::{Amount, Kind, Member};
 
-use super::{await_room, change, edit, edit_growing, expiry_ms, read, write};
+use super::access::{await_room, change, edit, edit_growing, expiry_ms, read, write};
 use crate::engine::{Access, Edit, Engine, Ttl, check_name, check_value, element_bytes};
 use crate::error::CacheError;
 

@@ -2,6 +2,7 @@
 //!
 //! Each collection type documents its behaviour under concurrent use.
 
+mod access;
 mod batch;
 mod changes;
 mod counter;
@@ -17,29 +18,21 @@ mod pubsub;
 pub(crate) mod rate_limiter;
 pub(crate) mod register;
 mod set;
+mod set_request;
 mod sorted_set;
 mod typed;
 mod values;
 mod warm;
 
-use std::fmt;
-use std::future::{Future, IntoFuture};
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Kind, TAGS_LIMIT, ValueType};
-use tokio::time::Instant;
 
-use crate::base::consistency::Consistency;
 use crate::base::traces::TraceParent;
 pub use crate::caching::tracked_keys::Cause;
-use crate::engine::{
-    Access, Condition, Edit, Editor, Engine, Intent, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View,
-    Writer, tags_of,
-};
+use crate::engine::{Access, Engine, Intent, Levels, Ttl};
 use crate::error::CacheError;
-use crate::store::invalidations::Basis;
+use access::{change, expiry_ms, prepare};
 pub use batch::SetManyRequest;
 pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
@@ -52,6 +45,7 @@ pub use map::Map;
 pub use namespace::CacheNamespace;
 pub use pubsub::{Message, Subscription, SubscriptionError};
 pub use set::SetOf;
+pub use set_request::SetRequest;
 pub use sorted_set::SortedSet;
 pub use typed::{ByteKeys, TypedCache, TypedKey};
 pub use values::Values;
@@ -68,7 +62,7 @@ pub use warm::{WarmRequest, Warmed};
 /// Methods that keep their key take it by value. [`key`](Self::key) offers them for a borrowed key.
 ///
 /// # When an operation waits for the network
-/// At consistency [`One`](Consistency::One), the default, this node answers from its own memory. It contacts
+/// At consistency [`One`](crate::Consistency::One), the default, this node answers from its own memory. It contacts
 /// other nodes only for a key that it does not own or has evicted. At a stronger consistency, selected by
 /// [`with`](Self::with), every operation contacts other owners.
 ///
@@ -92,21 +86,6 @@ pub struct Cache {
     engine: Engine,
     /// Whether `get_with` calls its loader directly while the cache is unavailable.
     loads_when_unavailable: bool,
-}
-
-/// A write prepared by [`Cache::set`]. Add options, then await it. Nothing is written until it is awaited.
-///
-/// The result is `true` if the value was written, and `false` if [`if_absent`](Self::if_absent) or [`if_present`](Self::if_present) prevented it.
-#[must_use = "nothing is written until it is awaited"]
-pub struct SetRequest<'a> {
-    engine: &'a Engine,
-    key: Bytes,
-    value: Bytes,
-    ttl: Option<Duration>,
-    condition: Condition,
-    level: Option<Consistency>,
-    tags: Result<Vec<u64>, CacheError>,
-    parents: Vec<Bytes>,
 }
 
 impl Cache {
@@ -202,10 +181,7 @@ impl Cache {
     /// # Errors
     /// Awaiting it fails with a [`CacheError`], for instance if the key or the value is too long, the memory is full or this node's clock is wrong.
     pub fn set(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> SetRequest<'_> {
-        let (key, value) = (key.into(), value.into());
-        let (condition, tags) = (Condition::Always, Ok(Vec::new()));
-        let parents = Vec::new();
-        SetRequest { engine: &self.engine, key, value, ttl: None, condition, level: None, tags, parents }
+        SetRequest::new(&self.engine, key.into(), value.into())
     }
 
     /// Deletes a key of any type, and returns whether it existed.
@@ -305,261 +281,6 @@ impl Cache {
     pub fn engine(&self) -> &Engine {
         &self.engine
     }
-}
-
-impl SetRequest<'_> {
-    /// Makes the value expire after `ttl`, counted in whole milliseconds from when the request is awaited.
-    /// Defaults to the time-to-live of the key's namespace, or no expiry if the namespace has none.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(ttl);
-        self
-    }
-
-    /// Attaches up to 16 tags, by which the value can be [invalidated](Cache::invalidate_tag) together with
-    /// other values. The tags last until the key is set again.
-    ///
-    /// Awaiting the request fails with [`CacheError::InvalidTags`] if there are too many tags, or a tag is
-    /// empty or exceeds the key size limit.
-    pub fn tags<T: AsRef<[u8]>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
-        self.tags = tags_of(tags);
-        self
-    }
-
-    /// Declares up to 16 keys that the value depends on. The value is invalidated when any of them changes,
-    /// is deleted or expires. Their namespaces must [allow](crate::NamespaceSettings::cascade) this.
-    ///
-    /// The value also depends on the keys that those values were made from. If that makes more than 16 keys in
-    /// all, it expires after 5 s instead of following the rest.
-    ///
-    /// The dependency is on this node's versions of the keys when the request is awaited. If a key may change
-    /// between your read and that moment, use [`get_with`](Cache::get_with), which detects this. Versions of
-    /// plain values are always distinguished, but concurrent changes to a counter or collection on two nodes
-    /// may be mistaken for a single change.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use rumour::NamespaceSettings;
-    ///
-    /// let users = NamespaceSettings::new("users", "user:").cascade();
-    /// # let key = rumour::ClusterKey::generate()?;
-    /// # let node = rumour::Node::builder().name("doc").cluster_key(key).listen("127.0.0.1:0").namespace(users).start().await?;
-    /// let cache = node.cache();
-    /// cache.set("user:42", "ada").await?;
-    /// cache.set("page:/ada", "<h1>ada</h1>").made_from(["user:42"]).await?;
-    /// cache.set("user:42", "Ada").await?;
-    /// assert_eq!(cache.get("page:/ada").await?, None);
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// Awaiting the request fails with [`CacheError::NotCascading`] if a namespace does not allow
-    /// dependencies, or with [`CacheError::InvalidTags`] if there are too many keys, or if the value would depend on its own key.
-    pub fn made_from<K: Into<Bytes>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
-        self.parents = keys.into_iter().map(Into::into).collect();
-        self
-    }
-
-    /// Sets how many owners have to hold the value before the write succeeds, for this write only. See [`Cache::with`].
-    pub fn consistency(mut self, level: Consistency) -> Self {
-        self.level = Some(level);
-        self
-    }
-
-    /// Writes only if the key does not exist. This is not a lock: two nodes that write concurrently may both
-    /// find the key absent and both return `true`. The later write wins.
-    pub fn if_absent(mut self) -> Self {
-        self.condition = Condition::IfAbsent;
-        self
-    }
-
-    /// Writes only if the key exists, whatever its type. Another node may delete it concurrently.
-    pub fn if_present(mut self) -> Self {
-        self.condition = Condition::IfPresent;
-        self
-    }
-}
-
-impl fmt::Debug for SetRequest<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SetRequest").field("key", &self.key).field("ttl", &self.ttl).finish_non_exhaustive()
-    }
-}
-
-impl<'a> IntoFuture for SetRequest<'a> {
-    type Output = Result<bool, CacheError>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        let ends_at_ms = self.ttl.map(|ttl| expiry_ms(self.engine, ttl));
-        let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
-        let options = SetOptions { expiry, condition: self.condition };
-        Box::pin(async move {
-            if let Some(backlog) = self.engine.write_backlog() {
-                backlog.await;
-            }
-            let levels = self.engine.levels();
-            let _span = self.engine.span(&self.key, Access::Write);
-            let mut engine =
-                self.engine.at(Levels { write: self.level.or(levels.write), ..levels }).traced(None);
-            let key = self.key.clone();
-            let basis = basis(self.engine, &key, self.tags?, &self.parents, None).await?;
-            let is_tagged = !basis.tags.is_empty();
-            let is_blind = options.condition == Condition::Always;
-            if is_blind && !is_tagged && engine.goes_to_source(&key) {
-                return engine
-                    .write_to_sources(vec![(key, Some(self.value))], ends_at_ms)
-                    .await
-                    .map(|_| true);
-            }
-            let set =
-                |engine: &Engine, value: Bytes| engine.set_with_dependencies(&key, value, options, &basis);
-            if is_blind && engine.level(&key, Access::Write) == Consistency::One {
-                // An unconditional write at `One` does not depend on the current value, so skip the fetch.
-                return set(&engine, self.value);
-            }
-            if is_blind && !is_tagged && engine.goes_unread(&key) {
-                let written = set(&engine, self.value)?;
-                engine.confirm().await?;
-                return Ok(written);
-            }
-            // An owner would treat a key that it has evicted as absent, so the key must be fetched first.
-            let is_local = options.condition != Condition::IfPresent && !engine.lacks(&key, Access::Read);
-            let access = if is_blind || is_local { Access::Read } else { Access::Write };
-            change(&engine, &key, access, |engine| set(engine, self.value.clone())).await
-        })
-    }
-}
-
-/// Returns the dependencies of the value of `key`, with these tags and parent keys. For a loaded value, `loaded_since` is
-/// when the load started.
-async fn basis(
-    engine: &Engine,
-    key: &[u8],
-    tags: Vec<u64>,
-    parents: &[Bytes],
-    loaded_since: Option<Instant>,
-) -> Result<Basis, CacheError> {
-    let keys = || parents.iter().map(|key| &key[..]);
-    let _kept = match keys().map(|key| engine.level(key, Access::Read)).max() {
-        // Do not fetch parents beyond the limit: `engine.basis` rejects the request below.
-        Some(level) if parents.len() <= TAGS_LIMIT => {
-            let kept = engine.prepare(keys(), Access::Read, level).await?;
-            keys().try_for_each(|key| kept.check(key))?;
-            Some(kept)
-        }
-        _ => None,
-    };
-    engine.basis(key, tags, keys(), loaded_since)
-}
-
-/// Calls `read` with the key's visible value, or returns `None` if the key does not exist.
-///
-/// Fails if the node is joining or has stopped, or if the key holds another type.
-async fn read<R>(
-    engine: &Engine,
-    key: &[u8],
-    wanted: impl Into<ValueType>,
-    read: impl FnOnce(View<'_>) -> R,
-) -> Result<Option<R>, CacheError> {
-    let wanted = wanted.into();
-    let _span = engine.span(key, Access::Read);
-    engine.check_serving()?;
-    let _kept = prepare(engine, key, Intent::ReadCollection).await?;
-    engine.read(key, |view| {
-        engine.count_lookup(key, view.is_some());
-        match view {
-            None => Ok(None),
-            Some(view) if view.value_type() == wanted => Ok(Some(read(view))),
-            Some(_) => Err(CacheError::wrong_type(wanted)),
-        }
-    })
-}
-
-/// Like `write`, but first checks that there is memory for the key to grow.
-async fn grow<R>(
-    engine: &Engine,
-    key: &[u8],
-    wanted: Kind,
-    change: impl FnOnce(&mut Writer<'_>) -> Result<R, CacheError>,
-) -> Result<R, CacheError> {
-    await_room(engine).await?;
-    write(engine, key, wanted, change).await
-}
-
-/// Like `edit`, but first checks that there is memory for the key to grow.
-async fn edit_growing<R>(
-    engine: &Engine,
-    key: &[u8],
-    scope: Edit,
-    change: impl FnMut(&mut Editor<'_, '_>) -> Result<R, CacheError>,
-) -> Result<R, CacheError> {
-    await_room(engine).await?;
-    edit(engine, key, scope, change).await
-}
-
-/// Applies [`Engine::edit`] without checking the memory limit.
-async fn edit<R>(
-    engine: &Engine,
-    key: &[u8],
-    scope: Edit,
-    mut edit: impl FnMut(&mut Editor<'_, '_>) -> Result<R, CacheError>,
-) -> Result<R, CacheError> {
-    change(engine, key, Access::Write, |engine| engine.edit(key, scope, &mut edit)?).await
-}
-
-async fn await_room(engine: &Engine) -> Result<(), CacheError> {
-    if let Some(backlog) = engine.write_backlog() {
-        backlog.await;
-    }
-    engine.check_memory()
-}
-
-/// Applies `write` to a key that is absent or of type `wanted`, without checking the memory limit.
-async fn write<R>(
-    engine: &Engine,
-    key: &[u8],
-    wanted: Kind,
-    write: impl FnOnce(&mut Writer<'_>) -> Result<R, CacheError>,
-) -> Result<R, CacheError> {
-    let mut write = Some(write);
-    let write = |engine: &Engine| {
-        engine.write(key, |key| {
-            key.expect(wanted)?;
-            // `change` repeats only an attempt that failed with this error.
-            write.take().ok_or(CacheError::Evicted)?(key)
-        })?
-    };
-    change(engine, key, Access::Write, write).await
-}
-
-/// Fetches the state that a read of `key` needs from other nodes, and pins it.
-async fn prepare(engine: &Engine, key: &[u8], intent: Intent) -> Result<PinGuard, CacheError> {
-    engine.check_ordinary(key)?;
-    let kept = engine.prepare_for([key], intent, engine.level(key, Access::Read)).await?;
-    kept.check(key)?;
-    Ok(kept)
-}
-
-/// Fetches the state that the write needs from other nodes, applies `change`, and waits for as many owners to
-/// acknowledge it as the consistency level requires.
-async fn change<R>(
-    engine: &Engine,
-    key: &[u8],
-    access: Access,
-    mut change: impl FnMut(&Engine) -> Result<R, CacheError>,
-) -> Result<R, CacheError> {
-    let _span = engine.span(key, Access::Write);
-    // Use a separate handle, so that `confirm` does not wait for other tasks' writes through `engine`.
-    let mut own = engine.at(engine.levels());
-    let level = own.level(key, Access::Write);
-    let (outcome, _kept) = own.prepare_and_change(&[key], access, level, || change(&own)).await?;
-    own.confirm().await?;
-    Ok(outcome)
-}
-
-fn expiry_ms(engine: &Engine, ttl: Duration) -> u64 {
-    engine.now_ms().saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

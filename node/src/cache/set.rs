@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::{Fields, Kind, PayloadRef};
 
-use super::{edit, edit_growing, read};
+use super::access::{edit, edit_growing, read};
 use crate::engine::{Edit, Engine, check_name, element_bytes};
 use crate::error::CacheError;
 

@@ -5,7 +5,7 @@ use std::ops::{Bound, RangeInclusive};
 use bytes::Bytes;
 use rumour_crdt::{Amount, Fields, Kind, Name, PayloadRef};
 
-use super::{edit, edit_growing, read};
+use super::access::{edit, edit_growing, read};
 use crate::engine::{Edit, Engine, check_name, element_bytes};
 use crate::error::CacheError;
 

@@ -1,6 +1,9 @@
 use std::time::Duration;
 
+use rumour_crdt::Kind;
+
 use super::*;
+use crate::engine::Writer;
 use crate::values::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 use crate::{ClusterKey, EvictionPolicy, NamespaceSettings, Node, NodeBuilder};
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::{Field, Kind};
 
-use super::{grow, read};
+use super::access::{grow, read};
 use crate::engine::{Engine, check_value};
 use crate::error::CacheError;
 

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::access::change;
 use super::loading::{Step, keeping_error, never_failing};
-use super::{Cache, Loaded, SetManyRequest, SetRequest, change};
+use super::{Cache, Loaded, SetManyRequest, SetRequest};
 use crate::codec::envelope::{Options, Unusable};
 use crate::codec::{Decode, Encode, Json};
 use crate::engine::{Access, Engine, Levels};
