@@ -10,7 +10,7 @@ use super::memory::MemoryLimit;
 use super::newcomers::NewcomerCounts;
 use crate::caching::tracked_keys::Cause;
 use crate::store::disk::DiskTier;
-use crate::store::layout::slots::Counts;
+use crate::store::layout::counts::Counts;
 use crate::store::{MemoryStatus, SHARDS, Store};
 
 /// A node that uses more than this share of its limit, in percent, does not ask repairs for the keys that it lacks.

@@ -3,6 +3,7 @@
 pub(super) mod actors;
 pub(super) mod compaction;
 pub(super) mod copies;
+pub(super) mod counts;
 pub(super) mod due;
 pub(super) mod prefetch;
 pub(super) mod record;

@@ -12,9 +12,10 @@ use std::sync::Arc;
 
 use rumour_crdt::reconcile::Position;
 
+use super::counts::Counts;
 use super::record::Record;
 use super::shard::{Place, Shard};
-use super::slots::{Counts, Slot};
+use super::slots::Slot;
 use super::table_place::TablePlace;
 use crate::store::{SLOTS_PER_SHARD, Store};
 

@@ -1,0 +1,130 @@
+//! A shard's part in eviction: it samples its records, ages their use counts, and exchanges access hints.
+
+use rumour_crdt::DigestKey;
+use rumour_crdt::reconcile::Position;
+
+use super::{Candidate, Place, Shard};
+use crate::store::eviction::access::settled;
+use crate::store::eviction::hints::Hint;
+use crate::store::eviction::newcomers::Newcomer;
+use crate::store::layout::actors::Actors;
+use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
+use crate::store::layout::record::Record;
+
+impl Shard {
+    /// Moves this shard's access hints into `hints`. `first` is the number of the shard's first slot.
+    pub(in crate::store) fn drain_hints(&mut self, first: usize, hints: &mut Vec<Hint>) {
+        let hint = |(slot, hash, uses)| Hint {
+            at: Position { slot: (first + usize::from(slot)) as u16, hash },
+            uses,
+        };
+        hints.extend(self.usage.hinted.drain(..).map(hint));
+    }
+
+    /// Counts a read at another owner. Returns whether the key is held here.
+    pub(in crate::store) fn apply_hint(
+        &mut self,
+        digest_key: &DigestKey,
+        slot: usize,
+        hint: Hint,
+        now_ms: u64,
+    ) -> bool {
+        let (hash, uses, records) = (hint.at.hash, u16::from(hint.uses), self.counts.live + self.counts.dead);
+        let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
+        if let Some(record) = self.slots[slot].records.find_mut(hash, same) {
+            record.set_access(self.usage.hinted(record.access(), uses, records, now_ms));
+            return true;
+        }
+        let before = self.usage.bytes();
+        self.usage.record_hinted_uses(hash, uses, self.counts.live);
+        self.counts.bytes = self.counts.bytes + self.usage.bytes() - before;
+        self.slots[slot].on_disk(hash).is_some()
+    }
+
+    /// Passes up to `looks` evictable records to `see` with their rank and slot, resuming where the previous call
+    /// stopped. Each record ages as if it was sampled `ageing` times. Returns the number of records, which is below
+    /// `looks` if the shard has no more.
+    pub(in crate::store) fn look(
+        &mut self,
+        looks: usize,
+        ageing: usize,
+        see: &mut dyn FnMut(u64, usize, &Record, &Actors),
+    ) -> usize {
+        let (mut seen, mut prefetched) = (0, 0);
+        let start = self.hand;
+        let mut slots_passed = 0;
+        while seen < looks {
+            let Place { slot: index, bucket } = self.hand;
+            // A round ends in the slot where it started, at the starting bucket. That slot's table may have
+            // shrunk since.
+            if slots_passed == self.slots.len() && bucket >= start.bucket || slots_passed > self.slots.len() {
+                break;
+            }
+            if bucket >= self.slots[index].records.num_buckets() {
+                let next = self.next_occupied(index + 1).unwrap_or(self.slots.len());
+                // Do not skip past the slot where the round ends.
+                let step = (next - index).min(self.slots.len() - slots_passed).max(1);
+                self.hand = Place { slot: (index + step) % self.slots.len(), bucket: 0 };
+                slots_passed += step;
+            } else {
+                if prefetched == 0 {
+                    prefetched = RUN_BUCKETS.min(2 * (looks - seen));
+                    prefetch_run(&self.slots, &self.tables, self.hand, prefetched);
+                }
+                prefetched -= 1;
+                self.hand.bucket += 1;
+                if let Some(record) = self.slots[index].records.get_bucket_mut(bucket)
+                    && let access = record.access()
+                    && let Some(rank) = self.usage.rank(access, || record.ends_at_ms())
+                    && record.is_live()
+                {
+                    seen += 1;
+                    let aged = (0..ageing).fold(access, |access, _| self.usage.looked_at(access));
+                    if aged != access {
+                        record.set_access(aged);
+                    }
+                    see(rank, index, record, &self.actors);
+                }
+            }
+        }
+        seen
+    }
+
+    /// Ages the usage counts of the selected keys in a slot, as eviction sampling does.
+    pub(in crate::store) fn age(&mut self, slot: usize, which: impl Fn(&[u8]) -> bool) {
+        for record in self.slots[slot].records.iter_mut().filter(|record| which(record.key())) {
+            record.set_access(self.usage.looked_at(record.access()));
+        }
+    }
+
+    /// Returns the oldest newcomer that has not been used since its insertion, if `later` keys were inserted
+    /// after it. That key and all older ones stop being newcomers.
+    pub(in crate::store) fn settle_newcomer(
+        &mut self,
+        digest_key: &DigestKey,
+        later: u32,
+    ) -> Option<Candidate> {
+        let before = self.usage.newcomers().bytes();
+        let settled = self.next_unused_newcomer(digest_key, later);
+        self.counts.bytes = self.counts.bytes + self.usage.newcomers().bytes() - before;
+        settled
+    }
+
+    fn next_unused_newcomer(&mut self, digest_key: &DigestKey, later: u32) -> Option<Candidate> {
+        while self.usage.newcomers().has_newer_than_oldest(later)
+            && let Some(Newcomer { hash, slot, .. }) = self.usage.newcomers_mut().pop(self.counts.live)
+        {
+            let slot = usize::from(slot);
+            let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
+            if let Some(record) = self.slots[slot].records.find_mut(hash, same)
+                && let Some((access, was_used)) = settled(record.access())
+            {
+                record.set_access(access);
+                if !was_used && record.is_live() {
+                    return Some(Candidate { rank: 0, slot, hash });
+                }
+            }
+        }
+        None
+    }
+}
