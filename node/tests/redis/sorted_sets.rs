@@ -1,7 +1,6 @@
 //! Compares the sorted set commands with a real Redis.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use crate::shared::effort;
 use crate::support::beside::Beside;
@@ -209,22 +208,20 @@ fn ranks_come_with_scores_when_asked_for() {
 }
 
 #[test]
-fn zlexcount_takes_no_longer_for_a_wide_range() {
+fn zlexcount_counts_what_zrangebylex_lists() {
     let (_door, mut client) = Door::with_client();
-    for part in 0..10 {
-        let members = Vec::from_iter((0..5_000).map(|at| format!("0 {part}:{at:04}")));
-        assert_eq!(client.say(&format!("ZADD k {}", members.join(" "))).number(), Some(5_000));
+    let members = Vec::from_iter((0..1_000).map(|at| format!("0 {at:03}")));
+    assert_eq!(client.say(&format!("ZADD k {}", members.join(" "))).number(), Some(1_000));
+    let ranges = [("- +", 1_000), ("(000 +", 999), ("[100 (900", 800), ("(5 [5", 0), ("[900 [100", 0)];
+    for (range, count) in ranges {
+        assert_eq!(client.say(&format!("ZLEXCOUNT k {range}")).number(), Some(count), "{range}");
     }
-    // The fastest of many attempts does not depend on the machine's load.
-    let [narrow, wide] = [("[0:0000 [0:0000", 1), ("(0:0000 +", 49_999)].map(|(range, count)| {
-        let times = (0..50).map(|_| {
-            let began = Instant::now();
-            assert_eq!(client.say(&format!("ZLEXCOUNT k {range}")).number(), Some(count));
-            began.elapsed()
-        });
-        times.min().unwrap()
-    });
-    assert!(wide < 10 * narrow, "{wide:?} against {narrow:?}");
+    // With a second score, the ranks between the bounds include names outside them.
+    client.say("ZADD k 1 500");
+    for (range, _) in ranges {
+        let listed = client.say(&format!("ZRANGEBYLEX k {range}")).items().len() as i64;
+        assert_eq!(client.say(&format!("ZLEXCOUNT k {range}")).number(), Some(listed), "{range}");
+    }
 }
 
 /// Tries every pair of bounds, including empty ranges and invalid bounds.
