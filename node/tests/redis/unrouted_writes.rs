@@ -18,14 +18,31 @@ fn routed_reads_see_answered_extension_writes() {
     }
 }
 
-#[test]
-fn only_a_majority_flushes_and_accepts_extension_writes() {
-    let mut nodes =
+/// Starts three nodes that need a majority, and waits until the first is their primary.
+fn requiring_majority() -> Nodes {
+    let nodes =
         Nodes::start(3, |node| node.route(Route::All).replicas(Replicas::All).partition(Partition::Majority));
     let first = Some(nodes[0].node.status().node);
     eventually("the first node is the primary", || {
         nodes.iter().all(|door| door.node.status().routing.is_some_and(|routing| routing.primary == first))
     });
+    nodes
+}
+
+#[test]
+fn primary_that_still_has_its_lease_confirms_no_flush_alone() {
+    let mut nodes = requiring_majority();
+    let mut client = nodes[0].client();
+    assert_eq!(client.say("SET k v"), line("+OK"));
+    nodes.crash(1);
+    nodes.crash(1);
+    let reply = client.try_call(&["FLUSHDB"]).ok();
+    assert!(reply.as_ref().is_none_or(|reply| is_error(reply, "TRYAGAIN")), "{reply:?}");
+}
+
+#[test]
+fn only_a_majority_flushes_and_accepts_extension_writes() {
+    let mut nodes = requiring_majority();
     let mut client = nodes[2].client();
     assert_eq!(client.say("SET k v"), line("+OK"));
     assert_line(&mut client, "SELECT 16", "-ERR");

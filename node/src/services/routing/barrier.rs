@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use rumour_crdt::Stamp;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{HOLD_LIMIT, Mandate, RoutingService};
+use super::{HOLD_LIMIT, Mandate, RoutingService, SILENCE_LIMIT};
 use crate::base::partition::Partition;
 use crate::replica::outbox::AckTracker;
 
@@ -27,6 +28,8 @@ pub(super) struct BarrierState {
     lagging: Mutex<BTreeMap<NodeId, Option<Arc<AckTracker>>>>,
     /// The latest flush watermark that a barrier has delivered.
     flushed: Mutex<Option<Stamp>>,
+    /// The flush watermark, and the number of the last invalidation, that a majority is known to have.
+    majority_removals: Mutex<Option<(Stamp, u64)>>,
 }
 
 impl RoutingService {
@@ -46,7 +49,40 @@ impl RoutingService {
     pub(crate) async fn confirm(self: &Arc<Self>, mandate: Mandate) -> bool {
         self.reads.await_spread().await;
         let holders = self.await_members().await;
-        self.may_answer(mandate, &holders) || Box::pin(self.await_majority(mandate)).await
+        let has_writes = self.may_answer(mandate, &holders) || Box::pin(self.await_majority(mandate)).await;
+        has_writes
+            && (self.peers.replica.partition != Partition::Majority || self.confirm_removals(mandate).await)
+    }
+
+    /// Waits until a majority has this node's flushes and invalidations, which acknowledged logs do not prove. Returns
+    /// whether it has.
+    async fn confirm_removals(&self, mandate: Mandate) -> bool {
+        let replica = &self.peers.replica;
+        let (flushed, last) = (replica.shared_flush(), replica.store.invalidations().last());
+        let confirmed = self.barrier.majority_removals.lock().unwrap_or((Stamp::ZERO, 0));
+        let sends_flush = flushed > confirmed.0;
+        if !sends_flush && last <= confirmed.1 || !self.needs_majority() {
+            return true;
+        }
+        let (peers, mut holders) = (self.state.read().connected.clone(), Vec::new());
+        let mut deliveries = FuturesUnordered::new();
+        for peer in peers.iter() {
+            deliveries.push(self.deliver_removals(peer, sends_flush));
+        }
+        while !self.may_answer(mandate, &holders) {
+            let Some(holder) = deliveries.next().await else { return false };
+            holders.extend(holder);
+        }
+        // A concurrent call may have confirmed later ones. They are then only confirmed again.
+        *self.barrier.majority_removals.lock() = Some((flushed, last));
+        true
+    }
+
+    /// Returns the peer's incarnation once it has the invalidations, and the flush watermark if `sends_flush` is set.
+    async fn deliver_removals(&self, peer: &Peer, sends_flush: bool) -> Option<u64> {
+        let is_delivered = self.invalidation.bring_up_to_date(peer, Instant::now() + SILENCE_LIMIT).await
+            && (!sends_flush || self.announce_to(peer, false).await.is_some());
+        is_delivered.then_some(peer.info().incarnation)
     }
 
     /// Waits until the connected members that do not lag have this node's writes, invalidations and flushes. Returns
