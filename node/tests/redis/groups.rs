@@ -1,7 +1,6 @@
 //! Tests the consumer groups of streams across nodes, with blocked consumers, and when their key is copied or saved.
 
-use rumour::snapshot::SnapshotSettings;
-use rumour::{ClusterKey, NodeBuilder};
+use rumour::ClusterKey;
 
 use crate::blocking::block;
 use crate::support::cluster::Nodes;
@@ -58,13 +57,7 @@ fn copies_of_a_stream_have_its_groups() {
 #[test]
 fn groups_survive_a_snapshot_and_a_restart() {
     let (folder, key) = (tempfile::tempdir().unwrap(), ClusterKey::generate().unwrap());
-    let start = || {
-        let snapshots = SnapshotSettings::new(folder.path().to_str().unwrap()).unwrap();
-        let door =
-            Door::open_on(|node: NodeBuilder| node.cluster_key(key.clone()).snapshots(snapshots), |_| {});
-        door.runtime.block_on(door.node.ready()).unwrap();
-        door
-    };
+    let start = || Door::with_snapshots(folder.path(), &key);
     let door = start();
     fill(&mut door.client());
     door.runtime.block_on(door.node.snapshot()).unwrap();

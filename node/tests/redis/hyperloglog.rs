@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use rumour::placement::Replicas;
-use rumour::snapshot::SnapshotSettings;
 use rumour::values::ValueType;
-use rumour::{CacheError, ClusterKey, NodeBuilder};
+use rumour::{CacheError, ClusterKey};
 use rumour_crdt::Registers;
 
 use crate::shared::reply::Reply as Value;
@@ -130,13 +129,7 @@ fn concurrent_additions_at_three_nodes_all_count() {
 #[test]
 fn hyperloglogs_and_streams_survive_a_snapshot_and_a_restart() {
     let (folder, key) = (tempfile::tempdir().unwrap(), ClusterKey::generate().unwrap());
-    let start = || {
-        let snapshots = SnapshotSettings::new(folder.path().to_str().unwrap()).unwrap();
-        let door =
-            Door::open_on(|node: NodeBuilder| node.cluster_key(key.clone()).snapshots(snapshots), |_| {});
-        door.runtime.block_on(door.node.ready()).unwrap();
-        door
-    };
+    let start = || Door::with_snapshots(folder.path(), &key);
     let door = start();
     let mut client = door.client();
     client.call(&pfadd("small", 0..5));

@@ -7,11 +7,13 @@ pub(crate) mod cluster;
 
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rumour::redis::{RedisConfig, RedisDoor, RedisStats};
-use rumour::{Node, NodeBuilder};
+use rumour::snapshot::SnapshotSettings;
+use rumour::{ClusterKey, Node, NodeBuilder};
 use tokio::runtime::Runtime;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -47,6 +49,14 @@ impl Door {
         let door = Self::open();
         let client = door.client();
         (door, client)
+    }
+
+    /// Starts a node that keeps its snapshots in `folder`, and waits until it has loaded the latest.
+    pub(crate) fn with_snapshots(folder: &Path, key: &ClusterKey) -> Self {
+        let snapshots = SnapshotSettings::new(folder.to_str().unwrap()).unwrap();
+        let door = Self::open_on(|node| node.cluster_key(key.clone()).snapshots(snapshots), |_| {});
+        door.runtime.block_on(door.node.ready()).unwrap();
+        door
     }
 
     pub(crate) fn open_with(change: impl FnOnce(&mut RedisConfig)) -> Self {
