@@ -94,12 +94,11 @@ fn write_groups(
 fn write_progress(stream: Stream<'_>, cursor: &Cursor, reply: &mut Reply<'_>) {
     reply.bulk("last-delivered-id");
     reply.bulk(id::format(cursor.last_id));
-    for (name, number) in
-        [("entries-read", cursor.entries_read), ("lag", Counters::of(stream).lag(cursor, stream))]
-    {
+    let read = cursor.entries_read.map(|read| i64::try_from(read).unwrap_or(i64::MAX));
+    for (name, number) in [("entries-read", read), ("lag", Counters::of(stream).lag(cursor, stream))] {
         reply.bulk(name);
         match number {
-            Some(number) => write_number(number, reply),
+            Some(number) => reply.integer(number),
             None => reply.null(),
         }
     }

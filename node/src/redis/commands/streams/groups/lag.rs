@@ -31,18 +31,21 @@ impl Counters {
         }
     }
 
-    pub(super) fn lag(&self, cursor: &Cursor, stream: Stream<'_>) -> Option<u64> {
+    pub(super) fn lag(&self, cursor: &Cursor, stream: Stream<'_>) -> Option<i64> {
         let undelivered = cursor.undelivered(stream);
         if self.len == 0 {
             Some(0)
         } else if undelivered.clone().next().is_some_and(|entry| StreamId::of(entry) <= cursor.last_id) {
-            Some(undelivered.count() as u64)
+            i64::try_from(undelivered.count()).ok()
         } else if cursor.last_id.max(self.metadata.max_deleted_id) < self.first_id {
-            Some(self.len)
+            i64::try_from(self.len).ok()
         } else {
             let read = cursor.entries_read.filter(|_| !self.has_deletion_from(cursor.last_id));
             let read = read.or_else(|| self.added_until(cursor.last_id))?;
-            Some(self.metadata.entries_added.saturating_sub(read))
+            let lag = i64::try_from(i128::from(self.metadata.entries_added) - i128::from(read)).ok()?;
+            // `ENTRIESREAD` can make the lag negative, as in Redis. Concurrent additions, which are counted only in part,
+            // must not.
+            Some(if stream.seen().runs() > 1 { lag.max(0) } else { lag })
         }
     }
 
