@@ -15,4 +15,6 @@ if [ ! -e "$packages/complete" ]; then
     (cd "$packages" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && touch complete)
 fi
 
+# Without cached bytecode, every worker takes seconds to start.
+unset PYTHONDONTWRITEBYTECODE
 export NODE_PATH=$packages/node_modules PYTHONPATH=$here:$PYTHONPATH PYTHONPYCACHEPREFIX=$tools/pycache

@@ -5,6 +5,7 @@ Usage: stream_jobs.py LIBRARY SERVER. A worker is started as: stream_jobs.py LIB
 
 import asyncio
 import contextlib
+import logging
 import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -30,7 +31,11 @@ async def taskiq(url: str, works: bool) -> AsyncIterator[Submit]:
 
     broker = RedisStreamBroker(url, idle_timeout=VISIBILITY_MS, unacknowledged_lock_timeout=VISIBILITY_SECONDS)
     task = broker.register_task(square, "square")
+    # The broker ignores any error of XGROUP CREATE, and a group that is created later skips the earlier jobs.
+    logging.basicConfig()
+    logging.getLogger("taskiq.redis_broker").setLevel(logging.DEBUG)
     await broker.startup()
+    logging.getLogger("taskiq.redis_broker").setLevel(logging.NOTSET)
     if works:
         await run_receiver_task(broker)
     yield task.kiq

@@ -34,9 +34,11 @@ done
 
 cd suite
 # These tests ignore --redis-url and connect to fixed ports, where another server may be listening.
-others="test_client_setinfo or test_module_loadex or test_psync or (test_module and not test_module_list)"
-# test_commands.py covers every data type, as well as SORT and DUMP.
-../venv/bin/python -m pytest tests/test_{commands,function,lock,pubsub,scripting}.py --redis-url="redis://127.0.0.1:$port/0" \
-    -m "not onlycluster" -k "not ($others)" --quiet --timeout 30 --no-header --tb=line -p no:cacheprovider --junitxml=../report.xml "$@" >../pytest.log 2>&1 || true
+others="test_client_setinfo or test_module_loadex or test_psync or test_sync or TestPubSubRedisDown or (test_module and not test_module_list)"
+# test_commands.py covers every data type, as well as SORT and DUMP. The asynchronous client adds further tests of streams.
+url=redis://127.0.0.1:$port/0
+../venv/bin/python -m pytest tests/test_{commands,function,hash,lock,pubsub,scripting,asyncio/test_commands}.py \
+    --redis-url="$url" --redis-mod-url="$url" -m "not onlycluster" -k "not ($others) and (test_x or not test_asyncio)" \
+    --quiet --timeout 30 --no-header --tb=line -p no:cacheprovider --junitxml=../report.xml "$@" >../pytest.log 2>&1 || true
 kill -0 "$node"
 python3 "$here/report.py" ../report.xml
