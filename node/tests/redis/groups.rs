@@ -1,7 +1,6 @@
 //! Tests the consumer groups of streams across nodes, with blocked consumers, and when their key is copied or saved.
 
-use rumour::snapshot::SnapshotSettings;
-use rumour::{ClusterKey, NodeBuilder};
+use rumour::ClusterKey;
 
 use crate::blocking::block;
 use crate::support::cluster::Nodes;
@@ -58,13 +57,7 @@ fn copies_of_a_stream_have_its_groups() {
 #[test]
 fn groups_survive_a_snapshot_and_a_restart() {
     let (folder, key) = (tempfile::tempdir().unwrap(), ClusterKey::generate().unwrap());
-    let start = || {
-        let snapshots = SnapshotSettings::new(folder.path().to_str().unwrap()).unwrap();
-        let door =
-            Door::open_on(|node: NodeBuilder| node.cluster_key(key.clone()).snapshots(snapshots), |_| {});
-        door.runtime.block_on(door.node.ready()).unwrap();
-        door
-    };
+    let start = || Door::with_snapshots(folder.path(), &key);
     let door = start();
     fill(&mut door.client());
     door.runtime.block_on(door.node.snapshot()).unwrap();
@@ -125,15 +118,18 @@ fn a_blocked_consumer_goes_first_and_learns_that_its_group_is_gone() {
 fn consumed_entries_leave_nothing_behind() {
     let (_door, mut client) = Door::with_client();
     client.say("XGROUP CREATE s g $ MKSTREAM");
-    let mut bytes_after = |jobs: std::ops::Range<u32>| {
+    // The size rises and falls as buffers are compacted.
+    let mut bytes_max = |jobs: std::ops::Range<u32>| {
+        let mut bytes_max = 0;
         for id in jobs {
             client.say(&format!("XADD s MAXLEN 1 {id} f v"));
             read(&mut client, "s", "ada");
             client.say(&format!("XCLAIM s g bob 0 {id}"));
             assert_eq!(client.say(&format!("XACK s g {id}")), line(":1"));
+            bytes_max = bytes_max.max(client.say("MEMORY USAGE s").number().unwrap());
         }
-        client.say("MEMORY USAGE s").number().unwrap()
+        bytes_max
     };
-    let (early, late) = (bytes_after(1..200), bytes_after(200..1_000));
+    let (early, late) = (bytes_max(1..200), bytes_max(200..1_000));
     assert!(late < early + 800, "{early} bytes became {late}");
 }

@@ -207,6 +207,23 @@ fn ranks_come_with_scores_when_asked_for() {
     }
 }
 
+#[test]
+fn zlexcount_counts_what_zrangebylex_lists() {
+    let (_door, mut client) = Door::with_client();
+    let members = Vec::from_iter((0..1_000).map(|at| format!("0 {at:03}")));
+    assert_eq!(client.say(&format!("ZADD k {}", members.join(" "))).number(), Some(1_000));
+    let ranges = [("- +", 1_000), ("(000 +", 999), ("[100 (900", 800), ("(5 [5", 0), ("[900 [100", 0)];
+    for (range, count) in ranges {
+        assert_eq!(client.say(&format!("ZLEXCOUNT k {range}")).number(), Some(count), "{range}");
+    }
+    // With a second score, the ranks between the bounds include names outside them.
+    client.say("ZADD k 1 500");
+    for (range, _) in ranges {
+        let listed = client.say(&format!("ZRANGEBYLEX k {range}")).items().len() as i64;
+        assert_eq!(client.say(&format!("ZLEXCOUNT k {range}")).number(), Some(listed), "{range}");
+    }
+}
+
 /// Tries every pair of bounds, including empty ranges and invalid bounds.
 #[test]
 #[ignore = "needs redis-server"]

@@ -10,7 +10,7 @@ use super::memory::MemoryLimit;
 use super::newcomers::NewcomerCounts;
 use crate::caching::tracked_keys::Cause;
 use crate::store::disk::DiskTier;
-use crate::store::layout::slots::Counts;
+use crate::store::layout::counts::Counts;
 use crate::store::{MemoryStatus, SHARDS, Store};
 
 /// A node that uses more than this share of its limit, in percent, does not ask repairs for the keys that it lacks.
@@ -209,6 +209,11 @@ impl Store {
     #[inline]
     pub(crate) fn growth(&self) -> &Growth {
         &self.memory.growth
+    }
+
+    /// Returns whether this node is far from evicting, so that it should hold every key of its slots.
+    pub(crate) fn has_room(&self) -> bool {
+        self.memory.used() < self.memory.bytes_limit() / 8 * 7 && !self.memory.has_shares.load(Relaxed)
     }
 
     /// Returns how many entries from peers were discarded.
