@@ -92,7 +92,7 @@ impl Fanout {
             match queue.outbox.try_lock().map(|mut outbox| (outbox.holds(key), outbox)) {
                 Some((holds, outbox)) if outbox.linked().is_none() => is_hinted |= holds,
                 Some((false, outbox)) => {
-                    is_delivered |= is_owners && !outbox.overflowed() && outbox.has_all_waiting()
+                    is_delivered |= is_owners && !outbox.overflowed() && outbox.has_all_waiting();
                 }
                 _ => is_awaited = true,
             }
