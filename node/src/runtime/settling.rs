@@ -75,7 +75,7 @@ impl Runtime {
             for peer in &peers {
                 is_calm &= !self.sync_if_due(peer.info());
             }
-            is_calm &= !(self.replica.store.has_room() && self.jobs.is_running(Job::RecallMissed));
+            is_calm &= !(self.replica.store.is_far_from_full() && self.jobs.is_running(Job::RecallMissed));
             calm_rounds = if is_calm { calm_rounds + 1 } else { 0 };
             sleep(ROUND_PAUSE).await;
         }

@@ -315,7 +315,7 @@ impl Store {
             }
             drop(open);
             // While the key keeps changing, every copy that sync brings is outdated on arrival.
-            if entry.contents().is_some() && self.held.contains(slot) && self.has_room() {
+            if entry.contents().is_some() && self.held.contains(slot) && self.is_far_from_full() {
                 self.hints.note_missed(key);
             }
             if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {

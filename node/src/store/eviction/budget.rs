@@ -212,7 +212,7 @@ impl Store {
     }
 
     /// Returns whether this node is far from evicting, so that it should hold every key of its slots.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn is_far_from_full(&self) -> bool {
         self.memory.used() < self.memory.bytes_limit() / 8 * 7 && !self.memory.has_shares.load(Relaxed)
     }
 
