@@ -55,7 +55,13 @@ fn only_a_majority_flushes_and_accepts_extension_writes() {
     nodes.crash(0);
     nodes.crash(0);
     eventually("the last node is cut off", || nodes[0].node.status().routing.is_some_and(|it| it.is_cut_off));
-    let requests = ["FLUSHALL", "FLUSHDB", "RUMOUR.SET k other", "RUMOUR.INVALIDATE PREFIX k"];
+    let requests = [
+        "FLUSHALL",
+        "FLUSHDB",
+        "RUMOUR.SET k other",
+        "RUMOUR.INVALIDATE PREFIX k",
+        "RUMOUR.RELEASE k TOKEN 00 NOTHING 5",
+    ];
     // The node closes its connections once.
     eventually("the requests are refused", || {
         let Ok(replies) = nodes[0].client().try_say_all(&requests) else { return false };
@@ -63,4 +69,5 @@ fn only_a_majority_flushes_and_accepts_extension_writes() {
         true
     });
     assert_eq!(nodes[0].client().say("DBSIZE"), line(":1"));
+    assert_eq!(nodes[0].client().say("RUMOUR.RELEASE k TOKEN 00"), line(":0"), "a token can be given back");
 }

@@ -44,6 +44,7 @@ impl Command {
             interest: |_| Some(Interest::Take),
             group_reader: None,
             spares_consumers: |_| false,
+            changes_data: |_| true,
             repeatable: None,
             strong_use: StrongUse::ByGroup,
             source_use: None,
@@ -225,6 +226,11 @@ impl Command {
 
     pub(crate) const fn spares_consumers(mut self, spares: fn(Args<'_>) -> bool) -> Self {
         self.spares_consumers = spares;
+        self
+    }
+
+    pub(crate) const fn changes_data_if(mut self, changes_data: fn(Args<'_>) -> bool) -> Self {
+        self.changes_data = changes_data;
         self
     }
 

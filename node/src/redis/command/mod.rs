@@ -128,6 +128,8 @@ pub(crate) struct Command {
     pub(crate) group_reader: Option<GroupReader>,
     /// Tests whether a request leaves every undelivered entry of a stream as it is.
     pub(crate) spares_consumers: fn(Args<'_>) -> bool,
+    /// Tests whether a request of a write that is never routed changes data, and not only the state of this node.
+    pub(crate) changes_data: fn(Args<'_>) -> bool,
     pub(crate) repeatable: Option<Repeatable>,
     pub(crate) strong_use: StrongUse,
     /// `None` means that a read uses only the cache, and that a write to a key with a source is refused.

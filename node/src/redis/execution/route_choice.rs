@@ -69,6 +69,7 @@ pub(super) fn bypasses_primary(session: &Session, command: &Command, args: Args<
     matches!(command.routing, Routing::Never)
         && command.has(flag::WRITE)
         && command.accepts(args.len())
+        && (command.changes_data)(args)
         // An invalidation has no key, and follows the default namespace.
         && session.route_of(command.key_args(args).next().unwrap_or_default()) == Route::All
 }
