@@ -205,7 +205,6 @@ impl RedisDoor {
         let mut server = ServerState::new(engine, self.port.addr, stats, COMMANDS.names());
         if let Some(limit) = self.buffer_limit {
             limit.apply_to(&server.engine);
-            server.sentinel.subscribers.set_limits(limit.0);
         }
         (server.users, server.admission, server.log_filter) = (self.users, self.admission, self.log_filter);
         server.has_sockets = true;
@@ -269,6 +268,8 @@ async fn maintain(server: &ServerState) {
     loop {
         server.sample(tick.tick().await);
         server.load_turns.drop_expired();
+        // The Sentinel port shares the node's limit, which a reload or `CONFIG SET` may have changed.
+        server.sentinel.subscribers.set_limits(server.engine.pubsub().subscribers.limits());
         let changes = server.users.changes();
         if std::mem::replace(&mut user_changes, changes) != changes {
             server.close_revoked();
