@@ -114,7 +114,8 @@ impl Replica {
                 Vec::from_iter(actors.iter().map(|actor| (*actor, cluster.progress_of(actor.get()))));
             (cluster.routes(), places, progress, cluster.is_established(), cluster.has_caught_up())
         };
-        let is_joining = !is_established || self.is_settling.load(SeqCst);
+        let has_joined = !self.cluster.lock().is_joining();
+        let is_joining = !has_joined || self.is_settling.load(SeqCst);
         if is_joining {
             self.fanout.confirm_from_start(|| self.clock.is_pristine());
         }

@@ -105,11 +105,9 @@ impl Runtime {
 
     /// Recalls keys that this node lacks and wants, and that keep changing on another owner.
     fn recall_missed(self: &Arc<Self>) {
-        let serves_slots = {
-            let cluster = self.replica.cluster.lock();
-            cluster.is_established() || cluster.is_ready_early()
-        };
-        if !serves_slots || self.jobs.is_running(Job::RecallMissed) {
+        // A joining node may not serve its slots yet, so the keys wait.
+        let is_joining = self.replica.cluster.lock().is_joining();
+        if is_joining || self.jobs.is_running(Job::RecallMissed) {
             return;
         }
         let keys = self.replica.store.take_missed();

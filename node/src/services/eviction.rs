@@ -104,12 +104,13 @@ impl EvictionService {
         }
     }
 
-    /// Sends this node's last report. It must have stopped writing.
+    /// Sends this node's last report. It sends none if a background task still writes.
     pub(crate) async fn send_last_confirmation(&self) {
         let store = &self.replica.store;
         if !store.has_evicted_keys() {
             return;
         }
+        let minted = self.replica.clock.minted();
         let (end, deadline) = (self.replica.clock.send_time(), Instant::now() + LAST_REPORT_TIMEOUT);
         let peers = loop {
             // Confirmations stay a moment behind the clock.
@@ -121,6 +122,9 @@ impl EvictionService {
                 break peers;
             }
         };
+        if self.replica.clock.minted() != minted {
+            return;
+        }
         let confirmed = store.peers().confirmations.own_report().ended_at(end);
         let report = LastConfirmation(Confirmation { clock: self.replica.clock.send_time(), confirmed });
         let mut sent = Vec::new();

@@ -98,6 +98,11 @@ impl ClusterConfig {
         self.is_ready_early
     }
 
+    /// Returns whether this node has neither caught up for the first time nor become ready without that.
+    pub(crate) fn is_joining(&self) -> bool {
+        !self.is_established() && !self.is_ready_early()
+    }
+
     /// Returns whether this node has a new name, and still waits until the cluster can lose a node.
     pub(crate) fn awaits_members(&self) -> bool {
         !self.new_name.is_over

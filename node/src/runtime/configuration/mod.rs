@@ -169,7 +169,7 @@ impl Runtime {
         let given = self.given();
         let (has, known) = {
             let mut cluster = self.replica.cluster.lock();
-            let is_first = !cluster.is_established();
+            let is_first = cluster.is_joining();
             let has = cluster.catch_up(given);
             if has && is_first {
                 // Under the lock, or the node would be ready for a moment.

@@ -25,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
 /// Number of debts sent concurrently. Each takes at most 4 MB.
 const PURGE_CONCURRENCY: usize = 4;
+/// Pause before debts are sent again after a failure.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the end of a repair waits for replication to deliver the entries that were too large for the session.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
@@ -94,10 +96,11 @@ impl SyncService {
     /// Sends a peer the debts that a repair would, so that its copies need not be doubted until that has ended.
     pub(crate) async fn send_debts(&self, peer: &Peer) {
         let began = self.replica.clock.send_time();
-        if self.pay(peer, Stage::Repair).await.is_ok() {
-            let clock = self.replica.clock.send_time();
-            self.replica.store.peers().confirmations.note_checked(actor_of(peer), began, clock);
+        if self.pay(peer, Stage::Repair).await.is_err() {
+            return sleep(RETRY_PAUSE).await;
         }
+        let clock = self.replica.clock.send_time();
+        self.replica.store.peers().confirmations.note_checked(actor_of(peer), began, clock);
     }
 
     /// Sends a peer the debts that concern it.
@@ -142,7 +145,7 @@ impl SyncService {
 
     /// Takes over a debt and drops this node's copies that the debt marks as possibly stale. Returns this
     /// node's clock afterwards.
-    async fn apply_purge(&self, sender: ActorId, purge: Purge) -> Result<Hlc, PeerError> {
+    async fn apply_purge(&self, purge: Purge) -> Result<Hlc, PeerError> {
         let (store, counters) = (&self.replica.store, &self.replica.counters);
         let clock = self.peers.advance_clock_past(purge.clock)?;
         let handover =
@@ -151,7 +154,7 @@ impl SyncService {
         let doubted = {
             let peers = &mut *store.peers();
             if !peers.debts.knows(&handover) {
-                peers.confirmations.note_new_debt(sender, clock);
+                peers.confirmations.note_new_debt(clock);
             }
             peers.debts.take_over(&handover, clock)
         };
@@ -257,10 +260,10 @@ impl Serve<Settlement> for SyncService {
 }
 
 impl Serve<Purge> for SyncService {
-    async fn serve(self: &Arc<Self>, from: &PeerInfo, purge: Purge) -> Result<Hlc, RequestRefused> {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, purge: Purge) -> Result<Hlc, RequestRefused> {
         if !purge.debt.is_well_formed() {
             return Err(malformed("the filter of a purge has the wrong size"));
         }
-        self.apply_purge(ActorId::new(from.incarnation), purge).await.map_err(unavailable)
+        self.apply_purge(purge).await.map_err(unavailable)
     }
 }

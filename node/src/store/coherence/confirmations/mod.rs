@@ -132,6 +132,11 @@ impl Confirmations {
     /// Ends an update of the owners, their slots and their progress.
     pub(crate) fn finish_tracking(&mut self, is_joining: bool) {
         self.is_joining = is_joining;
+        for owner in self.owners.values_mut() {
+            let informed = owner.progress.informed_at;
+            owner.follows_since =
+                if informed == Hlc::ZERO { Hlc::MAX } else { owner.follows_since.min(informed) };
+        }
         if !is_joining {
             let informed = self.informed_at(ANY_WRITER);
             for owner in self.owners.values_mut().filter(|owner| owner.progress.caught_up_at < Hlc::MAX) {
@@ -194,9 +199,13 @@ impl Confirmations {
     /// new owners were not sent it, and may have copied its slot before it arrived.
     pub(crate) fn note_replicated(&mut self, writer: ActorId, time: Hlc, clock: Hlc) {
         if time <= self.informed_at(writer) {
+            // A writer that was no member may have missed any number of moves.
+            let follows_since = self.owners.get(&writer).map_or(Hlc::MAX, |writer| writer.follows_since);
             let floor = self.floor;
-            let gainers =
-                self.owners.values_mut().filter(|owner| owner.gained > floor && time <= owner.routed_after);
+            let gainers = self
+                .owners
+                .values_mut()
+                .filter(|owner| owner.gained > floor && time <= owner.routed_after.max(follows_since));
             gainers.for_each(|owner| owner.note_unrouted(time, clock));
         }
     }
@@ -321,14 +330,19 @@ impl Confirmations {
         let is_behind = move |actor: &ActorId| self.until(writer, *actor) < time;
         let is_any_behind = holders.clone().any(|(actor, _)| is_behind(actor));
         let is_unrouted = time > self.floor && time <= self.informed_at(writer);
-        // Every owner is new to a joining node, but the writers knew those that had the slot before.
-        let was_known = move |owner: &Owner| self.is_joining && !self.has_adopted && owner.has_kept(slot);
         holders
             .filter(move |(actor, owner)| {
                 is_any_behind && (is_behind(actor) || owner.was_gaining(slot, time))
-                    || is_unrouted && owner.may_have_missed(slot, time) && !was_known(owner)
+                    || is_unrouted && owner.may_have_missed(slot, time) && !self.was_known(owner, slot)
             })
             .map(|(actor, _)| *actor)
+    }
+
+    /// Whether the writers have sent an owner the writes to a slot, although it is new to this joining node. They have
+    /// if it had the slot in the previous configuration, and they had all caught up with that.
+    fn was_known(&self, owner: &Owner, slot: u16) -> bool {
+        let was_member = |writer| self.owners.get(writer).is_some_and(|writer| writer.progress.was_complete);
+        self.is_joining && !self.has_adopted && owner.has_kept(slot) && self.received.keys().all(was_member)
     }
 
     /// Whether an owner has merged a write, or copied it when it gained the slot.

@@ -36,6 +36,9 @@ pub(super) struct Owner {
     pub(super) copied_until: Hlc,
     /// Every member has sent it the later writes to all its slots. `Hlc::MAX` until that is known.
     pub(super) routed_after: Hlc,
+    /// Since this time it has known each configuration, or has been a member that the others wait for. `Hlc::MAX` while
+    /// neither holds.
+    pub(super) follows_since: Hlc,
     /// The writes held here that were never sent to this owner, and that no repair has delivered yet.
     pub(super) unrouted: Option<Unrouted>,
     /// The local times at which a repair last became necessary, and at which the latest complete one began.
@@ -77,6 +80,7 @@ impl Owner {
             gained: clock,
             copied_until: floor,
             routed_after: Hlc::MAX,
+            follows_since: Hlc::MAX,
             unrouted: None,
             repair_wanted: clock,
             repaired: Hlc::ZERO,

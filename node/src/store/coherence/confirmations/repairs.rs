@@ -30,10 +30,9 @@ impl Confirmations {
         self.owners.get(&owner).is_some_and(|owner| owner.is_suspected() && owner.checked.is_none())
     }
 
-    /// Records that this node has taken over a debt that only its sender is known to have.
-    pub(crate) fn note_new_debt(&mut self, sender: ActorId, clock: Hlc) {
-        let others = self.owners.iter_mut().filter(|(actor, _)| **actor != sender);
-        others.for_each(|(_, owner)| owner.note_debts_due(clock));
+    /// Records that this node has taken over a debt that is new to it. Even its sender may not have applied it yet.
+    pub(crate) fn note_new_debt(&mut self, clock: Hlc) {
+        self.owners.values_mut().for_each(|owner| owner.note_debts_due(clock));
     }
 
     /// Records that an owner has applied the debts that this node had at `began`. `clock` must be past the clock of

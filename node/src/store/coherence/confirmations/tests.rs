@@ -161,6 +161,19 @@ fn owner_that_all_writers_knew_misses_nothing_in_the_next_move() {
 }
 
 #[test]
+fn writer_that_was_removed_may_have_missed_an_earlier_move() {
+    let mut confirmations = with_late_writer();
+    confirmations.note_repaired(NEW, at(110));
+    for informed in [80, 0, 200] {
+        confirmations
+            .set_progress(WRITER, OwnerProgress { informed_at: at(informed), ..OwnerProgress::default() });
+        confirmations.finish_tracking(false);
+    }
+    confirmations.note_replicated(WRITER, at(150), at(210));
+    assert!(confirmations.needs_repair(NEW));
+}
+
+#[test]
 fn joining_node_trusts_the_owners_that_had_the_slot_before() {
     let mut confirmations = of_three();
     confirmations.set_progress(WRITER, OwnerProgress { informed_at: at(80), ..OwnerProgress::default() });
@@ -169,6 +182,11 @@ fn joining_node_trusts_the_owners_that_had_the_slot_before() {
     let lacks = |confirmations: &Confirmations| lacking(confirmations, 40).contains(&OWNER);
     assert!(lacks(&confirmations));
     confirmations.set_progress(OWNER, OwnerProgress { was_complete: true, ..OwnerProgress::default() });
+    assert!(!lacks(&confirmations));
+    confirmations.note_received(WRITER, at(100));
+    assert!(lacks(&confirmations), "the writer may have missed an earlier move");
+    let progress = OwnerProgress { informed_at: at(80), was_complete: true, ..OwnerProgress::default() };
+    confirmations.set_progress(WRITER, progress);
     assert!(!lacks(&confirmations));
     confirmations.note_adopted(at(40), at(110));
     assert!(lacks(&confirmations), "no writer has sent it the foreign copies");

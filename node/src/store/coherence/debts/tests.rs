@@ -87,9 +87,8 @@ fn suspected_owner_is_trusted_from_the_time_when_it_has_applied_all_debts() {
         debts.doubt(7, confirmations).map(|doubt| (doubt.lacking.contains(&THIRD), doubt.settled))
     };
     confirmations.note_checked(THIRD, at(10), at(12));
-    confirmations.note_new_debt(THIRD, at(13));
     assert_eq!(doubt(&confirmations), Some((false, at(12))));
-    confirmations.note_new_debt(CREDITOR, at(15));
+    confirmations.note_new_debt(at(15));
     confirmations.note_checked(THIRD, at(14), at(16));
     assert_eq!(doubt(&confirmations), Some((true, Hlc::ZERO)));
 }
