@@ -341,7 +341,8 @@ impl Confirmations {
     /// Whether the writers have sent an owner the writes to a slot, although it is new to this joining node. They have
     /// if it had the slot in the previous configuration, and they had all caught up with that.
     fn was_known(&self, owner: &Owner, slot: u16) -> bool {
-        let was_member = |writer| self.owners.get(writer).is_some_and(|writer| writer.progress.was_complete);
+        let was_member =
+            |writer: &ActorId| self.owners.get(writer).is_some_and(|writer| writer.progress.was_complete);
         self.is_joining && !self.has_adopted && owner.has_kept(slot) && self.received.keys().all(was_member)
     }
 
