@@ -290,6 +290,7 @@ pub fn all() -> &'static [Scenario] {
         routing::failover::PAUSES,
         routing::failover::BROKEN_LINKS,
         routing::failover::SIDES,
+        routing::failover::FLUSHES,
         clock_jump::SCENARIO,
         network::SCENARIO,
         locks::FAULTS,

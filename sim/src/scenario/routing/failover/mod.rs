@@ -1,10 +1,11 @@
 //! Scenarios in which one node is the primary of all keys, and faults strike at chosen moments.
 //!
-//! Each scenario is a series of [`episode`]s, whose histories are checked against the promises of routing. Odd seeds
+//! Most scenarios are a series of [`episode`]s, whose histories are checked against the promises of routing. Odd seeds
 //! run with `--partition majority`.
 
 mod crashes;
 mod episode;
+mod flushes;
 mod history;
 mod links;
 mod partitions;
@@ -76,6 +77,13 @@ pub(in crate::scenario) const SIDES: Scenario = Scenario {
         let stage = Stage::new(world, (nodes, nodes + partitions::NEWCOMERS), Tuning::default());
         Box::pin(run(stage, partitions::check))
     },
+    ..ROUTING
+};
+
+pub(in crate::scenario) const FLUSHES: Scenario = Scenario {
+    name: "flushes",
+    summary: "an answered flush has reached the connected members, and a majority if the cluster needs one",
+    script: |world, nodes| Box::pin(run(Stage::draw(world, nodes, Tuning::default()), flushes::check)),
     ..ROUTING
 };
 
