@@ -9,7 +9,7 @@ use super::Engine;
 use crate::base::database::DATABASES;
 use crate::error::CacheError;
 #[cfg(feature = "redis")]
-use crate::services::reads::KeyCopy;
+use crate::services::reads::ExportPage;
 #[cfg(feature = "redis")]
 use crate::store::CURSORS_END;
 
@@ -27,13 +27,10 @@ impl Engine {
         self.inner.store.scan(database, cursor, count.max(1), self.now_ms())
     }
 
-    /// Returns the first keys of the cluster from `start` on, in all databases, and the start of the next page. They
-    /// include those that only another owner or a disk still holds.
+    /// Returns the first keys of the cluster from `start` on, in all databases. They include those that only
+    /// another owner or a disk still holds.
     #[cfg(feature = "redis")]
-    pub(crate) async fn export_page(
-        &self,
-        start: Position,
-    ) -> Result<(Vec<KeyCopy>, Option<Position>), CacheError> {
+    pub(crate) async fn export_page(&self, start: Position) -> Result<ExportPage, CacheError> {
         self.check_serving()?;
         self.services().reads.export_page(start).await
     }

@@ -179,8 +179,11 @@ fn assert_exports_evicted_keys(writer: &Node, node: &Node) {
 #[test]
 fn keys_that_only_another_owner_holds_are_exported() {
     let limit = |spec: Spec| if spec.name == "a" { spec.with("--max-memory", "4mb") } else { spec };
-    let nodes = cluster_with(&TempDir::new(), 2, limit);
+    let mut nodes = cluster_with(&TempDir::new(), 2, limit);
     assert_exports_evicted_keys(&nodes[1], &nodes[0]);
+    nodes[1].shut_down();
+    let report = printed(run_at(&nodes[0], &["export", "out.rdb", "--overwrite"]));
+    assert_contains(&report, &["left out any keys that only b holds"]);
 }
 
 #[test]

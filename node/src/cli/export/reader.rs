@@ -14,6 +14,14 @@ use crate::cli::retries::Retries;
 const PROGRESS_INTERVAL_MS: u64 = 5_000;
 const UNEXPECTED: &str = "a reply in an unexpected form";
 
+/// A reply to `RUMOUR.EXPORT`.
+struct Page {
+    next: String,
+    /// Each key with the reply that `DUMP` would get.
+    rows: Vec<(Key, Value)>,
+    unread: Vec<String>,
+}
+
 /// Passes each key with its payload to `take`, and counts it in the report.
 pub(super) fn read(
     connection: &mut Connection,
@@ -22,8 +30,9 @@ pub(super) fn read(
 ) -> Result<(), Failure> {
     let (mut cursor, mut told_at_ms) = ("0".to_owned(), SystemClock.now_ms());
     loop {
-        let (next, rows) =
-            parse_page(page(connection, &cursor)?).ok_or_else(|| connection.refusal(UNEXPECTED))?;
+        let Page { next, rows, unread } =
+            parse_page(request_page(connection, &cursor)?).ok_or_else(|| connection.refusal(UNEXPECTED))?;
+        report.unread_nodes.extend(unread);
         for (key, dumped) in rows {
             if let Value::BulkString(dumped) = &dumped {
                 take(&key, dumped)?;
@@ -45,7 +54,7 @@ pub(super) fn read(
 }
 
 /// Requests a page until it gets no transient error.
-fn page(connection: &mut Connection, cursor: &str) -> Result<Value, Failure> {
+fn request_page(connection: &mut Connection, cursor: &str) -> Result<Value, Failure> {
     let mut retries = Retries::default();
     loop {
         let reply = connection.call(&["RUMOUR.EXPORT", cursor])?;
@@ -60,11 +69,16 @@ fn page(connection: &mut Connection, cursor: &str) -> Result<Value, Failure> {
     }
 }
 
-/// Returns the next cursor, and each key with the reply that `DUMP` would get.
-fn parse_page(page: Value) -> Option<(String, Vec<(Key, Value)>)> {
+fn parse_page(page: Value) -> Option<Page> {
     let Value::Array(parts) = page else { return None };
-    let Ok([cursor, Value::Array(rows)]) = <[Value; 2]>::try_from(parts) else { return None };
-    Some((text(&cursor)?.to_owned(), rows.into_iter().map(parse_row).collect::<Option<_>>()?))
+    let Ok([cursor, Value::Array(rows), Value::Array(unread)]) = <[Value; 3]>::try_from(parts) else {
+        return None;
+    };
+    Some(Page {
+        next: text(&cursor)?.to_owned(),
+        rows: rows.into_iter().map(parse_row).collect::<Option<_>>()?,
+        unread: unread.iter().filter_map(text).map(str::to_owned).collect(),
+    })
 }
 
 fn parse_row(row: Value) -> Option<(Key, Value)> {

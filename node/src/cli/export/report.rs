@@ -1,6 +1,6 @@
 //! The report of exported and omitted keys, as text and as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
 use serde::Serialize;
@@ -14,6 +14,8 @@ pub(super) struct Report {
     pub(super) function_libraries: usize,
     pub(super) left_out: BTreeMap<Reason, LeftOut>,
     pub(super) strong_prefixes: Vec<String>,
+    /// The owners that could not be read, and may hold keys that the others have evicted.
+    pub(super) unread_nodes: BTreeSet<String>,
     /// The libraries that share the name of a function with a later library.
     pub(super) clashing_libraries: Vec<String>,
     /// The error that the node returned for `FUNCTION DUMP`.
@@ -54,6 +56,12 @@ impl Display for Report {
         }
         for name in &self.clashing_libraries {
             write!(out, "\nleft out the library {name:?} (a later library has one of its functions)")?;
+        }
+        for node in &self.unread_nodes {
+            write!(
+                out,
+                "\nleft out any keys that only {node} holds (it is down, runs an older release or has a failing disk)"
+            )?;
         }
         Ok(())
     }

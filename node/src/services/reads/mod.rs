@@ -61,7 +61,7 @@ pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
 pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
 #[cfg(feature = "redis")]
 pub(crate) use {
-    export::KeyCopy,
+    export::{ExportPage, KeyCopy},
     forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_AGE_LIMIT, UPDATE_WAIT_LIMIT},
     messages::Outcome,
     query::Query,

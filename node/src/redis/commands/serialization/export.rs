@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::Entry;
 use rumour_crdt::reconcile::Position;
+use rumour_transport::NodeId;
 
 use super::dump::payload_of;
 use crate::base::consistency::Consistency;
@@ -12,14 +13,15 @@ use crate::cluster::slot::SLOTS;
 use crate::engine::{Engine, Intent, KEY_BYTES_LIMIT, Ttl, View};
 use crate::redis::protocol::{Args, CommandError, CommandResult, REPLY_BYTES_LIMIT, Reply};
 use crate::redis::session::Session;
+use crate::services::reads::KeyCopy;
 use crate::store::Held;
 
 /// The size of a reply with more than one key.
 const PAGE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 /// An upper bound for the size of a row besides its key and its payload.
 const FRAMING_BYTES: usize = 256;
-/// The size of the largest payload that fits into a reply with any key.
-const DUMPED_BYTES_LIMIT: usize = REPLY_BYTES_LIMIT - KEY_BYTES_LIMIT - 2 * FRAMING_BYTES;
+/// The size of the largest payload that fits into a reply with any key and the names of all members.
+const DUMPED_BYTES_LIMIT: usize = REPLY_BYTES_LIMIT - 2 * KEY_BYTES_LIMIT;
 
 /// A key with its value, or with `None` if it has disappeared since an owner listed it.
 type Row = (Bytes, Option<Dumped>);
@@ -32,23 +34,25 @@ struct Dumped {
 
 /// `RUMOUR.EXPORT cursor`
 ///
-/// Replies with the next cursor and an array of keys. The first and the last cursor are 0. Each key is an array of
-/// its database, its name, its expiry as in `PEXPIRETIME`, and the reply of `DUMP`, which may be an error. The keys
-/// are those of all databases that any connected owner holds, in memory or on disk. The user must be allowed to
-/// read every key.
+/// Replies with the next cursor, an array of keys, and the names of the owners that may hold further keys but could
+/// not be read. The first and the last cursor are 0. Each key is an array of its database, its name, its expiry as
+/// in `PEXPIRETIME`, and the reply of `DUMP`, which may be an error. The keys are those of all databases that any
+/// connected owner holds, in memory or on disk. The user must be allowed to read every key.
 ///
 /// Example: `RUMOUR.EXPORT 0`
 pub(crate) fn export(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     let start = position_of(args.at(1)).ok_or(CommandError::Cursor)?;
     session.defer(move |session, reply| {
         Box::pin(async move {
-            let (rows, next) = page(&session.engine, start).await?;
-            reply.array(2);
-            reply.bulk(next.map_or(0, cursor_of).to_string());
+            let page = session.engine.export_page(start).await?;
+            let (rows, left_at) = rows_of(&session.engine, page.copies).await?;
+            reply.array(3);
+            reply.bulk(left_at.or(page.next).map_or(0, cursor_of).to_string());
             reply.array(rows.len());
             for (key, dumped) in rows {
                 write_row(&key, dumped, reply);
             }
+            reply.bulk_array(page.unread.iter().map(NodeId::as_str));
             Ok(())
         })
     });
@@ -65,9 +69,11 @@ fn position_of(cursor: &[u8]) -> Option<Position> {
     Some(Position { slot, hash: cursor as u64 })
 }
 
-/// Returns the first keys from `start` on, and the start of the next page.
-async fn page(engine: &Engine, start: Position) -> Result<(Vec<Row>, Option<Position>), CommandError> {
-    let (copies, next) = engine.export_page(start).await?;
+/// Returns the rows that fit into a reply, and the position of the first copy that does not.
+async fn rows_of(
+    engine: &Engine,
+    copies: Vec<KeyCopy>,
+) -> Result<(Vec<Row>, Option<Position>), CommandError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for copy in copies {
         // An ordinary key under a strong prefix is a leftover that no client can read.
@@ -88,7 +94,7 @@ async fn page(engine: &Engine, start: Position) -> Result<(Vec<Row>, Option<Posi
         }
         rows.push((copy.key, dumped));
     }
-    Ok((rows, next))
+    Ok((rows, None))
 }
 
 /// Reads a key that is too large to be copied, and recalls it first if this node lacks it.

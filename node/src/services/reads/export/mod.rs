@@ -7,6 +7,7 @@
 mod pages;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,14 @@ use crate::cluster::slot::SLOTS;
 use crate::peers::{Rpc, Serve, VERSION_4, malformed};
 use crate::replica::Replica;
 use crate::store::{Copies, Found, VersionItem};
+#[cfg(feature = "redis")]
+pub(crate) use pages::ExportPage;
 
 /// No more entries are added to a reply once it holds this many bytes.
 const REPLY_BYTES_LIMIT: usize = 256 * 1024;
+/// Each reply lists its first slot anew, so a slot with very many keys gets this much more room for each of them.
+const BYTES_PER_LISTED_KEY: usize = 16;
+const LARGE_REPLY_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 /// No more entries are added to a reply after this time, which only a slow disk takes.
 const REPLY_TIME_LIMIT: Duration = Duration::from_millis(500);
 /// The size of the largest entry in a reply. Every string and every entry on disk is smaller.
@@ -62,6 +68,8 @@ pub(crate) struct ExportReply {
     served: Vec<u16>,
     /// Whether other owners may hold keys that the replier lacks.
     has_evicted: bool,
+    /// Whether an entry is missing because the disk failed.
+    has_disk_error: bool,
 }
 
 /// A key as one owner holds it.
@@ -74,25 +82,34 @@ pub(crate) struct KeyCopy {
 }
 
 async fn answer(replica: &Replica, request: &ExportRequest) -> ExportReply {
-    let (store, began) = (&replica.store, Instant::now());
+    let (store, start) = (&replica.store, request.range.start);
     let mut served = Vec::from_iter(request.slots.iter().copied());
     served.retain(|slot| serves(replica, *slot));
     let (mut copies, mut bytes, mut end) = (Vec::new(), 0, request.range.end);
+    let (mut deadline, mut has_disk_error) = (None::<Instant>, false);
     'slots: for &slot in &served {
         let now_ms = replica.clock.due_ms();
-        let items = store.versions(slot, 0, now_ms);
+        let items = store.versions(slot, if slot == start.slot { start.hash } else { 0 }, now_ms);
         if !items.is_empty() && store.invalidations().is_unswept() {
             store.sweep_slot(usize::from(slot), now_ms);
         }
+        let bytes_limit =
+            (items.len() * BYTES_PER_LISTED_KEY).clamp(REPLY_BYTES_LIMIT, LARGE_REPLY_BYTES_LIMIT);
         for VersionItem { at, .. } in items {
             if !request.range.contains(&at) || request.known.contains(&at.hash) {
                 continue;
             }
-            if bytes >= REPLY_BYTES_LIMIT || at > request.range.start && began.elapsed() > REPLY_TIME_LIMIT {
+            if bytes >= bytes_limit || deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 end = at;
                 break 'slots;
             }
-            for (key, entry) in entries_at(replica, at, now_ms).await {
+            // The time counts from the first entry, so that every reply makes progress.
+            deadline = deadline.or_else(|| Some(Instant::now() + REPLY_TIME_LIMIT));
+            let Ok(entries) = entries_at(replica, at, now_ms).await else {
+                has_disk_error = true;
+                continue;
+            };
+            for (key, entry) in entries {
                 if database_of(&key) != JOURNAL {
                     let contents = entry.as_ref().map_or(ENTRY_BYTES_LIMIT, Entry::payload_bytes);
                     bytes += OVERHEAD_BYTES + key.len() + contents;
@@ -101,9 +118,10 @@ async fn answer(replica: &Replica, request: &ExportRequest) -> ExportReply {
             }
         }
     }
-    // A slot may have moved away meanwhile.
+    // A slot may have moved away meanwhile, and its new owners have the later changes.
     served.retain(|slot| serves(replica, *slot));
-    ExportReply { copies, end, served, has_evicted: store.has_evicted_keys() }
+    copies.retain(|copy| served.binary_search(&copy.at.slot).is_ok());
+    ExportReply { copies, end, served, has_evicted: store.has_evicted_keys(), has_disk_error }
 }
 
 /// A joining node does not know yet what its peers have evicted, so it may mistake deltas for complete keys.
@@ -111,20 +129,19 @@ fn serves(replica: &Replica, slot: u16) -> bool {
     replica.store.serves_slot(usize::from(slot)) && replica.phase.state() != MemberState::Joining
 }
 
-async fn entries_at(replica: &Replica, at: Position, now_ms: u64) -> Vec<(Bytes, Option<Entry>)> {
+async fn entries_at(replica: &Replica, at: Position, now_ms: u64) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
     let found = replica.store.entries_at(at, ENTRY_BYTES_LIMIT, now_ms, &mut Copies::default());
-    match found {
-        Found::Entries(entries) => entries.into_iter().map(|(key, entry)| (key, Some(entry))).collect(),
-        Found::TooLarge(keys) => keys.into_iter().map(|key| (key, None)).collect(),
+    let entries = match found {
+        Found::Entries(entries) => entries,
+        Found::TooLarge(keys) => return Ok(keys.into_iter().map(|key| (key, None)).collect()),
         Found::OnDisk(item) => {
-            let Some(disk) = replica.store.disk() else { return Vec::new() };
-            // A key that the disk has lost, or has only in part, counts as evicted.
-            match disk.copy(at.hash, item.version).await {
-                Ok(Some((key, entry))) if !entry.is_delta() => vec![(key, Some(entry))],
-                _ => Vec::new(),
-            }
+            let Some(disk) = replica.store.disk() else { return Ok(Vec::new()) };
+            // A key that the disk has dropped, or has only in part, counts as evicted.
+            let stored = disk.copy(at.hash, item.version).await?;
+            Vec::from_iter(stored.filter(|(_, entry)| !entry.is_delta()))
         }
-    }
+    };
+    Ok(entries.into_iter().map(|(key, entry)| (key, Some(entry))).collect())
 }
 
 impl Serve<ExportRequest> for ReadService {

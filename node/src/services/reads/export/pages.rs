@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rumour_crdt::reconcile::Position;
+use rumour_transport::{NodeId, Peer};
 use tokio::time::Instant;
 
 use super::{ExportReply, ExportRequest, KeyCopy, answer};
@@ -22,6 +23,15 @@ const SLOTS_LIMIT: usize = 1024;
 /// It allows for a slow disk, and for an entry of the largest size over a slow link.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Some keys of the cluster, in the order of their positions.
+pub(crate) struct ExportPage {
+    pub(crate) copies: Vec<KeyCopy>,
+    /// The start of the next page, unless this is the last.
+    pub(crate) next: Option<Position>,
+    /// The owners that may hold further keys of the page: they are down, run an older release or have a failing disk.
+    pub(crate) unread: BTreeSet<NodeId>,
+}
+
 /// The answers about a range of positions. The range shrinks to what every answer covers.
 struct Page {
     range: Range<Position>,
@@ -32,14 +42,14 @@ struct Page {
     covered: BTreeSet<u16>,
     /// The slots of which some owner did not answer.
     unanswered: BTreeSet<u16>,
+    unread: BTreeSet<NodeId>,
 }
 
 impl Page {
     fn new(start: Position) -> Self {
         let end = Position { slot: SLOTS.min(usize::from(start.slot) + SLOTS_LIMIT) as u16, hash: 0 };
-        let (open, covered, unanswered) =
-            ((start.slot..end.slot).collect(), BTreeSet::new(), BTreeSet::new());
-        Self { range: start..end, copies: Vec::new(), open, covered, unanswered }
+        let (open, (covered, unanswered, unread)) = ((start.slot..end.slot).collect(), Default::default());
+        Self { range: start..end, copies: Vec::new(), open, covered, unanswered, unread }
     }
 
     /// Returns the request for an owner of the slots that `holds` accepts.
@@ -50,7 +60,10 @@ impl Page {
         ExportRequest { slots, range: self.range.clone(), known }
     }
 
-    fn take(&mut self, reply: ExportReply) {
+    fn take(&mut self, owner: &NodeId, reply: ExportReply) {
+        if reply.has_disk_error {
+            self.unread.insert(owner.clone());
+        }
         let end = self.range.end.min(reply.end);
         self.range.end = end;
         self.copies.extend(reply.copies);
@@ -64,31 +77,27 @@ impl Page {
         }
     }
 
-    /// Returns the copies in order, and the start of the next page. Fails if keys may be missing.
-    fn finish(mut self) -> Result<(Vec<KeyCopy>, Option<Position>), CacheError> {
+    /// Fails if a slot has no answer, or if an owner that did not answer may have further keys.
+    fn finish(mut self) -> Result<ExportPage, CacheError> {
         if self.open.iter().any(|slot| !self.covered.contains(slot) || self.unanswered.contains(slot)) {
             return Err(CacheError::Unanswered);
         }
         self.copies.sort_unstable_by_key(|copy| copy.at);
-        let next = self.range.end;
-        Ok((self.copies, (usize::from(next.slot) < SLOTS).then_some(next)))
+        let next = Some(self.range.end).filter(|next| usize::from(next.slot) < SLOTS);
+        Ok(ExportPage { copies: self.copies, next, unread: self.unread })
     }
 }
 
 impl ReadService {
-    /// Returns the first keys from `start` on that any connected owner holds, and the start of the next page.
-    pub(crate) async fn export_page(
-        &self,
-        start: Position,
-    ) -> Result<(Vec<KeyCopy>, Option<Position>), CacheError> {
+    /// Returns the first keys from `start` on that any connected owner holds.
+    pub(crate) async fn export_page(&self, start: Position) -> Result<ExportPage, CacheError> {
         let mut page = Page::new(start);
         let request = page.request(|_| true);
-        page.take(answer(&self.replica, &request).await);
-        let mut peers = self.peers.met();
-        peers.retain(|peer| {
-            ExportRequest::is_supported_by(peer)
-                && self.peers.view.lock().state(peer.node()) != Some(MemberState::Down)
-        });
+        let own = answer(&self.replica, &request).await;
+        page.take(&self.peers.me.node, own);
+        let (mut peers, outdated): (Vec<Peer>, Vec<Peer>) =
+            self.peers.met().into_iter().partition(ExportRequest::is_supported_by);
+        peers.retain(|peer| self.peers.view.lock().state(peer.node()) != Some(MemberState::Down));
         self.sort_by_preference(&mut peers, |peer| peer);
         for peer in &peers {
             let request = {
@@ -101,7 +110,7 @@ impl ReadService {
             }
             let reply = request.send(peer, ANSWER_TIMEOUT).await;
             match reply {
-                Ok(reply) => page.take(reply),
+                Ok(reply) => page.take(peer.node(), reply),
                 Err(error) => {
                     tracing::debug!(peer = %peer.node(), %error, "an owner did not send its keys");
                     self.paces.lock().missed(peer.node(), Instant::now());
@@ -109,7 +118,25 @@ impl ReadService {
                 }
             }
         }
-        page.finish()
+        let unasked = self.unasked_owners(&page.open, &peers);
+        let outdated = outdated.iter().map(Peer::node).find(|node| unasked.contains(*node)).cloned();
+        page.unread.extend(unasked);
+        match outdated {
+            Some(node) if !page.open.is_subset(&page.covered) => Err(CacheError::Outdated { node }),
+            _ => page.finish(),
+        }
+    }
+
+    /// Returns the other members that hold any of `slots` and are not among `asked`.
+    fn unasked_owners(&self, slots: &BTreeSet<u16>, asked: &[Peer]) -> BTreeSet<NodeId> {
+        let cluster = self.replica.cluster.lock();
+        let members = cluster.configuration().into_iter().flat_map(|known| known.members().iter());
+        let unasked = members.filter(|member| {
+            member.node != self.peers.me.node
+                && !asked.iter().any(|peer| *peer.node() == member.node)
+                && slots.iter().any(|slot| cluster.is_held_by(*slot, member.incarnation))
+        });
+        unasked.map(|member| member.node.clone()).collect()
     }
 }
 
@@ -118,6 +145,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::cluster::placement::testing::name;
 
     const LAST: u16 = SLOTS as u16 - 1;
 
@@ -127,17 +155,18 @@ mod tests {
 
     fn reply(hashes: &[u64], end: Position, has_evicted: bool) -> ExportReply {
         let copies = hashes.iter().map(|hash| KeyCopy { at: at(*hash), key: Bytes::new(), entry: None });
-        ExportReply { copies: copies.collect(), end, served: vec![LAST], has_evicted }
+        ExportReply { copies: copies.collect(), end, served: vec![LAST], has_evicted, has_disk_error: false }
     }
 
     #[test]
     fn page_has_the_keys_of_all_owners_up_to_the_earliest_end() {
         let mut page = Page::new(at(0));
-        page.take(reply(&[2, 7], at(9), true));
+        page.take(&name(1), reply(&[2, 7], at(9), true));
         let request = page.request(|_| true);
         assert_eq!((request.range, request.known), (at(0)..at(9), BTreeSet::from([2, 7])));
-        page.take(reply(&[1, 3], at(5), true));
-        let (copies, next) = page.finish().unwrap();
+        page.take(&name(2), ExportReply { has_disk_error: true, ..reply(&[1, 3], at(5), true) });
+        let ExportPage { copies, next, unread } = page.finish().unwrap();
+        assert_eq!(unread, BTreeSet::from([name(2)]));
         assert_eq!(
             (Vec::from_iter(copies.iter().map(|copy| copy.at.hash)), next),
             (vec![1, 2, 3], Some(at(5)))
@@ -151,8 +180,8 @@ mod tests {
             let mut page = Page::new(at(0));
             page.unanswered.insert(LAST);
             let end = page.range.end;
-            page.take(reply(&[1], end, has_evicted));
-            assert_eq!(page.finish().ok().map(|(_, next)| next), (!has_evicted).then_some(None));
+            page.take(&name(1), reply(&[1], end, has_evicted));
+            assert_eq!(page.finish().ok().map(|page| page.next), (!has_evicted).then_some(None));
         }
     }
 }
