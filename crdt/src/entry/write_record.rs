@@ -14,6 +14,7 @@
 use std::ops::Range;
 
 use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Entry;
 use super::header::{self, HEADER_FLAGS, Header, KIND};
@@ -246,14 +247,17 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
         }
     });
     // A position is not among the record's bytes, so the names are copied.
-    let (mut bytes, mut names) = (SmallVec::<[u8; 128]>::new(), SmallVec::<[Range<usize>; 4]>::new());
+    let (mut bytes, mut names) = (SmallVec::<[u8; 128]>::new(), SmallVec::<[(u64, Range<usize>); 4]>::new());
     read_elements(kind, from, |change| {
         // Merging an element twice would remove its later put if the record is repeated.
-        if names.len() == ELEMENTS_LIMIT || names.iter().any(|name| bytes[name.clone()] == *change.name) {
+        let hash = xxh3_64(change.name);
+        let is_repeated =
+            names.iter().any(|(other, name)| *other == hash && bytes[name.clone()] == *change.name);
+        if names.len() == ELEMENTS_LIMIT || is_repeated {
             checked = Err("it has too many elements, or lists one twice");
             return;
         }
-        names.push(bytes.len()..bytes.len() + change.name.len());
+        names.push((hash, bytes.len()..bytes.len() + change.name.len()));
         bytes.extend_from_slice(change.name);
         checked = checked.and(change.counter.check());
         let Some((stamp, value)) = change.put else { return };

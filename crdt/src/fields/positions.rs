@@ -32,6 +32,10 @@ impl Selection {
         self.0.is_empty()
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|(_, name)| &name[..])
+    }
+
     /// Adds an element.
     pub fn push(&mut self, element: Element<'_>) {
         self.0.push((element.stamp.dot(), SmallVec::from_slice(element.name)));

@@ -76,7 +76,13 @@ impl Chunk {
     #[inline]
     fn record(&self, offset: u16) -> (&[u8], &[u8], usize) {
         let mut rest = &self.records[usize::from(offset)..];
-        let (name_len, value_len) = (varint::take(&mut rest), varint::take(&mut rest));
+        let (name_len, value_len) = match *rest {
+            [name_len @ 0..0x80, value_len @ 0..0x80, ..] => {
+                rest = &rest[2..];
+                (u64::from(name_len), u64::from(value_len))
+            }
+            _ => (varint::take(&mut rest), varint::take(&mut rest)),
+        };
         let (name, rest) = rest.split_at(name_len as usize);
         (name, rest, value_len as usize)
     }

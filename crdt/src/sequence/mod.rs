@@ -4,6 +4,7 @@
 
 mod chunk;
 mod iter;
+mod nearby;
 #[cfg(test)]
 mod tests;
 
@@ -51,6 +52,28 @@ struct Shared {
     chunk: Arc<Chunk>,
 }
 
+impl Shared {
+    #[inline]
+    fn last_name(&self) -> &[u8] {
+        self.chunk.name(self.len - 1)
+    }
+}
+
+/// Returns `one < other`. Names are short and share long prefixes, so comparing words here beats a call of `memcmp`.
+#[inline]
+fn is_below(mut one: &[u8], mut other: &[u8]) -> bool {
+    while let (Some((ours, our_rest)), Some((theirs, their_rest))) =
+        (one.split_first_chunk::<8>(), other.split_first_chunk::<8>())
+    {
+        if ours != theirs {
+            return u64::from_be_bytes(*ours) < u64::from_be_bytes(*theirs);
+        }
+        (one, other) = (our_rest, their_rest);
+    }
+    let differing = one.iter().zip(other).find(|(ours, theirs)| ours != theirs);
+    differing.map_or(one.len() < other.len(), |(ours, theirs)| ours < theirs)
+}
+
 /// The place of an element, or the end: the start of the chunk after the last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
@@ -94,7 +117,7 @@ impl Sequence {
     /// Returns the place of the first element whose name does not satisfy `is_before`.
     pub(crate) fn place(&self, is_before: impl Fn(&[u8]) -> bool) -> Place {
         let (Some(first), Some(last)) = (self.chunks.front(), self.chunks.back()) else { return self.end() };
-        let ends_before = |shared: &Shared| is_before(shared.chunk.name(shared.len - 1));
+        let ends_before = |shared: &Shared| is_before(shared.last_name());
         if !is_before(first.chunk.name(0)) {
             return Place::default();
         } else if ends_before(last) {
@@ -110,7 +133,9 @@ impl Sequence {
 
     /// Returns the place that `name` has or would get, and the element if it is present.
     pub(crate) fn find(&self, name: &[u8]) -> (Place, Option<Element<'_>>) {
-        let place = self.place(|other| other < name);
+        let is_before = |other: &[u8]| is_below(other, name);
+        let place =
+            if is_of_group(name) { self.place_of_kind(name[1], is_before) } else { self.place(is_before) };
         (place, self.at(place).filter(|element| element.name == name))
     }
 

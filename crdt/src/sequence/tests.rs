@@ -21,6 +21,31 @@ fn assert_holds(sequence: &Sequence, model: &Model) {
     assert!(chunks().all(|chunk| chunk.len() == 1 || chunk.len() > 1 && chunk.has_room(0)));
 }
 
+#[test]
+fn elements_of_groups_are_found_wherever_the_last_search_ended() {
+    let (mut rng, mut sequence, mut number) = (SmallRng::seed_from_u64(1), Sequence::default(), 0_u32);
+    for _ in 0..5_000 {
+        number =
+            if rng.random_ratio(1, 5) { rng.random_range(0..600) } else { number + rng.random_range(0..3) };
+        let mut name = vec![b'g', rng.random_range(0..2), 0, 0, 0];
+        name.extend(number.to_be_bytes());
+        name.resize(rng.random_range(8..11), 0);
+        let element =
+            Element { name: &name, stamp: Stamp::ZERO, value: &[7; 200][..rng.random_range(199..=200)] };
+        let (place, present) = sequence.find(&name);
+        assert_eq!(place, sequence.place(|other| other < &name[..]));
+        match present {
+            None => sequence.insert(place, element),
+            Some(_) if rng.random() => sequence.remove(place),
+            Some(_) => {
+                sequence.replace(place, element);
+                assert_eq!(sequence.get(&name), Some(element));
+            }
+        }
+    }
+    assert!(sequence.chunks.len() > 10 && sequence.group_len() == sequence.len());
+}
+
 /// The sequence grows to many chunks and shrinks again, at its ends and in the middle.
 #[test]
 fn sequence_matches_btree_map_and_clones_stay_unchanged() {

@@ -48,6 +48,7 @@ mod snapshots;
 mod solo_load;
 mod source_writes;
 mod spans;
+mod stream_editor;
 mod stream_writer;
 #[cfg(feature = "redis")]
 mod streams;

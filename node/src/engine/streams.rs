@@ -42,13 +42,23 @@ impl StreamMetadata {
 
     /// Writes this metadata, and thereby creates the stream if necessary.
     pub(crate) fn put(self, stream: &mut StreamWriter<'_, '_>) -> Result<(), CacheError> {
+        let encoded = self.encode();
+        stream.key.elements_unchecked(Projection::VALUES)?.put_position(|_, _| Stream::METADATA, &encoded);
+        Ok(())
+    }
+
+    /// Returns the metadata after an entry was added.
+    pub(crate) fn with_entry(self, id: StreamId) -> Self {
+        Self { last_id: id, entries_added: self.entries_added.saturating_add(1), ..self }
+    }
+
+    pub(super) fn encode(self) -> SmallVec<[u8; 64]> {
         let Self { last_id, entries_added, max_deleted_id } = self;
         let mut encoded = SmallVec::<[u8; 64]>::new();
         for number in [last_id.ms, last_id.seq, entries_added, max_deleted_id.ms, max_deleted_id.seq] {
             varint::write(number, |byte| encoded.push(byte));
         }
-        stream.key.elements_unchecked(Projection::VALUES)?.put_position(|_, _| Stream::METADATA, &encoded);
-        Ok(())
+        encoded
     }
 
     fn decode(mut encoded: &[u8]) -> Self {
@@ -63,7 +73,7 @@ impl StreamMetadata {
 
 /// Returns the value of an entry that has these fields and values, in turn.
 pub(crate) fn encode_stream_entry(words: impl IntoIterator<Item: AsRef<[u8]>>) -> Vec<u8> {
-    let mut encoded = Vec::new();
+    let mut encoded = Vec::with_capacity(64);
     for word in words {
         varint::put(&mut encoded, word.as_ref().len() as u64);
         encoded.extend_from_slice(word.as_ref());

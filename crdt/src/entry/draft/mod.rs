@@ -12,7 +12,7 @@ use crate::fields::borrowed::string_of;
 use crate::fields::in_place::{Effect, Operation};
 use crate::fields::splice::{Buffers, PackedFields};
 use crate::packing::Base;
-use crate::{ActorId, Contents, Counter, Data, DotSet, ElementRef, Kind, List, Stamp, VersionVector};
+use crate::{ActorId, Contents, Counter, Data, DotSet, ElementRef, Kind, List, Stamp, Stream, VersionVector};
 use write::Recording;
 
 /// The memory that [drafts](Draft) reuse, so that they need not allocate.
@@ -184,6 +184,12 @@ impl<'a> Draft<'a> {
     pub fn list(&self) -> Option<List<'_>> {
         let Form::Entry(entry) = &self.form else { return None };
         if let Data::Values(fields) = entry.contents()?.data() { List::of(fields) } else { None }
+    }
+
+    /// Returns the stream of a draft [of an entry](Self::of_entry).
+    pub fn stream(&self) -> Option<Stream<'_>> {
+        let Form::Entry(entry) = &self.form else { return None };
+        if let Data::Values(fields) = entry.contents()?.data() { Stream::of(fields) } else { None }
     }
 
     /// Returns [`Entry::live_value`].

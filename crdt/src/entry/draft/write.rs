@@ -6,8 +6,8 @@ use crate::entry::write_record::{self, Contributions};
 use crate::fields::in_place::{Effect, ElementChange, Operation};
 use crate::packing::{Base, Packer};
 use crate::{
-    ActorId, Amount, Counter, Dot, DotSet, ENTRY_DOTS_LIMIT, Kind, Lattice, Origin, PayloadRef, Stamp,
-    WriteRecord,
+    ActorId, Amount, Counter, Dot, DotSet, ENTRY_DOTS_LIMIT, Kind, Lattice, Origin, PayloadRef, Selection,
+    Stamp, WriteRecord,
 };
 
 /// The contributions of a draft's local writes.
@@ -22,6 +22,18 @@ pub(super) struct Recording {
     elements: Vec<u8>,
     element_count: usize,
     has_failed: bool,
+}
+
+impl Recording {
+    /// Adds seen dots. Those of consecutive writes form one range.
+    fn add_range(&mut self, (first, last): (Dot, u64)) {
+        match self.ranges.last_mut() {
+            Some((start, end)) if start.actor == first.actor && end.checked_add(1) == Some(first.seq) => {
+                *end = last
+            }
+            _ => self.ranges.push((first, last)),
+        }
+    }
 }
 
 /// Each `stamp` must be later than [`newest`](Self::newest), and all must be of one actor.
@@ -105,7 +117,7 @@ impl<'a> Draft<'a> {
         let Origin { unbroken_since, .. } = self.contribute(stamp);
         let added = self.seen_dots().map(|seen| seen.extend(stamp.dot(), unbroken_since));
         if self.is_recording {
-            self.scratch.recording.ranges.extend(added.iter().flat_map(DotSet::ranges));
+            added.iter().flat_map(DotSet::ranges).for_each(|range| self.scratch.recording.add_range(range));
         }
         !self.write_element(name, Operation::Replace(Some((stamp, value))), stamp)
     }
@@ -114,6 +126,14 @@ impl<'a> Draft<'a> {
     pub fn remove(&mut self, name: &[u8], stamp: Stamp) {
         self.contribute(stamp);
         self.write_element(name, Operation::Replace(None), stamp);
+    }
+
+    /// Removes elements of a list or a stream, in one write.
+    pub fn remove_selected(&mut self, selection: &Selection, stamp: Stamp) {
+        self.contribute(stamp);
+        for name in selection.names() {
+            self.write_element(name, Operation::Replace(None), stamp);
+        }
     }
 
     /// Adds to an element of a [grounded](Self::ground) collection.
@@ -162,7 +182,7 @@ impl<'a> Draft<'a> {
         if self.is_recording {
             let kind = self.kind();
             let recording = &mut self.scratch.recording;
-            recording.ranges.extend(effect.replaced.iter().map(|dot| (*dot, dot.seq)));
+            effect.replaced.iter().for_each(|dot| recording.add_range((*dot, dot.seq)));
             let put = if let Operation::Replace(put) = operation { put } else { None };
             let base = recording.base.take().unwrap_or_else(|| Base::new(stamp));
             let mut to = Packer { out: &mut recording.elements, base };

@@ -1,9 +1,9 @@
 //! Changes to the [consumer groups](crate::groups) of a stream.
 
-use rumour_crdt::{Element, Selection, Stream, StreamId, ValueType, varint};
+use rumour_crdt::{ActorId, Element, Kind, Selection, Stream, StreamId, ValueType, varint};
 
 use super::elements::Projection;
-use super::{Writer, check_name};
+use super::{Editor, Writer, check_name};
 use crate::error::CacheError;
 use crate::groups::{Consumer, ConsumerId, Cursor, Group, Names, Part, Pending, id_in};
 
@@ -13,11 +13,15 @@ pub(crate) const GROUP_ITEM_BYTES: usize = 160;
 const RESERVE_BYTES: usize = 16 * 1024 * 1024;
 /// Puts a recreated group ahead of its predecessor, however often that was moved meanwhile.
 const GENERATION_STEP: u64 = 1 << 24;
+/// The most entries, and the longest name of a group or a consumer, that a change in place has room for in its record.
+const IN_PLACE_ENTRIES_LIMIT: usize = 40;
+const IN_PLACE_NAME_BYTES_LIMIT: usize = 512;
 const PARTS: [Part; 4] = [Part::Consumer, Part::Delivery, Part::Claim, Part::Assignment];
 
 /// A group without rivals, while it is being changed. Call [`check_room`](Self::check_room) before adding to it.
 pub(crate) struct GroupWriter<'w, 'a> {
-    key: &'w mut Writer<'a>,
+    key: Editor<'w, 'a>,
+    actor: ActorId,
     names: Names,
     pub(crate) cursor: Cursor,
     has_changed: bool,
@@ -36,15 +40,13 @@ impl<'a> Writer<'a> {
         };
         let names = Names::of(name);
         let settlement = group.has_rivals().then(|| Settlement::of(&group, names));
-        let mut writer = GroupWriter { key: self, names, cursor, has_changed: settlement.is_some() };
+        let mut writer = self.group_writer(names, cursor, settlement.is_some());
         if let Some(Settlement { obsolete, unassigned }) = settlement {
             writer.remove(obsolete)?;
             unassigned.iter().try_for_each(|it| writer.put(&names.assignment(it.consumer, it.id), b""))?;
         }
         let result = change(&mut writer);
-        if writer.has_changed || writer.cursor.has_changed() {
-            writer.finish(name)?;
-        }
+        writer.finish(name)?;
         result.map(Some)
     }
 
@@ -55,7 +57,7 @@ impl<'a> Writer<'a> {
         cursor: Cursor,
         fill: impl FnOnce(&mut GroupWriter<'_, 'a>) -> Result<(), CacheError>,
     ) -> Result<(), CacheError> {
-        let mut writer = GroupWriter { key: self, names: Names::of(name), cursor, has_changed: true };
+        let mut writer = self.group_writer(Names::of(name), cursor, true);
         writer.cursor.generation = writer.group().first_generation();
         fill(&mut writer)?;
         writer.finish(name)
@@ -64,7 +66,7 @@ impl<'a> Writer<'a> {
     /// Checks that a group or a consumer with this name can be added.
     pub(crate) fn check_group_name(&self, name: &[u8]) -> Result<(), CacheError> {
         check_name(Names::cursor(name).len())?;
-        self.check_group_room(GROUP_ITEM_BYTES + name.len())
+        allow_reserve(self.check_room(GROUP_ITEM_BYTES + name.len()))
     }
 
     /// Removes a group, and returns whether it existed.
@@ -97,11 +99,22 @@ impl<'a> Writer<'a> {
         self.view()?.stream()
     }
 
-    fn check_group_room(&self, adding: usize) -> Result<(), CacheError> {
-        match self.check_room(adding) {
-            Err(CacheError::KeyFull { bytes, limit }) if bytes - limit <= RESERVE_BYTES => Ok(()),
-            checked => checked,
+    fn group_writer(&mut self, names: Names, cursor: Cursor, has_changed: bool) -> GroupWriter<'_, 'a> {
+        let actor = self.actor();
+        GroupWriter {
+            key: Editor::Writer { writer: self, kind: Kind::Values },
+            actor,
+            names,
+            cursor,
+            has_changed,
         }
+    }
+}
+
+fn allow_reserve(checked: Result<(), CacheError>) -> Result<(), CacheError> {
+    match checked {
+        Err(CacheError::KeyFull { bytes, limit }) if bytes - limit <= RESERVE_BYTES => Ok(()),
+        checked => checked,
     }
 }
 
@@ -130,9 +143,23 @@ impl Settlement {
     }
 }
 
-impl GroupWriter<'_, '_> {
+impl<'w, 'a> GroupWriter<'w, 'a> {
+    /// Opens a group for a change in place. Returns `None` if it does not exist, or if it takes a [`Writer`].
+    pub(super) fn open_settled(key: Editor<'w, 'a>, name: &[u8], actor: ActorId) -> Option<Self> {
+        let (group, cursor) = Group::open(key.stream()?, name)?;
+        let is_covered = !group.has_rivals() && name.len() <= IN_PLACE_NAME_BYTES_LIMIT;
+        is_covered.then(|| Self { key, actor, names: Names::of(name), cursor, has_changed: false })
+    }
+
+    /// Returns whether this writer can deliver or acknowledge so many entries. `repeats` says that the change may write an
+    /// element twice.
+    pub(crate) fn takes(&self, consumer: &[u8], entries: usize, repeats: bool) -> bool {
+        let fits = entries <= IN_PLACE_ENTRIES_LIMIT && consumer.len() <= IN_PLACE_NAME_BYTES_LIMIT;
+        fits && !repeats || matches!(self.key, Editor::Writer { .. })
+    }
+
     pub(crate) fn group(&self) -> Group<'_> {
-        let stream = self.key.stored_stream().unwrap_or_else(|| unreachable!("a group keeps its stream"));
+        let stream = self.key.stream().unwrap_or_else(|| unreachable!("a group keeps its stream"));
         Group::settled(stream, self.names)
     }
 
@@ -143,7 +170,7 @@ impl GroupWriter<'_, '_> {
     /// Checks that there is room for a consumer and for this many pending entries.
     pub(crate) fn check_room(&self, consumer: &[u8], entries: usize) -> Result<(), CacheError> {
         check_name(consumer.len())?;
-        self.key.check_group_room(consumer.len() + (entries + 1).saturating_mul(GROUP_ITEM_BYTES))
+        allow_reserve(self.key.check_room(consumer.len() + (entries + 1).saturating_mul(GROUP_ITEM_BYTES)))
     }
 
     pub(crate) fn put_consumer(&mut self, consumer: Consumer<'_>) -> Result<(), CacheError> {
@@ -207,18 +234,20 @@ impl GroupWriter<'_, '_> {
 
     fn put(&mut self, name: &[u8], value: &[u8]) -> Result<(), CacheError> {
         self.has_changed = true;
-        self.key.elements_unchecked(Projection::VALUES)?.put_position(|_, _| name, value);
-        Ok(())
+        self.key.put_position(name, value)
     }
 
     fn remove(&mut self, selection: Selection) -> Result<(), CacheError> {
         self.has_changed |= !selection.is_empty();
-        self.key.remove_selected(selection).map(drop)
+        self.key.remove_selected(selection)
     }
 
-    /// Puts the cursor. It comes last, because its stamp says which changes it knows.
-    fn finish(mut self, name: &[u8]) -> Result<(), CacheError> {
-        let encoded = self.cursor.encode(self.group().stream, self.key.actor());
+    /// Puts the cursor if anything has changed. It comes last, because it names the writes before it.
+    pub(super) fn finish(mut self, name: &[u8]) -> Result<(), CacheError> {
+        if !self.has_changed && !self.cursor.has_changed() {
+            return Ok(());
+        }
+        let encoded = self.cursor.encode(self.group().stream, self.actor);
         self.put(&Names::cursor(name), &encoded)
     }
 }

@@ -98,3 +98,35 @@ fn a_large_acknowledgement_does_not_send_the_other_pending_entries() {
     assert!(bytes < 600 * 100, "{bytes}");
     assert_eq!(a.store.root_cell(), b.store.root_cell());
 }
+
+/// A change in place that has no record would send the whole key.
+#[cfg(feature = "redis")]
+#[test]
+fn the_largest_changes_in_place_have_records() {
+    let [a, b] = engines();
+    let (engine, mut wire) = (a.engine(), Wire::connect(&a, &b));
+    create(&engine);
+    deliver(&engine, &ids(0..2_000));
+    write(&engine, |key| ids(2_000..2_200).iter().try_for_each(|id| key.stream()?.add(*id, b"job")));
+    wire.carry();
+    let (id, name) = (ids(2_200..2_201)[0], [b'c'; IN_PLACE_NAME_BYTES_LIMIT]);
+    assert_eq!(engine.add_entry_in_place(KEY, &[0; 4_096], &|_, _, _| Some((id, 100))), Some(id));
+    let (batch, consumer) = (ids(2_100..2_100 + IN_PLACE_ENTRIES_LIMIT as u64), ConsumerId::of(&name));
+    let pending = |id: &StreamId| Pending { id: *id, consumer, delivered_ms: u64::MAX, deliveries: 1 };
+    for step in 0..3 {
+        let edited = engine.edit_group(KEY, b"g", |writer| {
+            assert!(writer.takes(&name, batch.len(), false) && !writer.takes(&name, 1, true));
+            writer.put_consumer(Consumer { name: &name, seen_ms: step, active_ms: None })?;
+            match step {
+                0 => batch.iter().try_for_each(|id| writer.add_pending(pending(id)))?,
+                1 => batch.iter().try_for_each(|id| writer.redeliver(consumer, pending(id)))?,
+                _ => assert_eq!(writer.drop_pending(&batch)?, batch.len()),
+            }
+            Ok::<_, CacheError>(Some(()))
+        });
+        assert_eq!(edited, Ok(Some(())));
+    }
+    let (bytes, _) = wire.carry();
+    assert!(bytes < 4 * rumour_crdt::RECORD_BYTES_LIMIT, "{bytes}");
+    assert_eq!(a.store.root_cell(), b.store.root_cell());
+}

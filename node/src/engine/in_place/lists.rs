@@ -6,14 +6,13 @@ use smallvec::SmallVec;
 use super::EDIT_BYTES_LIMIT;
 use crate::engine::value_types::positioned_bytes;
 use crate::engine::{End, Engine, check_payload};
-use crate::store::Rewrite;
 
 impl Engine {
     /// Returns the new length, or `None` if nothing has changed and the push takes a writer.
     pub(crate) fn push_in_place(&self, key: &[u8], end: End, value: &[u8]) -> Option<usize> {
         let (now_ms, mut len) = (self.now_ms(), None);
         let is_done = value.len() <= EDIT_BYTES_LIMIT
-            && self.rewrite_list(key, now_ms, &mut |draft, _| {
+            && self.rewrite_positions(key, now_ms, &mut |draft, _| {
                 let has_room = |bytes: usize| check_payload(bytes + positioned_bytes(value)).is_ok();
                 len = draft.list().filter(|_| draft.large_bytes().is_some_and(has_room)).map(List::len);
                 if len.is_some() {
@@ -31,7 +30,7 @@ impl Engine {
     /// calling it if the pop takes a writer.
     pub(crate) fn pop_in_place(&self, key: &[u8], end: End, take: &mut dyn FnMut(&[u8]) -> bool) -> bool {
         let now_ms = self.now_ms();
-        self.rewrite_list(key, now_ms, &mut |draft, _| {
+        self.rewrite_positions(key, now_ms, &mut |draft, _| {
             let Some(mut elements) = draft.list().map(List::iter) else { return false };
             let Some(element) = (if end == End::Head { elements.next() } else { elements.next_back() })
             else {
@@ -43,12 +42,6 @@ impl Engine {
             }
             true
         })
-    }
-
-    fn rewrite_list(&self, key: &[u8], now_ms: u64, change: &mut Rewrite<'_, [u8]>) -> bool {
-        self.check_key(key).is_ok()
-            && !self.inner.namespaces.now().key_rules(key).slides
-            && self.rewrite((key, &[]), false, now_ms, None, change)
     }
 }
 

@@ -3,6 +3,8 @@
 
 #[cfg(feature = "redis")]
 mod lists;
+#[cfg(feature = "redis")]
+mod streams;
 
 use std::cell::Cell;
 
@@ -276,6 +278,14 @@ impl Engine {
         }
         let namespaces = self.inner.namespaces.now();
         self.tracker_for(key).is_some() || namespaces.loads_key(key) || namespaces.cascades_key(key)
+    }
+
+    /// Like [`rewrite`](Self::rewrite), for an existing list or stream.
+    #[cfg(feature = "redis")]
+    fn rewrite_positions(&self, key: &[u8], now_ms: u64, change: &mut Rewrite<'_, [u8]>) -> bool {
+        self.check_key(key).is_ok()
+            && !self.inner.namespaces.now().key_rules(key).slides
+            && self.rewrite((key, &[]), false, now_ms, None, change)
     }
 
     /// Changes a key as [`Store::rewrite`](crate::store::Store::rewrite) does, and queues the change for the other

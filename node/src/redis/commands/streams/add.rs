@@ -46,6 +46,14 @@ pub(crate) fn only_appends(args: Args<'_>) -> bool {
 pub(crate) fn xadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = Request::parse(args)?;
     let value = encode_stream_entry(request.words.from(0));
+    let in_place = session.engine.add_entry_in_place(args.at(1), &value, &|stream, metadata, now_ms| {
+        let id = request.id.resolve(metadata.last_id, now_ms).ok()?;
+        Some((id, request.trim.removals_with(stream, id)?))
+    });
+    if let Some(id) = in_place {
+        reply.bulk(id::format(id));
+        return Ok(());
+    }
     let added = session.engine.write(args.at(1), |key| {
         let now_ms = key.now_ms();
         let mut stream = key.stream()?;
@@ -56,8 +64,7 @@ pub(crate) fn xadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         };
         let last_id = request.id.resolve(before.last_id, now_ms)?;
         stream.add(last_id, &value)?;
-        let entries_added = before.entries_added.saturating_add(1);
-        StreamMetadata { last_id, entries_added, ..before }.put(&mut stream)?;
+        before.with_entry(last_id).put(&mut stream)?;
         request.trim.apply(&mut stream)?;
         Ok::<_, CommandError>(Some(last_id))
     })??;

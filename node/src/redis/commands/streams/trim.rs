@@ -75,17 +75,35 @@ impl Trim {
         if !self.may_remove() {
             return Ok(0);
         }
-        Ok(stream.remove(|stream| stream.iter().take(self.removals(stream)).collect())?)
+        Ok(stream
+            .remove(|stream| stream.iter().take(self.removals(stream, self.excess(stream, 0))).collect())?)
     }
 
-    fn removals(self, stream: Stream<'_>) -> usize {
-        let excess = match self.threshold {
+    /// Returns the number of entries to remove once an entry is added, or `None` if that may concern the new entry.
+    pub(super) fn removals_with(self, stream: Stream<'_>, added: StreamId) -> Option<usize> {
+        let excess = self.excess(stream, 1);
+        let keeps_added = match self.threshold {
+            None => return Some(0),
+            Some(Threshold::MaxLen(len)) => len > 0,
+            Some(Threshold::MinId(kept)) => kept <= added,
+        };
+        // The new entry decides where the last batch ends.
+        (keeps_added && (excess < stream.len() || !self.is_approximate))
+            .then(|| self.removals(stream, excess))
+    }
+
+    /// Returns the number of entries beyond the threshold, after `adding` new ones that are not.
+    fn excess(self, stream: Stream<'_>, adding: usize) -> usize {
+        match self.threshold {
             None => 0,
-            Some(Threshold::MaxLen(len)) => stream.len().saturating_sub(len),
+            Some(Threshold::MaxLen(len)) => (stream.len() + adding).saturating_sub(len),
             Some(Threshold::MinId(kept)) => {
                 id::previous(kept).map_or(0, |last| stream.range(StreamId::MIN..=last).count())
             }
-        };
+        }
+    }
+
+    fn removals(self, stream: Stream<'_>, excess: usize) -> usize {
         match self.limit.unwrap_or(DEFAULT_LIMIT) {
             _ if !self.is_approximate => excess,
             0 => in_whole_batches(stream, excess),

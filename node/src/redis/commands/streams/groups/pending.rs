@@ -11,15 +11,16 @@ use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn xack(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let acknowledged = session.engine.write(args.at(1), |key| {
-        key.change_group(args.at(2), |writer| {
-            // Redis checks the group before the IDs.
-            let mut ids = args.from(3).map(id::parse).collect::<Result<SmallVec<[_; 16]>, _>>()?;
-            ids.sort_unstable();
-            ids.dedup();
-            Ok::<_, CommandError>(writer.drop_pending(&ids)?)
-        })
-    })??;
+    let acknowledged = session.engine.edit_group(args.at(1), args.at(2), |writer| {
+        if !writer.takes(b"", args.len() - 3, false) {
+            return Ok(None);
+        }
+        // Redis checks the group before the IDs.
+        let mut ids = args.from(3).map(id::parse).collect::<Result<SmallVec<[_; 16]>, _>>()?;
+        ids.sort_unstable();
+        ids.dedup();
+        Ok::<_, CommandError>(Some(writer.drop_pending(&ids)?))
+    })?;
     reply.count(acknowledged.unwrap_or(0));
     Ok(())
 }

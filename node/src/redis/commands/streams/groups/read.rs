@@ -21,8 +21,9 @@ use crate::redis::session::Session;
 
 /// The size of a reply after which it gets no further entry. A reply that overflows could not be taken back.
 const REPLY_BYTES_LIMIT: usize = 24 * 1024 * 1024;
-/// The room for which a reply's buffer is allocated at first.
-const REPLY_BYTES_USUAL: usize = 1024;
+/// The room that is allocated at first for a reply and for its entries.
+const REPLY_BYTES_USUAL: usize = 1000;
+const ENTRIES_USUAL: usize = 16;
 /// The most that the protocol adds to an entry, and to each of its words.
 const FRAMING_BYTES: usize = 64;
 const WORD_FRAMING_BYTES: usize = 16;
@@ -73,14 +74,13 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
             room: REPLY_BYTES_LIMIT.saturating_sub(before),
             reply: Reply::new(&mut parts, reply.protocol()),
         };
-        let outcome = session.engine.write(key, |writer| {
-            writer.change_group(reader.group, |writer| match parse_start(start)? {
-                None => part.deliver(writer, reader, options.count),
-                Some(after) => part.repeat(writer, reader.consumer, after, options.count),
-            })
+        let outcome = session.engine.edit_group(key, reader.group, |writer| match parse_start(start)? {
+            None => part.deliver(writer, reader, options.count),
+            // The size of a repetition is not known in advance.
+            Some(_) if !writer.takes(reader.consumer, usize::MAX, false) => Ok(None),
+            Some(after) => part.repeat(writer, reader.consumer, after, options.count).map(Some),
         });
-        match outcome.unwrap_or_else(|error| Err(error.into())).and_then(|it| it.ok_or_else(|| missing(key)))
-        {
+        match outcome.and_then(|it| it.ok_or_else(|| missing(key))) {
             Ok(true) => notify_new_consumer(session, key),
             Ok(false) => {}
             Err(error) if served == 0 => return Err(error),
@@ -124,27 +124,44 @@ impl Part<'_> {
         has_room
     }
 
+    /// Returns `None` and has no effect unless the writer takes the change.
     fn deliver(
         &mut self,
         writer: &mut GroupWriter<'_, '_>,
         reader: Reader<'_>,
         count: usize,
-    ) -> Result<bool, CommandError> {
-        let stream = writer.group().stream;
-        let entries = writer.cursor.undelivered(stream).take(count).take_while(|entry| self.admits([*entry]));
-        let entries = Vec::from_iter(entries);
+    ) -> Result<Option<bool>, CommandError> {
+        let (group, room, usual) = (writer.group(), self.room, count.min(ENTRIES_USUAL));
+        let (stream, mut entries, mut delivered) =
+            (group.stream, Vec::with_capacity(usual), Vec::<Position>::with_capacity(usual));
+        // Entries are pending already only after `SETID` or a merge. One search usually rules that out for all.
+        let mut may_be_pending = false;
+        for entry in writer.cursor.undelivered(stream).take(count) {
+            let position = Position::of(stream, entry);
+            may_be_pending |= match delivered.last() {
+                Some(previous) => previous.id == position.id,
+                None => group.has_delivery_from(position.id),
+            };
+            if !writer.takes(reader.consumer, entries.len() + 1, may_be_pending) {
+                self.room = room;
+                return Ok(None);
+            } else if !self.admits([entry]) {
+                break;
+            }
+            entries.push(entry);
+            delivered.push(position);
+        }
+        if entries.is_empty() && !writer.takes(reader.consumer, 0, false) {
+            return Ok(None);
+        }
         let is_exhausted = entries.len() < count && self.room > 0;
         writer.check_room(reader.consumer, if reader.acknowledges { entries.len() } else { 0 })?;
         if !entries.is_empty() {
             self.begin(entries.len());
         }
-        entries.iter().for_each(|entry| write_entry(*entry, &mut self.reply));
+        entries.into_iter().for_each(|entry| write_entry(entry, &mut self.reply));
         let counters = Counters::of(stream);
-        let delivered = Vec::from_iter(entries.into_iter().map(|entry| Position::of(stream, entry)));
         let (consumer, delivered_ms) = (ConsumerId::of(reader.consumer), writer.now_ms());
-        // Entries are pending already only after `SETID` or a merge. One search usually rules that out for all.
-        let may_be_pending = delivered.first().is_some_and(|it| writer.group().has_delivery_from(it.id))
-            || delivered.windows(2).any(|pair| pair[0].id == pair[1].id);
         for &position in &delivered {
             let id = position.id;
             writer.cursor.entries_read = counters.read_after(&writer.cursor, id);
@@ -159,7 +176,7 @@ impl Part<'_> {
         if is_exhausted {
             writer.cursor.note_exhausted();
         }
-        note_request(writer, reader.consumer, reader.acknowledges && !delivered.is_empty())
+        note_request(writer, reader.consumer, reader.acknowledges && !delivered.is_empty()).map(Some)
     }
 
     /// Delivers the consumer's pending entries again. One that was deleted has only its ID.
