@@ -153,8 +153,12 @@ impl Replica {
             (false, false) => filling.gain(&SlotSet::all()),
             (false, true) => {}
         }
+        let may_evict = self.store.is_eviction_enabled();
         let confirmations = &mut self.store.peers().confirmations;
         confirmations.track(&owners, clock);
+        if may_evict {
+            confirmations.date_first_owners(clock);
+        }
         progress.into_iter().for_each(|(owner, progress)| confirmations.set_progress(owner, progress));
         let is_owner = |(owner, _): &(ActorId, Hlc)| actors.contains(owner);
         let confirmed = Confirmed(confirmed.into_iter().filter(is_owner).collect());

@@ -6,6 +6,16 @@ use super::Confirmations;
 use super::owner::Owner;
 
 impl Confirmations {
+    /// Dates the owners that a starting node met while its clock was still zero. They would otherwise inherit no
+    /// confirmations, and never count as having gained slots.
+    pub(crate) fn date_first_owners(&mut self, clock: Hlc) {
+        for owner in self.owners.values_mut().filter(|owner| owner.met.millis() == 0) {
+            (owner.met, owner.gained) = (clock, clock);
+            owner.note_missed(clock);
+            owner.note_suspected(clock);
+        }
+    }
+
     /// Whether an owner has gained slots since `time`, and so may have copied values that were stale then.
     pub(in crate::store) fn has_gained_since(&self, owner: ActorId, time: Hlc) -> bool {
         self.owners.get(&owner).is_some_and(|owner| owner.gained >= time)

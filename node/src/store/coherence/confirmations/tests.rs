@@ -49,6 +49,18 @@ fn new_owner_inherits_only_what_all_previous_owners_had() {
 }
 
 #[test]
+fn owner_that_was_met_before_the_clock_was_set_inherits_confirmations() {
+    let (mut confirmations, now) = (Confirmations::new(ME), Hlc::from_parts(1_000, 0));
+    confirmations.track(&connected(&[NEW]), Hlc::ZERO);
+    confirmations.date_first_owners(now);
+    confirmations.report(WRITER, &confirmed(&[(OWNER, 50)]), now);
+    assert_eq!(
+        (confirmations.until(WRITER, NEW), confirmations.has_gained_since(NEW, at(50))),
+        (at(50), true)
+    );
+}
+
+#[test]
 fn lost_writer_blocks_owner_progress_until_repair() {
     let mut confirmations = of_three();
     confirmations.note_repaired(OWNER, at(10));
