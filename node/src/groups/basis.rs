@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 /// The number of a group's latest authors that are remembered.
 const AUTHORS_LIMIT: usize = 8;
 /// The number of an author's latest runs of dots that are remembered.
-const RUNS_LIMIT: usize = 4;
+const RUNS_LIMIT: usize = 16;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Basis {
@@ -72,10 +72,15 @@ impl Basis {
         }
     }
 
+    /// Returns whether this node has every write that the cursor names.
+    pub(super) fn is_complete(&self, seen: &DotSet) -> bool {
+        self.authors.iter().all(|author| author.is_seen_until(seen, u64::MAX))
+    }
+
     /// Returns whether this node has every delivery that the cursor's author had. `all` are the concurrent cursors,
     /// including this one.
     pub(super) fn is_present<'a>(&self, seen: &DotSet, mut all: impl Iterator<Item = &'a Self>) -> bool {
-        if self.authors.iter().all(|author| author.is_seen_until(seen, u64::MAX)) {
+        if self.is_complete(seen) {
             return true;
         }
         // The missing writes may only have added entries. A missing change of the group would have left the cursor

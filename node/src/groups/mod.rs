@@ -13,6 +13,7 @@
 
 mod basis;
 mod cursor;
+mod deferred;
 mod names;
 mod records;
 #[cfg(test)]
@@ -26,7 +27,7 @@ use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 pub(crate) use self::cursor::Cursor;
 #[cfg(any(test, feature = "redis"))]
 pub(crate) use self::cursor::Position;
-pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
+pub(crate) use self::names::{ConsumerId, Name, Names, Part, id_in};
 pub(crate) use self::records::{Consumer, Pending};
 
 /// The consumers and the pending entries of one group.
@@ -50,8 +51,10 @@ impl<'a> Group<'a> {
         let stored = stream.group_element(&Names::cursor(name))?;
         let mut group = Self::settled(stream, Names::of(name));
         let seen = stream.seen();
-        let rivals = match stream.concurrent_puts(stored) {
-            Some(puts) => puts.iter().map(|put| Cursor::decode(&put.value, put.stamp, stream)).collect(),
+        let mut rivals = match stream.concurrent_puts(stored) {
+            Some(puts) => {
+                Vec::from_iter(puts.iter().map(|put| Cursor::decode(&put.value, put.stamp, stream)))
+            }
             None => {
                 let only = Cursor::decode(stored.value, stored.stamp, stream);
                 if only.basis.is_present(seen, once(&only.basis)) && !only.basis.has_missed_writes(seen) {
@@ -60,6 +63,7 @@ impl<'a> Group<'a> {
                 vec![only]
             }
         };
+        rivals.extend(group.resumed_cursors());
         let cursor = Cursor::merge(group.rivals.insert(rivals), seen);
         Some((group, cursor))
     }

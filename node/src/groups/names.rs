@@ -1,6 +1,6 @@
 //! The names of a group's elements. They are replicated and saved, so they must stay readable.
 
-use rumour_crdt::{Stream, StreamId};
+use rumour_crdt::{ActorId, Stream, StreamId};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,7 +11,7 @@ const INLINE_BYTES: usize = 40;
 
 pub(crate) type Name = SmallVec<[u8; INLINE_BYTES]>;
 
-/// The kinds of elements. All but the first and the last continue with the group's hash.
+/// The kinds of elements. All but cursors and generations continue with the group's hash.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Part {
     /// Continues with the group's name.
@@ -26,6 +26,8 @@ pub(crate) enum Part {
     Assignment = 4,
     /// The generation with which a group begins after it was destroyed. Groups share these, to bound their number.
     Generation = 5,
+    /// A cursor that was replaced before it could count. Continues with its author.
+    Deferred = 6,
 }
 
 /// The hash of a consumer's name. It keeps the size of a pending entry independent of that name.
@@ -69,6 +71,10 @@ impl Names {
 
     pub(crate) fn of_entry(self, part: Part, id: StreamId) -> Name {
         self.extend(part, &[id.ms, id.seq])
+    }
+
+    pub(super) fn deferred(self, author: ActorId) -> Name {
+        self.extend(Part::Deferred, &[author.get()])
     }
 
     pub(crate) fn assignment(self, consumer: ConsumerId, id: StreamId) -> Name {

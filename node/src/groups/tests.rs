@@ -111,10 +111,14 @@ impl Node {
     /// Delivers up to `count` entries, and creates the group if it is absent. Returns the first parts of their IDs.
     fn read(&mut self, count: usize) -> Vec<u64> {
         let stream = self.stream();
-        let mut cursor = Group::open(stream, b"g").map_or_else(Cursor::default, |(_, cursor)| cursor);
+        let opened = Group::open(stream, b"g").map(|(group, cursor)| (group.cursors_to_defer(b"g"), cursor));
+        let (deferred, mut cursor) = opened.unwrap_or_default();
         let due = cursor.undelivered(stream).take(count).map(|entry| Position::of(stream, entry));
         let delivered = Vec::from_iter(due);
         self.deltas.push(empty_delta());
+        for (name, value) in &deferred {
+            self.put(name, value);
+        }
         for position in &delivered {
             cursor.advance(*position);
             self.put(&Names::of(b"g").of_entry(Part::Delivery, position.id), b"");
@@ -126,7 +130,8 @@ impl Node {
 
     fn acknowledge_all(&mut self) {
         let deliveries = Group::settled(self.stream(), Names::of(b"g")).elements(Part::Delivery).collect();
-        self.fields.remove_selected(deliveries, None);
+        self.deltas.push(empty_delta());
+        self.fields.remove_selected(deliveries, self.deltas.last_mut());
         self.read(0);
     }
 
@@ -201,4 +206,14 @@ fn a_late_delivery_does_not_undo_an_acknowledgement() {
     successor.acknowledge_all();
     successor.receive(&primary, &[2]);
     assert!(successor.pending().is_empty());
+}
+
+#[test]
+fn late_acknowledgements_apply_to_entries_that_were_delivered_again() {
+    let (mut primary, mut successor) = (primary(), Node::new(SUCCESSOR));
+    primary.acknowledge_all();
+    successor.receive(&primary, &[0, 5]);
+    assert_eq!(successor.read(9), [1, 2, 3, 4, 5]);
+    successor.receive(&primary, &[1, 2, 3, 4]);
+    assert_eq!(successor.pending(), [4, 5]);
 }

@@ -5,7 +5,7 @@ use rumour_crdt::{ActorId, Element, Kind, Selection, Stream, StreamId, ValueType
 use super::elements::Projection;
 use super::{Editor, Writer, check_name};
 use crate::error::CacheError;
-use crate::groups::{Consumer, ConsumerId, Cursor, Group, Names, Part, Pending, id_in};
+use crate::groups::{Consumer, ConsumerId, Cursor, Group, Name, Names, Part, Pending, id_in};
 
 /// The approximate memory size of a pending entry, and of a group or a consumer besides its name.
 pub(crate) const GROUP_ITEM_BYTES: usize = 160;
@@ -16,7 +16,7 @@ const GENERATION_STEP: u64 = 1 << 24;
 /// The most entries, and the longest name of a group or a consumer, that a change in place has room for in its record.
 const IN_PLACE_ENTRIES_LIMIT: usize = 40;
 const IN_PLACE_NAME_BYTES_LIMIT: usize = 512;
-const PARTS: [Part; 4] = [Part::Consumer, Part::Delivery, Part::Claim, Part::Assignment];
+const PARTS: [Part; 5] = [Part::Consumer, Part::Delivery, Part::Claim, Part::Assignment, Part::Deferred];
 
 /// A group without rivals, while it is being changed. Call [`check_room`](Self::check_room) before adding to it.
 pub(crate) struct GroupWriter<'w, 'a> {
@@ -39,10 +39,11 @@ impl<'a> Writer<'a> {
             return Ok(None);
         };
         let names = Names::of(name);
-        let settlement = group.has_rivals().then(|| Settlement::of(&group, names));
+        let settlement = group.has_rivals().then(|| Settlement::of(&group, name));
         let mut writer = self.group_writer(names, cursor, settlement.is_some());
-        if let Some(Settlement { obsolete, unassigned }) = settlement {
+        if let Some(Settlement { obsolete, unassigned, deferred }) = settlement {
             writer.remove(obsolete)?;
+            deferred.iter().try_for_each(|(name, cursor)| writer.put(name, cursor))?;
             unassigned.iter().try_for_each(|it| writer.put(&names.assignment(it.consumer, it.id), b""))?;
         }
         let result = change(&mut writer);
@@ -122,10 +123,12 @@ fn allow_reserve(checked: Result<(), CacheError>) -> Result<(), CacheError> {
 struct Settlement {
     obsolete: Selection,
     unassigned: Vec<Pending>,
+    deferred: Vec<(Name, Vec<u8>)>,
 }
 
 impl Settlement {
-    fn of(group: &Group<'_>, names: Names) -> Self {
+    fn of(group: &Group<'_>, group_name: &[u8]) -> Self {
+        let names = Names::of(group_name);
         let is_acknowledged = |name: &[u8]| group.pending_entry(id_in(name)).is_none();
         let is_misassigned = |name: &[u8]| {
             group
@@ -137,7 +140,12 @@ impl Settlement {
         let is_unassigned =
             |it: &Pending| group.stream.group_element(&names.assignment(it.consumer, it.id)).is_none();
         Self {
-            obsolete: deliveries.filter(|it| is_acknowledged(it.name)).chain(assignments).collect(),
+            obsolete: deliveries
+                .filter(|it| is_acknowledged(it.name))
+                .chain(assignments)
+                .chain(group.spent_cursors())
+                .collect(),
+            deferred: group.cursors_to_defer(group_name),
             unassigned: group.pending(StreamId::MIN).filter(is_unassigned).collect(),
         }
     }
@@ -189,8 +197,12 @@ impl<'w, 'a> GroupWriter<'w, 'a> {
 
     /// Makes an entry pending as if for the first time.
     pub(crate) fn deliver(&mut self, pending: Pending) -> Result<(), CacheError> {
-        self.drop_pending(&[pending.id])?;
-        self.add_pending(pending)
+        let earlier = self.group().pending_entry(pending.id);
+        match earlier {
+            // A rival that knows the first delivery would take its removal for an acknowledgement.
+            Some(earlier) => self.redeliver(earlier.consumer, pending),
+            None => self.add_pending(pending),
+        }
     }
 
     /// Like [`deliver`](Self::deliver), for an entry that is known not to be pending.

@@ -130,3 +130,19 @@ fn the_largest_changes_in_place_have_records() {
     assert!(bytes < 4 * rumour_crdt::RECORD_BYTES_LIMIT, "{bytes}");
     assert_eq!(a.store.root_cell(), b.store.root_cell());
 }
+
+#[test]
+fn delivering_a_pending_entry_again_does_not_look_like_an_acknowledgement() {
+    let [a, b] = engines();
+    let (id, consumer) = (ids(0..1)[0], ConsumerId::of(b"bob"));
+    let (mut forth, mut back) = (Wire::connect(&a, &b), Wire::connect(&b, &a));
+    create(&a.engine());
+    deliver(&a.engine(), &[id]);
+    forth.carry();
+    let pending = Pending { id, consumer, delivered_ms: 2, deliveries: 1 };
+    change(&b.engine(), |writer| writer.deliver(pending));
+    change(&a.engine(), |writer| writer.put_consumer(Consumer { name: b"eve", seen_ms: 2, active_ms: None }));
+    back.carry();
+    let merged = a.engine().read(KEY, |view| Group::open(view?.stream()?, b"g")?.0.pending_entry(id));
+    assert_eq!(merged, Some(pending));
+}
