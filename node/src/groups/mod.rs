@@ -162,7 +162,15 @@ impl<'a> Group<'a> {
             Some(puts) => puts.iter().any(|put| rival.basis.knows(put.stamp)),
             None => rival.basis.knows(delivery.stamp),
         };
-        if self.rivals.iter().flatten().any(|rival| !is_known_to(rival) && rival.has_passed(self.stream, id))
+        let rivals = || self.rivals.iter().flatten();
+        // An absent entry counts as passed, which is right only if it was deleted.
+        let may_arrive_later = || {
+            let is_complete = |rival: &Cursor| rival.basis.is_complete(self.stream.seen());
+            self.stream.range(id..=id).next().is_none()
+                && !rivals().any(|it| is_known_to(it) && is_complete(it))
+        };
+        if rivals().any(|rival| !is_known_to(rival) && rival.has_passed(self.stream, id))
+            && !may_arrive_later()
         {
             return None;
         }

@@ -217,3 +217,15 @@ fn late_acknowledgements_apply_to_entries_that_were_delivered_again() {
     successor.receive(&primary, &[1, 2, 3, 4]);
     assert_eq!(successor.pending(), [4, 5]);
 }
+
+#[test]
+fn a_delivery_that_overtakes_its_entry_stays_pending() {
+    let (mut primary, mut successor) = (primary(), Node::new(SUCCESSOR));
+    successor.receive(&primary, &[0, 1, 2, 3]);
+    primary.add(6);
+    assert_eq!(primary.read(9), [4, 5, 6]);
+    successor.add(7);
+    assert_eq!(successor.read(9), [4, 5, 7]);
+    successor.receive(&primary, &[5]);
+    assert_eq!(successor.pending(), [1, 2, 3, 4, 5, 6, 7]);
+}
