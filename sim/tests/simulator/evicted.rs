@@ -92,7 +92,8 @@ fn node_that_has_not_caught_up_updates_the_keys_that_it_has_evicted() {
 
 /// Node 0 evicts the counters all the time. The others have room for everything, but obey purges.
 #[test]
-fn counters_survive_a_rolling_restart_of_the_owners_that_hold_them() {
+#[ignore = "takes 40 s"]
+fn release_only_counters_survive_a_rolling_restart_of_the_owners_that_hold_them() {
     let outcome = run(Settings::new(1), |world| async move {
         let cluster = Cluster::new(world, 3, Tuning::default(), Writers::Anyone);
         for (node, bytes) in [100_000, 50_000_000, 50_000_000].into_iter().enumerate() {

@@ -12,6 +12,7 @@ use super::{
     EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require, write_filler,
 };
 use crate::cluster::{Cluster, node_name};
+use crate::net::LinkFaults;
 use crate::scenario::Scenario;
 use crate::scenario::common::start;
 
@@ -24,10 +25,13 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     script: |world, _| play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), full_restart),
 };
 
+const SMALL_NODE: usize = 0;
 /// The small node evicts a counter before its next increment.
 const COUNTERS: usize = 25;
 /// The first value of each counter. A counter that was reset does not reach it again.
 const START: i64 = 1_000_000;
+/// A counter that changes several times while a copy of it crosses a slow link.
+const BUSY: &str = "+busy";
 /// Shorter than the time after which a node gives up waiting for its purges.
 const READY_BOUND: Duration = Duration::from_secs(25);
 
@@ -36,6 +40,9 @@ const READY_BOUND: Duration = Duration::from_secs(25);
 struct Rollout {
     /// The node that clients do not use.
     avoided: Cell<Option<usize>>,
+    /// The node that restarts now, or did last.
+    restarted: Cell<usize>,
+    has_slow_links: bool,
     is_over: Cell<bool>,
 }
 
@@ -50,13 +57,15 @@ async fn full_restart(cluster: &Cluster) -> Result<(), Setback> {
         cache.counter(counter_name(number)).add(START).await?;
     }
     sleep(SPREAD).await;
-    let rollout = Rollout::default();
+    let rollout = Rollout { has_slow_links: cluster.world().rng("links").random(), ..Rollout::default() };
+    cluster.world().parameter("slow_links", rollout.has_slow_links);
     let restart = async {
         let restarted = restart_in_turn(cluster, &rollout).await;
         rollout.is_over.set(true);
         restarted
     };
-    let (restarted, counted) = tokio::join!(restart, count(cluster, &rollout));
+    let (restarted, counted, ()) =
+        tokio::join!(restart, count(cluster, &rollout), keep_busy(cluster, &rollout));
     restarted.and(counted)
 }
 
@@ -68,8 +77,11 @@ async fn restart_in_turn(cluster: &Cluster, rollout: &Rollout) -> Result<(), Set
     sleep(Duration::from_secs(2)).await;
     for node in order {
         rollout.avoided.set(Some(node));
+        rollout.restarted.set(node);
         cluster.stop(node).await?;
         sleep(Duration::from_millis(rng.random_range(100..3_000))).await;
+        let slow = LinkFaults { latency_ms: 100, ..LinkFaults::NONE };
+        set_links_to(cluster, node, rollout.has_slow_links.then_some(slow));
         start(cluster, node).await;
         cluster.wait_until_serving(node).await;
         rollout.avoided.set(awaits_readiness.then_some(node));
@@ -80,10 +92,34 @@ async fn restart_in_turn(cluster: &Cluster, rollout: &Rollout) -> Result<(), Set
             }
             sleep(Duration::from_millis(10)).await;
         }
+        set_links_to(cluster, node, None);
+        let may_lack = node == SMALL_NODE || !rollout.has_slow_links;
+        require(
+            cluster,
+            may_lack || cluster.stores(node, BUSY.as_bytes()),
+            "a ready node with room holds busy keys",
+            || format!("{} lacks {BUSY}", node_name(node)),
+        );
     }
     rollout.avoided.set(None);
     sleep(SPREAD).await;
     Ok(())
+}
+
+fn set_links_to(cluster: &Cluster, node: usize, faults: Option<LinkFaults>) {
+    for other in (0..3).filter(|other| *other != node) {
+        cluster.slow_down(other, node, faults);
+    }
+}
+
+async fn keep_busy(cluster: &Cluster, rollout: &Rollout) {
+    while rollout.has_slow_links && !rollout.is_over.get() {
+        if let Some(cache) = cluster.cache((rollout.restarted.get() + 1) % 3) {
+            // The node may be the next one to stop.
+            let _ = cache.counter(BUSY).add(1).await;
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
 }
 
 async fn count(cluster: &Cluster, rollout: &Rollout) -> Result<(), Setback> {
