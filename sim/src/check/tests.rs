@@ -347,6 +347,21 @@ fn a_renewal_revives_data_only_on_a_node_that_did_not_know_it() {
 }
 
 #[test]
+fn an_earlier_expiry_wins_only_if_the_record_of_the_later_one_went_without_its_writer() {
+    let added = set(None, b"a", stamp(5, 1, 1));
+    let (mut earlier, mut later) = (added.clone(), added.clone());
+    assert!(earlier.set_expiry(Some(9_000), stamp(6, 2, 1)));
+    assert!(later.set_expiry(Some(100), stamp(7, 1, 2)));
+    for (why, expected) in [(Removal::Forced, Ok(())), (Removal::Collected, Err("the latest expiry wins"))] {
+        let mut history = history(&[&added, &later]);
+        assert_eq!(history.mint(at("other"), Some(&added), &earlier), Ok(()));
+        assert_eq!(history.remove(at("writer"), &later, why), Ok(()));
+        assert_eq!(history.merge(at("writer"), None, &earlier, &earlier), Ok(()));
+        assert_eq!(outcome(&history, Some(&earlier), false).map_err(|broken| broken.rule), expected);
+    }
+}
+
+#[test]
 fn only_removed_data_may_be_taken_for_removed() {
     let one = value("one", None, stamp(5, 1, 1));
     let mut history = history(&[&one]);

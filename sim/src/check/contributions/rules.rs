@@ -148,7 +148,9 @@ impl History {
         require(may_win, "a write replaces everything that started before it", detail)?;
         let (epoch, expiry) = one.expiry;
         let has_expiry = epoch != state.stamp() || state.expiry().stamp >= expiry;
-        require(has_expiry || failures.may_lose(expiry.actor), "the latest expiry wins", detail)
+        // The expiry has gone with its record if an absent member's concurrent one has kept the contribution.
+        let is_kept = self.was_forced && one.end.as_ref().is_some_and(|end| end.is_renewed);
+        require(has_expiry || is_kept || failures.may_lose(expiry.actor), "the latest expiry wins", detail)
     }
 
     /// Returns the removal of a contribution, unless it may be undone.
