@@ -17,9 +17,7 @@ impl Entry {
     pub fn grounded(present: Option<Self>, kind: Kind, nothing: Stamp) -> Self {
         let mut entry = present.unwrap_or_else(|| Self::of_epoch(nothing));
         if !entry.is_visible() && entry.expires_at_ms != NEVER {
-            entry.end_life(0);
-            // A node whose clock was behind may have stamped contributions after the expiry. They have expired too.
-            entry.clear();
+            entry.end_life(0, None);
         }
         if matches!(entry.body, Body::Tombstone)
             && entry.contents().is_some_and(|contents| contents.kind() != kind)

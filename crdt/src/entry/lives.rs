@@ -21,12 +21,12 @@ impl Entry {
             return self.merge(incoming);
         }
         if !incoming.is_delta() && self.yields_to(incoming, now_ms) {
-            self.end_life(now_ms);
+            self.end_life(now_ms, incoming.contents());
             return Merged { changed: true, ..self.merge(incoming) };
         }
         if (!incoming.is_delta() || incoming.has_lapsed(now_ms)) && incoming.yields_to(self, now_ms) {
             let mut ended = incoming.clone();
-            ended.end_life(now_ms);
+            ended.end_life(now_ms, self.contents());
             return self.merge(&ended);
         }
         self.merge(incoming)
@@ -123,8 +123,9 @@ impl Entry {
     }
 
     /// Keeps the expiry of a dead state from applying to later contributions. An expired state becomes a tombstone
-    /// at its expiry, and an emptied one loses its expiry. Every node derives the same result.
-    pub(super) fn end_life(&mut self, now_ms: u64) {
+    /// at its expiry, and an emptied one loses its expiry. Every node derives the same epoch. `next` holds the
+    /// contributions of the key's next life, which this state may have merged before it expired.
+    pub(super) fn end_life(&mut self, now_ms: u64, next: Option<&Contents>) {
         if self.is_emptied(now_ms) {
             self.purge(now_ms);
             self.drop_expiry();
@@ -134,6 +135,8 @@ impl Entry {
             self.seen.join(&seen);
             self.seen.prune(super::ENTRY_DOTS_LIMIT);
         }
+        // A node whose clock was behind may have stamped contributions after the expiry. They have expired too.
+        self.clear(next);
     }
 
     /// Returns the epoch that follows an expiry, just after both the expiry time and the writes that set it.
@@ -155,10 +158,10 @@ impl Entry {
         self.raised(self.stamp.just_after(), self.contents().map(Contents::kind), &mut |_| {})
     }
 
-    /// Removes all contributions in this state, but no concurrent ones.
-    pub(super) fn clear(&mut self) {
+    /// Removes the contributions in this state that are not in `kept`, but no concurrent ones.
+    pub(super) fn clear(&mut self, kept: Option<&Contents>) {
         if let Some(cleared) =
-            self.contents().and_then(|contents| contents.without(None, Reset::Observed, &|_| true))
+            self.contents().and_then(|contents| contents.without(kept, Reset::Observed, &|_| true))
         {
             self.contents = Some(Box::new(cleared));
         }

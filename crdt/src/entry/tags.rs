@@ -119,7 +119,7 @@ impl Entry {
     #[must_use]
     pub fn invalidated(&self) -> Self {
         let mut dead = self.without_value();
-        dead.clear();
+        dead.clear(None);
         dead.settle();
         dead
     }

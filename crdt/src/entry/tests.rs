@@ -571,6 +571,28 @@ fn live_key_does_not_yield_to_a_replica_whose_clock_is_ahead() {
 }
 
 #[test]
+fn member_that_was_stamped_after_the_expiry_does_not_show_in_the_next_life() {
+    let mut first = with_member(None, b"old", stamp(10, 1, 1));
+    assert!(first.set_expiry(Some(50), stamp(20, 1, 2)));
+    let (old, new) =
+        (with_member(Some(first), b"late", stamp(55, 1, 3)), with_member(None, b"new", stamp(60, 2, 1)));
+    for (mut held, incoming) in [(old.clone(), new.clone()), (new, old)] {
+        let _ = held.receive(&incoming, 70);
+        assert_eq!((held.members().map(Fields::len), ends(&held)), (Some(1), None));
+    }
+}
+
+#[test]
+fn increment_of_the_next_life_stays_although_it_was_merged_before_the_expiry() {
+    let (mut old, new) = (counted(None, 1, stamp(10, 1, 1)), counted(None, 2, stamp(60, 2, 1)));
+    assert!(old.set_expiry(Some(50), stamp(20, 1, 2)));
+    for now_ms in [40, 70] {
+        let _ = old.receive(&new, now_ms);
+    }
+    assert_eq!((old.live_value(70), ends(&old)), (Some("2".into()), None));
+}
+
+#[test]
 fn expired_field_does_not_hide_its_next_life() {
     let written = |at: Stamp, write: &dyn Fn(&mut Fields<Bytes>, Origin)| {
         let mut map = Entry::grounded(None, Kind::Map, Stamp::ZERO);

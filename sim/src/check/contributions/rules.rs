@@ -97,7 +97,8 @@ impl History {
         lost.try_for_each(|dot| {
             let one = &self.made[dot];
             // An expiry that was renewed in time explains nothing: one that takes effect hides the key or ends its epoch.
-            let shows_expiry = is_hidden || merged.stamp() > one.started;
+            let has_ended = merged.stamp() > one.started || one.has_expired && merged.stamp() > side.stamp();
+            let shows_expiry = is_hidden || has_ended;
             require(
                 self.is_removed(one) || self.is_beaten(one) || shows_expiry && self.has_lapsed(one),
                 KEPT,
