@@ -11,7 +11,8 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Route {
-    /// The node that receives a command executes it.
+    /// The node that receives a command executes it, except for scripts, blocking commands, and writes to lists and
+    /// streams.
     #[default]
     Local,
     /// Conditional writes, increments, pops, moves, in-place edits, transactions that write, and all commands

@@ -183,8 +183,9 @@ pub struct RunArgs {
     /// accepts the loss of writes, and how long tombstones wait for an unreachable member: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = time_or_never)]
     pub accept_loss_after: Option<Duration>,
-    /// Which Redis commands the primary of their keys executes: local for none, decisions for conditional
-    /// writes and transactions, or all to behave like one Redis [default: local]
+    /// Which Redis commands the primary of their keys executes: local for only scripts, blocking commands and
+    /// writes to lists and streams, decisions also for conditional writes, increments and transactions, or all to
+    /// behave like one Redis [default: local]
     #[arg(long, env = "RUMOUR_ROUTE", value_name = "ROUTE")]
     pub route: Option<Route>,
     /// Which sides of a network partition execute routed commands: continue for all sides, or majority, which
