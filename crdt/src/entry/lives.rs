@@ -134,9 +134,9 @@ impl Entry {
             *self = self.raised(self.epoch_after_expiry(), self.contents().map(Contents::kind), &mut |_| {});
             self.seen.join(&seen);
             self.seen.prune(super::ENTRY_DOTS_LIMIT);
+            // A node whose clock was behind may have stamped contributions after the expiry. They have expired too.
+            self.clear(next);
         }
-        // A node whose clock was behind may have stamped contributions after the expiry. They have expired too.
-        self.clear(next);
     }
 
     /// Returns the epoch that follows an expiry, just after both the expiry time and the writes that set it.
