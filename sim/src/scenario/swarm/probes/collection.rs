@@ -42,6 +42,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
             .within("a member that returns learns of deletes", RETURN_BOUND, || stage.survivor(&deleted))
             .await?;
         stage.await_removal(RETURN_BOUND + REMOVAL_BOUND).await?;
+        // It may have been removed from the members, and must then copy its slots again.
+        stage.within("a member that returns catches up", RETURN_BOUND, || stage.unsettled()).await?;
     } else {
         let (watch, key) = (stage.cluster.watch(deleter), deleted[1].key.as_bytes());
         let is_kept =
