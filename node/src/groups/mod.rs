@@ -22,7 +22,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::iter::once;
 
-use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
+use rumour_crdt::{ActorId, Element, ElementRange, Stream, StreamId, varint};
 
 pub(crate) use self::cursor::Cursor;
 #[cfg(any(test, feature = "redis"))]
@@ -111,6 +111,17 @@ impl<'a> Group<'a> {
     pub(crate) fn has_delivery_from(&self, id: StreamId) -> bool {
         let next = self.stream.group_element_from(&self.names.of_entry(Part::Delivery, id));
         next.is_some_and(|next| next.name.starts_with(&self.names.prefix(Part::Delivery)))
+    }
+
+    /// Returns whether a pending entry is absent, and may be among the writes that the node `me` has missed.
+    pub(crate) fn may_lack_entry(&self, id: StreamId, me: ActorId) -> bool {
+        let is_absent = self.stream.range(id..=id).next().is_none();
+        let delivery = is_absent.then(|| self.stream.group_element(&self.names.of_entry(Part::Delivery, id)));
+        delivery.flatten().map(|it| it.stamp).filter(|stamp| stamp.actor != me).is_some_and(|stamp| {
+            let follows_gap =
+                self.stream.seen().runs_of(stamp.actor).next().is_some_and(|(_, last)| last < stamp.seq);
+            follows_gap || self.stream.group_element(&self.names.deferred(stamp.actor)).is_some()
+        })
     }
 
     /// Iterates over the pending entries from an ID on.

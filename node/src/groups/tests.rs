@@ -229,3 +229,19 @@ fn a_delivery_that_overtakes_its_entry_stays_pending() {
     successor.receive(&primary, &[5]);
     assert_eq!(successor.pending(), [1, 2, 3, 4, 5, 6, 7]);
 }
+
+#[test]
+fn a_missed_entry_does_not_count_as_deleted() {
+    let (mut primary, mut successor) = (primary(), Node::new(SUCCESSOR));
+    primary.add(6);
+    primary.read(9);
+    let may_lack = |node: &Node| {
+        Group::settled(node.stream(), Names::of(b"g")).may_lack_entry(StreamId { ms: 6, seq: 0 }, SUCCESSOR)
+    };
+    successor.receive(&primary, &[0, 1, 2, 3, 5]);
+    assert!(may_lack(&successor));
+    successor.receive(&primary, &[4]);
+    let entries = successor.stream().iter().collect();
+    successor.fields.remove_selected(entries, None);
+    assert!(!may_lack(&successor));
+}

@@ -16,6 +16,8 @@ const GENERATION_STEP: u64 = 1 << 24;
 /// The most entries, and the longest name of a group or a consumer, that a change in place has room for in its record.
 const IN_PLACE_ENTRIES_LIMIT: usize = 40;
 const IN_PLACE_NAME_BYTES_LIMIT: usize = 512;
+/// How long after its delivery a missed entry is awaited. A crash may have lost it for good.
+const MISSED_ENTRY_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 const PARTS: [Part; 5] = [Part::Consumer, Part::Delivery, Part::Claim, Part::Assignment, Part::Deferred];
 
 /// A group without rivals, while it is being changed. Call [`check_room`](Self::check_room) before adding to it.
@@ -173,6 +175,12 @@ impl<'w, 'a> GroupWriter<'w, 'a> {
 
     pub(crate) fn now_ms(&self) -> u64 {
         self.key.now_ms()
+    }
+
+    /// Returns whether a pending entry is absent and may still arrive, so that it must not be treated as deleted.
+    pub(crate) fn awaits_entry(&self, pending: Pending) -> bool {
+        self.now_ms().saturating_sub(pending.delivered_ms) < MISSED_ENTRY_MS_MAX
+            && self.group().may_lack_entry(pending.id, self.actor)
     }
 
     /// Checks that there is room for a consumer and for this many pending entries.

@@ -89,6 +89,7 @@ impl Claim {
             deliveries: self.deliveries.unwrap_or(before.saturating_add(u64::from(!self.lists_ids))),
         };
         match present {
+            Some(present) if !exists && writer.awaits_entry(present) => return Ok(Outcome::Skipped),
             Some(_) if !exists => {
                 writer.drop_pending(&[id])?;
                 return Ok(Outcome::Deleted);

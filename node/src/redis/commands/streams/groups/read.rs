@@ -190,7 +190,8 @@ impl Part<'_> {
         writer.check_room(name, 0)?;
         let (group, delivered_ms) = (writer.group(), writer.now_ms());
         let (stream, from) = (group.stream, id::next(after).unwrap_or(StreamId::MAX));
-        let pending = group.pending_of(ConsumerId::of(name), from).take(count);
+        let pending =
+            group.pending_of(ConsumerId::of(name), from).filter(|it| !writer.awaits_entry(*it)).take(count);
         let mut pending = Vec::from_iter(pending.take_while(|it| self.admits(stream.range(it.id..=it.id))));
         self.begin(pending.iter().map(|it| stream.range(it.id..=it.id).count().max(1)).sum());
         pending.retain(|it| {
