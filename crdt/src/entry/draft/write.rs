@@ -29,7 +29,7 @@ impl Recording {
     fn add_range(&mut self, (first, last): (Dot, u64)) {
         match self.ranges.last_mut() {
             Some((start, end)) if start.actor == first.actor && end.checked_add(1) == Some(first.seq) => {
-                *end = last
+                *end = last;
             }
             _ => self.ranges.push((first, last)),
         }
