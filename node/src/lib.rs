@@ -60,7 +60,6 @@ mod engine;
 pub mod error;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only copies groups"))]
 mod groups;
 #[cfg(feature = "tower")]
 pub mod layers;

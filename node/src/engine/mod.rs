@@ -17,7 +17,6 @@ mod editor;
 mod elements;
 #[cfg(feature = "redis")]
 mod forwarding;
-#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only copies groups"))]
 mod group_writer;
 mod hyperloglog;
 mod hyperloglog_writer;

@@ -1,6 +1,8 @@
 //! The changes to the elements of a stream, whichever form the key has. Those to a draft cannot fail.
 
-use rumour_crdt::{PayloadRef, Selection, Stream};
+#[cfg(feature = "redis")]
+use rumour_crdt::Selection;
+use rumour_crdt::{PayloadRef, Stream};
 
 use super::Editor;
 use super::elements::Projection;
@@ -14,6 +16,7 @@ impl Editor<'_, '_> {
         }
     }
 
+    #[cfg(feature = "redis")]
     pub(super) fn now_ms(&self) -> u64 {
         match self {
             Self::Draft { now_ms, .. } => *now_ms,
@@ -34,6 +37,7 @@ impl Editor<'_, '_> {
         Ok(())
     }
 
+    #[cfg(feature = "redis")]
     pub(super) fn remove_selected(&mut self, selection: Selection) -> Result<(), CacheError> {
         match self {
             Self::Draft { .. } if selection.is_empty() => {}

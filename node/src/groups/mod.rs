@@ -15,19 +15,22 @@ mod basis;
 mod cursor;
 mod deferred;
 mod names;
+#[cfg(feature = "redis")]
+mod queries;
 mod records;
-#[cfg(test)]
+#[cfg(all(test, feature = "redis"))]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::iter::once;
 
-use rumour_crdt::{ActorId, Element, ElementRange, Stream, StreamId, varint};
+use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
 pub(crate) use self::cursor::Cursor;
-#[cfg(any(test, feature = "redis"))]
+#[cfg(feature = "redis")]
 pub(crate) use self::cursor::Position;
-pub(crate) use self::names::{ConsumerId, Name, Names, Part, id_in};
+#[cfg(feature = "redis")]
+pub(crate) use self::names::Name;
+pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
 pub(crate) use self::records::{Consumer, Pending};
 
 /// The consumers and the pending entries of one group.
@@ -81,18 +84,9 @@ impl<'a> Group<'a> {
         values.map(|mut value| varint::take(&mut value)).max().unwrap_or(0)
     }
 
-    pub(crate) fn has_rivals(&self) -> bool {
-        self.rivals.is_some()
-    }
-
     pub(crate) fn elements(&self, part: Part) -> ElementRange<'a> {
         let prefix = self.names.prefix(part);
         self.stream.group_elements(&prefix, &prefix)
-    }
-
-    pub(crate) fn consumer(&self, id: ConsumerId) -> Option<Consumer<'a>> {
-        let stored = self.stream.group_element(&self.names.of_consumer(Part::Consumer, id));
-        stored.map(|stored| Consumer::decode(stored.value))
     }
 
     /// Returns the consumers in the order of their names.
@@ -103,67 +97,10 @@ impl<'a> Group<'a> {
         consumers
     }
 
-    pub(crate) fn pending_entry(&self, id: StreamId) -> Option<Pending> {
-        self.resolve(self.stream.group_element(&self.names.of_entry(Part::Delivery, id))?)
-    }
-
-    /// Returns whether an entry with this ID or a higher one has a delivery.
-    pub(crate) fn has_delivery_from(&self, id: StreamId) -> bool {
-        let next = self.stream.group_element_from(&self.names.of_entry(Part::Delivery, id));
-        next.is_some_and(|next| next.name.starts_with(&self.names.prefix(Part::Delivery)))
-    }
-
-    /// Returns whether a pending entry is absent, and may be among the writes that the node `me` has missed.
-    pub(crate) fn may_lack_entry(&self, id: StreamId, me: ActorId) -> bool {
-        let is_absent = self.stream.range(id..=id).next().is_none();
-        let delivery = is_absent.then(|| self.stream.group_element(&self.names.of_entry(Part::Delivery, id)));
-        delivery.flatten().map(|it| it.stamp).filter(|stamp| stamp.actor != me).is_some_and(|stamp| {
-            let follows_gap =
-                self.stream.seen().runs_of(stamp.actor).next().is_some_and(|(_, last)| last < stamp.seq);
-            follows_gap || self.stream.group_element(&self.names.deferred(stamp.actor)).is_some()
-        })
-    }
-
     /// Iterates over the pending entries from an ID on.
     pub(crate) fn pending(&self, from: StreamId) -> impl DoubleEndedIterator<Item = Pending> {
         let (prefix, from) = (self.names.prefix(Part::Delivery), self.names.of_entry(Part::Delivery, from));
         self.stream.group_elements(&prefix, &from).filter_map(|delivery| self.resolve(delivery))
-    }
-
-    /// Like [`pending`](Self::pending), for one consumer.
-    pub(crate) fn pending_of(&self, consumer: ConsumerId, from: StreamId) -> impl Iterator<Item = Pending> {
-        // The index is exact only after a writer has settled the group.
-        let scanned = self.has_rivals().then(|| self.pending(from));
-        let assigned = (!self.has_rivals()).then(|| self.assignments(consumer, from));
-        let indexed = assigned.into_iter().flatten().filter_map(|it| self.pending_entry(id_in(it.name)));
-        let candidates = scanned.into_iter().flatten().chain(indexed);
-        candidates.filter(move |pending| pending.consumer == consumer)
-    }
-
-    pub(crate) fn count_pending(&self) -> usize {
-        if self.has_rivals() {
-            self.pending(StreamId::MIN).count()
-        } else {
-            self.elements(Part::Delivery).count()
-        }
-    }
-
-    /// Returns the consumers in the order of their names, each with its number of pending entries.
-    pub(crate) fn loads(&self) -> Vec<(Consumer<'a>, usize)> {
-        let mut counts = BTreeMap::<ConsumerId, usize>::new();
-        if self.has_rivals() {
-            self.pending(StreamId::MIN).for_each(|pending| *counts.entry(pending.consumer).or_default() += 1);
-        }
-        let count = |id: ConsumerId| match self.has_rivals() {
-            true => counts.get(&id).copied().unwrap_or(0),
-            false => self.assignments(id, StreamId::MIN).count(),
-        };
-        self.consumers().into_iter().map(|consumer| (consumer, count(consumer.id()))).collect()
-    }
-
-    fn assignments(&self, consumer: ConsumerId, from: StreamId) -> ElementRange<'a> {
-        let prefix = self.names.of_consumer(Part::Assignment, consumer);
-        self.stream.group_elements(&prefix, &self.names.assignment(consumer, from))
     }
 
     /// Returns the present state of a delivery, unless a rival has seen its entry acknowledged.

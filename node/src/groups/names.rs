@@ -1,6 +1,8 @@
 //! The names of a group's elements. They are replicated and saved, so they must stay readable.
 
-use rumour_crdt::{ActorId, Stream, StreamId};
+#[cfg(feature = "redis")]
+use rumour_crdt::ActorId;
+use rumour_crdt::{Stream, StreamId};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -73,6 +75,7 @@ impl Names {
         self.extend(part, &[id.ms, id.seq])
     }
 
+    #[cfg(feature = "redis")]
     pub(super) fn deferred(self, author: ActorId) -> Name {
         self.extend(Part::Deferred, &[author.get()])
     }

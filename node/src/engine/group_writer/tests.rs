@@ -1,9 +1,10 @@
 use std::ops::Range;
 
+use super::commands::{IN_PLACE_ENTRIES_LIMIT, IN_PLACE_NAME_BYTES_LIMIT};
 use super::*;
 use crate::engine::Engine;
 use crate::engine::testing::engines;
-use crate::groups::Position;
+use crate::groups::{ConsumerId, Position};
 use crate::services::replication::testing::Wire;
 
 const KEY: &[u8] = b"jobs";
@@ -100,7 +101,6 @@ fn a_large_acknowledgement_does_not_send_the_other_pending_entries() {
 }
 
 /// A change in place that has no record would send the whole key.
-#[cfg(feature = "redis")]
 #[test]
 fn the_largest_changes_in_place_have_records() {
     let [a, b] = engines();
