@@ -5,8 +5,10 @@ mod by_name;
 mod counts;
 #[cfg(feature = "settings")]
 mod descriptions;
+mod key_rules;
 mod rules;
 mod settings;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -23,10 +25,11 @@ use counts::NamespaceCounts;
 pub use counts::NamespaceStats;
 #[cfg(feature = "settings")]
 pub(crate) use descriptions::{Values, described_rules};
+pub(crate) use key_rules::KeyRules;
 use rules::Rules;
-pub(crate) use rules::{KeyRules, LOAD_LIMIT};
 pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX, enable_loading};
 pub use settings::{Namespace, NamespaceSettings};
+pub(crate) use validation::LOAD_LIMIT;
 
 /// The name of the namespace that holds all keys that match no other namespace's prefix.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -74,7 +77,7 @@ impl Namespaces {
 
     /// Fails if two namespaces share a name or a prefix, or if one lacks either or has invalid rules.
     pub(crate) fn check(settings: &[NamespaceSettings]) -> Result<(), String> {
-        Rules::check(settings)
+        validation::check(settings)
     }
 
     #[inline]

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashTable;
-use rumour_crdt::{Entry, Expiry, ExpiryPolicy, Stamp};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{Counted, DEFAULT_NAMESPACE, NamespaceCounts, NamespaceSettings, NamespaceStats};
+use super::{Counted, DEFAULT_NAMESPACE, KeyRules, NamespaceCounts, NamespaceSettings, NamespaceStats};
 use crate::base::consistency::Consistency;
 use crate::base::database::name_of;
 #[cfg(feature = "redis")]
@@ -19,13 +18,6 @@ use crate::caching::loads::Breaker;
 /// The maximum number of namespaces that are listed with their counts. The rest are summed under `OTHER`.
 const LISTED: usize = 32;
 const OTHER: &str = "other";
-/// The maximum duration of a load. Tombstones are not collected during a load.
-pub(crate) const LOAD_LIMIT: Duration = Duration::from_secs(600);
-
-/// The maximum pause for a failing source. `STALE_WAIT_LIMIT` is the maximum time that readers wait before
-/// they take a stale value.
-const PAUSE_LIMIT: Duration = Duration::from_secs(3600);
-const STALE_WAIT_LIMIT: Duration = Duration::from_secs(1);
 
 /// The number of prefixes up to which a linear scan is faster than a search.
 const FEW: usize = 16;
@@ -92,57 +84,6 @@ pub(crate) struct LoadRules {
     pub(crate) breaker: Option<Breaker>,
     /// Whether each node may query the source for its own readers during a pause.
     pub(crate) while_paused: bool,
-}
-
-/// The rules that apply when a key is changed.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct KeyRules {
-    /// How concurrent changes of the expiry are resolved.
-    pub(crate) expiry: ExpiryPolicy,
-    /// The default time-to-live, in milliseconds.
-    pub(crate) ttl_ms: Option<u64>,
-    /// Whether a use of the key renews the default time-to-live, which is then nine eighths of the idle time.
-    pub(crate) slides: bool,
-    /// Whether a load of the key may be running while it is changed.
-    pub(crate) loads: bool,
-    /// Whether a change of the key invalidates the values derived from it.
-    pub(crate) cascades: bool,
-    pub(crate) compresses: bool,
-}
-
-impl KeyRules {
-    /// Converts a written value to its stored form.
-    pub(crate) fn stored(self, value: Entry) -> Entry {
-        if self.compresses { value.compressed() } else { value }
-    }
-
-    /// Returns the default expiry time of a key that is written at `now_ms` (Unix milliseconds), unless it slides.
-    pub(crate) fn fixed_end_ms(self, now_ms: u64) -> Option<u64> {
-        self.ttl_ms.filter(|_| !self.slides).map(|ttl_ms| now_ms.saturating_add(ttl_ms))
-    }
-
-    /// Returns the default expiry time for the write with this stamp.
-    pub(crate) fn ends_at_ms(self, now_ms: u64, stamp: Stamp) -> Option<u64> {
-        let from_ms = if self.slides { stamp.time.millis() } else { now_ms };
-        self.ttl_ms.map(|ttl_ms| from_ms.saturating_add(ttl_ms))
-    }
-
-    /// Returns whether an expiry is the sliding default, and not one that a client has chosen.
-    ///
-    /// Entries have no flag for this, because released nodes would refuse it. Instead, a sliding expiry lies exactly
-    /// `ttl_ms` after its own stamp, and `ttl_ms` is not a round number.
-    pub(crate) fn is_sliding(self, expiry: Expiry) -> bool {
-        self.slides && expiry.at_ms == self.ends_at_ms(0, expiry.stamp)
-    }
-
-    /// Returns whether an entry's expiry slides, and less than the idle time is left of it. A derived value is never
-    /// renewed, because it could outlive a parent.
-    pub(crate) fn is_due_for_renewal(self, entry: &Entry, now_ms: u64) -> bool {
-        self.is_sliding(entry.expiry())
-            && now_ms > entry.expiry().stamp.time.millis() + self.ttl_ms.unwrap_or(0) / 9
-            && entry.is_visible()
-            && entry.tags().parents().is_empty()
-    }
 }
 
 impl Rule {
@@ -263,70 +204,6 @@ impl Rules {
     pub(crate) fn limit(&self, key: &[u8]) -> Option<(u64, u64)> {
         let rule = self.rule(key);
         rule.max_bytes.map(|max_bytes| (rule.hash, max_bytes))
-    }
-
-    /// Fails if two namespaces share a name or a prefix, or if one lacks either or has invalid rules.
-    pub(super) fn check(namespaces: &[NamespaceSettings]) -> Result<(), String> {
-        let (mut names, mut prefixes) = (BTreeMap::new(), BTreeMap::new());
-        for one in namespaces {
-            if one.name.is_empty() || (one.name == DEFAULT_NAMESPACE) != one.prefix.is_empty() {
-                return Err(format!(
-                    "namespace {:?} with prefix {:?}: give it a name and a prefix, or call it {DEFAULT_NAMESPACE:?} with the prefix \"\" for \
-                     all other keys",
-                    one.name, one.prefix
-                ));
-            }
-            if one.load_within.is_some_and(|limit| limit.is_zero() || limit > LOAD_LIMIT) {
-                return Err(format!(
-                    "namespace {:?}: load_within must be greater than zero and at most {LOAD_LIMIT:?}",
-                    one.name
-                ));
-            }
-            let needs_loading =
-                one.stale_for.is_some() || one.refresh_from.is_some() || one.breaker.is_some();
-            if needs_loading && one.load_within.is_none() {
-                return Err(format!(
-                    "namespace {:?}: stale_for, refresh_from and pause_after apply only to loading; set \
-                     load_within as well",
-                    one.name
-                ));
-            }
-            if one.refresh_from.is_some_and(|share| !(0.0..1.0).contains(&share)) {
-                return Err(format!("namespace {:?}: refresh_from must be a fraction such as 0.8", one.name));
-            }
-            let is_pause = |breaker: Breaker| {
-                breaker.failures > 0 && !breaker.pause.is_zero() && breaker.pause <= PAUSE_LIMIT
-            };
-            if !one.breaker.is_none_or(is_pause) {
-                return Err(format!(
-                    "namespace {:?}: a pause must follow at least one failure, and last at most \
-                     {PAUSE_LIMIT:?}",
-                    one.name
-                ));
-            }
-            if one.stale_wait > STALE_WAIT_LIMIT {
-                return Err(format!(
-                    "namespace {:?}: stale_wait must be at most {STALE_WAIT_LIMIT:?}",
-                    one.name
-                ));
-            }
-            if one.ttl.is_some_and(|ttl| ttl < Duration::from_millis(1)) {
-                return Err(format!(
-                    "namespace {:?}: ttl must be at least one millisecond; omit it if keys should not expire",
-                    one.name
-                ));
-            }
-            one.check_idle()?;
-            one.check_strong(namespaces)?;
-            let twice = names.insert(&one.name, one).or(prefixes.insert(&one.prefix, one));
-            if let Some(other) = twice {
-                return Err(format!(
-                    "namespaces {:?} and {:?} share a name or a prefix",
-                    other.name, one.name
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// Returns the name of a key's namespace.
@@ -467,8 +344,10 @@ fn longest(rules: &[Rule], among: Range<usize>, key: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use rumour_crdt::ExpiryPolicy;
 
     use super::*;
+    use crate::caching::namespace::validation::check;
 
     fn namespace(name: &str, prefix: &str) -> NamespaceSettings {
         NamespaceSettings::new(name, prefix)
@@ -479,7 +358,7 @@ mod tests {
         let sessions = namespace("sessions", "user:session:").ttl(Duration::from_secs(2));
         let sessions = sessions.expiry(ExpiryPolicy::Longest).write(Consistency::Quorum);
         let namespaces = [namespace("users", "user:"), sessions];
-        assert_eq!(Rules::check(&namespaces), Ok(()));
+        assert_eq!(check(&namespaces), Ok(()));
         let namespaces = Rules::new(&namespaces, None);
         for (key, name) in [("user:1", "users"), ("user:session:1", "sessions"), ("use", "default")] {
             assert_eq!(&*namespaces.of(key.as_bytes()), name);
@@ -501,29 +380,13 @@ mod tests {
             keys in prop::collection::vec("[ab\u{e9}]{0,8}", 1..20),
         ) {
             let all: Vec<NamespaceSettings> = prefixes.iter().rev().map(|prefix| namespace(prefix, prefix)).collect();
-            prop_assert_eq!(Rules::check(&all), Ok(()));
+            prop_assert_eq!(check(&all), Ok(()));
             let namespaces = Rules::new(&all, None);
             for key in keys.iter().chain(&prefixes) {
                 let fit = prefixes.iter().filter(|prefix| key.starts_with(*prefix));
                 let expected = fit.max_by_key(|prefix| prefix.len()).map_or(DEFAULT_NAMESPACE, |prefix| prefix);
                 prop_assert_eq!(&*namespaces.of(key.as_bytes()), expected);
             }
-        }
-    }
-
-    #[test]
-    fn ambiguous_or_invalid_namespaces_are_refused() {
-        for wrong in [
-            vec![namespace("", "a")],
-            vec![namespace("a", "")],
-            vec![namespace("default", "a")],
-            vec![namespace("a", "a"), namespace("a", "b")],
-            vec![namespace("a", "x"), namespace("b", "x")],
-            vec![namespace("a", "x").ttl(Duration::from_micros(999))],
-            vec![namespace("a", "x").load_within(Duration::ZERO)],
-            vec![namespace("default", ""), namespace("default", "")],
-        ] {
-            assert!(Rules::check(&wrong).is_err(), "{wrong:?}");
         }
     }
 

@@ -1,0 +1,8 @@
+//! Error types. Each error documents its effect on the data.
+
+mod cache;
+mod node;
+
+pub use self::cache::{CacheError, LoadError};
+pub use self::node::{ForgetError, MaintenanceError, NodeError, NotReady};
+pub use crate::consensus::LockError;
