@@ -314,6 +314,15 @@ mod tests {
     }
 
     #[test]
+    fn counting_and_skipping_read_no_member_in_between() {
+        let (fields, reads) = (sorted(&[(1.0, "a"), (2.0, "b"), (3.0, "c")]), std::cell::Cell::new(0));
+        let members = || fields.index().members.between(0..3, |_| reads.set(reads.get() + 1));
+        assert_eq!((members().count(), reads.get()), (3, 0));
+        assert_eq!((members().nth(2), reads.get()), (Some(()), 1));
+        assert_eq!((members().nth_back(2), reads.get()), (Some(()), 2));
+    }
+
+    #[test]
     fn overwritten_element_keeps_its_position() {
         let mut fields = sorted(&[(1.0, "a"), (2.0, "b"), (3.0, "c")]);
         put(&mut fields, "a", 9.0);

@@ -290,3 +290,34 @@ pub async fn serve(
     RedisDoor::bind(config).await?.run(engine, stop, stats).await;
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::pin::pin;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::engine::testing::engine_at;
+    use crate::services::pubsub::{Audience, Message, Topic};
+
+    #[tokio::test(start_paused = true)]
+    async fn changed_buffer_limit_applies_to_present_subscribers_of_the_sentinel_port() {
+        let (engine, addr) = (engine_at(1, 1_000_000).engine(), SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let server = ServerState::new(engine, addr, Arc::default(), COMMANDS.names());
+        let (subscribers, mut chores) = (&server.sentinel.subscribers, pin!(maintain(&server)));
+        let mut never_reads = subscribers.add(Arc::default(), |_| {});
+        never_reads.subscribe(Topic::Channel, b"+sdown");
+        let message = Message { audience: Audience::Channel, channel: "+sdown".into(), payload: "x".into() };
+        let message = Arc::new(message);
+        for (limit, disconnected) in [("pubsub 1kb 0 0", 0), ("pubsub 100 0 0", 1)] {
+            limit.parse::<OutputBufferLimit>().unwrap().apply_to(&server.engine);
+            assert!(timeout(2 * SAMPLE_INTERVAL, chores.as_mut()).await.is_err());
+            for _ in 0..5 {
+                subscribers.deliver(&message);
+            }
+            assert_eq!(subscribers.disconnected.get(), disconnected, "{limit}");
+        }
+    }
+}

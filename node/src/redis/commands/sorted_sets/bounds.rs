@@ -89,6 +89,8 @@ impl<'a> Bounds<'a> {
 
     /// Returns whether a member between the [ends](Self::ends) is within the bounds.
     pub(crate) fn has(self, name: &[u8]) -> bool {
+        #[cfg(test)]
+        tests::CHECKED_NAMES.set(tests::CHECKED_NAMES.get() + 1);
         match self {
             Self::Name(min, max) => RangeBounds::<[u8]>::contains(&(min, max), name),
             Self::Rank(..) | Self::Score(..) | Self::Nowhere => true,
@@ -178,7 +180,34 @@ fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::ranks;
+    use std::cell::Cell;
+
+    use rumour_crdt::{ActorId, Hlc, Origin, Stamp};
+
+    use super::*;
+
+    thread_local! {
+        /// The number of names that this thread has compared with bounds one by one.
+        pub(super) static CHECKED_NAMES: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn counting_by_name_checks_no_member_unless_scores_differ() {
+        let mut fields = Fields::<Score>::default();
+        let bounds = Bounds::Name(Bound::Included(&b"100"[..]), Bound::Unbounded);
+        let put = |fields: &mut Fields<Score>, seq: u64, score: f64| {
+            let stamp = Stamp { time: Hlc::from_bits(seq), actor: ActorId::new(1), seq };
+            let (name, origin) = (format!("{seq:03}"), Origin { stamp, unbroken_since: 0 });
+            fields.put(name.as_bytes(), Score(score), None, origin, &mut Fields::delta());
+        };
+        for seq in 1..300 {
+            put(&mut fields, seq, 0.0);
+        }
+        CHECKED_NAMES.set(0);
+        assert_eq!((bounds.count(&fields), CHECKED_NAMES.get()), (200, 0));
+        put(&mut fields, 300, 1.0);
+        assert_eq!((bounds.count(&fields), CHECKED_NAMES.get()), (201, 201));
+    }
 
     #[test]
     fn ranks_count_from_both_ends_and_are_clamped() {
