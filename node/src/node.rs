@@ -127,6 +127,12 @@ impl Node {
         self.runtime.engine()
     }
 
+    /// Sets how far this node's subscribers and monitors may fall behind, including the present ones.
+    #[cfg(feature = "redis")]
+    pub fn limit_subscribers(&self, limit: crate::redis::OutputBufferLimit) {
+        limit.apply_to(&self.engine());
+    }
+
     /// Returns a stream of future cluster events. See [`Events`].
     #[must_use]
     pub fn events(&self) -> Events {

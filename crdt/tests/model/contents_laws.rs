@@ -19,7 +19,12 @@ const CASES: u32 = 96;
 pub(crate) const ALL: &[Kind] = &[Kind::String, Kind::Values, Kind::Set, Kind::SortedSet, Kind::Map];
 
 pub(crate) fn config() -> ProptestConfig {
-    let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(CASES);
+    config_with_cases(CASES)
+}
+
+/// Returns a configuration that runs `few` cases, unless `PROPTEST_CASES` is set.
+pub(crate) fn config_with_cases(few: u32) -> ProptestConfig {
+    let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(few);
     ProptestConfig { failure_persistence: None, cases, ..ProptestConfig::default() }
 }
 

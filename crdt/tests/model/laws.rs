@@ -88,11 +88,14 @@ fn assert_vectors_agree(a: &State, b: &State) {
 fn histories_are_eventful() {
     let mut runner = TestRunner::deterministic();
     let mut happened = Happened::default();
-    for _ in 0..1024 {
+    let is_eventful =
+        |happened: &Happened| happened.len() == 7 && happened.values().all(|times| *times >= 10);
+    let mut histories = 0..1024;
+    while !is_eventful(&happened) && histories.next().is_some() {
         let (replicas, steps) = steps().new_tree(&mut runner).unwrap().current();
         for (what, times) in World::run(replicas, &steps).happened {
             *happened.entry(what).or_default() += times;
         }
     }
-    assert!(happened.len() == 7 && happened.values().all(|times| *times >= 10), "{happened:?}");
+    assert!(is_eventful(&happened), "{happened:?}");
 }

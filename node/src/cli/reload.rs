@@ -63,7 +63,7 @@ impl Reloader<'_> {
         if let Some(limits) = &self.server.redis_limits {
             limits.set(files::client_limits(args));
             limits.set_for_scripts(script_limits(args));
-            args.client_output_buffer_limit.unwrap_or_default().apply_to(&self.server.node.engine());
+            self.server.node.limit_subscribers(args.client_output_buffer_limit.unwrap_or_default());
         }
         let cache = self.server.node.cache();
         // Remove old namespaces first, because a new one may reuse a prefix.

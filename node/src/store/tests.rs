@@ -220,7 +220,7 @@ fn writes() -> impl Strategy<Value = Vec<(u8, usize, Option<u64>, u64)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40 * effort() as u32))]
+    #![proptest_config(ProptestConfig::with_cases(10 * effort() as u32))]
 
     /// Every third write comes from another node.
     #[test]

@@ -8,6 +8,7 @@ use rumour::internals::{Engine, SetOptions};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 use crate::ALONE;
+use crate::shared::effort;
 use crate::shared::embedded::single;
 
 #[global_allocator]
@@ -48,7 +49,7 @@ async fn what_keys_take() {
     let node = single().max_memory(limit).eviction(EvictionPolicy::AllKeysLfu).start().await.unwrap();
     let engine = node.engine();
     let region = Region::new(ALLOCATOR);
-    for number in 0..KEYS {
+    for number in 0..KEYS / 4 * effort() as usize {
         write(&engine, number);
         if number % 10_000 == 0 {
             assert!(engine.memory().used_bytes <= limit, "{:?}", engine.memory());

@@ -5,6 +5,7 @@ use stats_alloc::Region;
 
 use crate::ALONE;
 use crate::keys::ALLOCATOR;
+use crate::shared::effort;
 use crate::support::Door;
 
 #[test]
@@ -15,7 +16,7 @@ fn queue_takes_what_is_counted_and_does_not_grow_with_use() {
     let door = Door::open();
     let (engine, mut client) = (door.node.engine(), door.client());
     let region = Region::new(ALLOCATOR);
-    for round in 0..5 {
+    for round in 0..=effort() {
         for _ in 0..LEN {
             let turned = engine.write(b"queue", |key| {
                 let mut queue = key.list()?;

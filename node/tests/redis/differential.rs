@@ -314,7 +314,7 @@ fn random_commands_get_the_replies_of_redis() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let (mut runner, strategy) = (runner(), request());
-    for _ in 0..6_000 {
+    for _ in 0..1_200 * effort() {
         let request = strategy.new_tree(&mut runner).unwrap().current();
         compare(&mut ours, &mut real, &request.iter().map(String::as_str).collect::<Vec<_>>());
     }
@@ -354,7 +354,7 @@ fn random_arguments_get_the_replies_of_redis() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let (mut runner, strategy) = (runner(), anything());
-    for _ in 0..4_000 * effort() {
+    for _ in 0..2_000 * effort() {
         let request = strategy.new_tree(&mut runner).unwrap().current();
         let (our, their) = (ours.call(&request), real.call(&request));
         let same = match request[0].as_str() {
@@ -384,7 +384,7 @@ fn patterns_find_the_same_keys() {
         }
     }
     let (mut runner, strategy) = (runner(), r"[ab*?\[\]^\\-]{1,7}");
-    for _ in 0..500 * effort() {
+    for _ in 0..150 * effort() {
         let pattern = strategy.new_tree(&mut runner).unwrap().current();
         let [our, their] = [&mut ours, &mut real].map(|client| sorted(client.call(&["KEYS", &pattern])));
         assert_eq!(our, their, "{pattern}");

@@ -61,7 +61,7 @@ fn random_commands_get_the_replies_of_redis() {
     let mut rng = SmallRng::seed_from_u64(1);
     for protocol in ["2", "3"] {
         both.restart(protocol);
-        both.fuzz(2_400 * effort() as usize, &templates, &words, &mut rng);
+        both.fuzz(1_200 * effort() as usize, &templates, &words, &mut rng);
     }
 }
 

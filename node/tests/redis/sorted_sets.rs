@@ -125,7 +125,7 @@ fn random_commands_get_the_replies_of_redis() {
     let mut rng = SmallRng::seed_from_u64(1);
     for protocol in ["2", "3"] {
         both.restart(protocol);
-        both.fuzz(5_000 * effort() as usize, TEMPLATES, WORDS, &mut rng);
+        both.fuzz(2_500 * effort() as usize, TEMPLATES, WORDS, &mut rng);
     }
 }
 

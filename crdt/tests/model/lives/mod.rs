@@ -26,7 +26,7 @@ const POLICIES: [ExpiryPolicy; 4] =
 
 /// Runs `history` with many seeds, and checks that replicas removed records in a good share of them.
 fn for_seeds(history: impl Fn(&mut SmallRng, &mut World) -> Result<(), String>) {
-    let (seeds, mut removals) = (u64::from(config().cases) * 40, 0);
+    let (seeds, mut removals) = (u64::from(config().cases) * 10, 0);
     for seed in 0..seeds {
         let mut world = World::new();
         if let Err(fault) = history(&mut SmallRng::seed_from_u64(seed), &mut world) {

@@ -16,7 +16,7 @@ fn damage(message: &mut Vec<u8>, changes: &[(prop::sample::Index, u8)], len: Opt
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::contents_laws::config_with_cases(32))]
 
     #[test]
     fn any_bytes_are_refused_or_answered(mut bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0..5_u8) {

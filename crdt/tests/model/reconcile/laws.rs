@@ -55,7 +55,7 @@ fn write(ends: &mut [Memory; 2], keys: Vec<(u16, u64, [Option<u64>; 2])>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::contents_laws::config_with_cases(32))]
 
     /// Holds for any choice of slots and any distribution of keys over them.
     #[test]

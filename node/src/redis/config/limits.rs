@@ -42,7 +42,7 @@ pub enum InvalidBufferLimit {
 
 impl OutputBufferLimit {
     /// Makes this the limit of a running node's subscribers and monitors, including the present ones.
-    pub fn apply_to(self, engine: &Engine) {
+    pub(crate) fn apply_to(self, engine: &Engine) {
         engine.pubsub().subscribers.set_limits(self.0);
     }
 

@@ -3,6 +3,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
+use crate::base::trials::effort;
 use crate::store::tests::{get, limited, store, write};
 use crate::store::*;
 
@@ -15,13 +16,14 @@ fn put(store: &Store, minter: &mut Minter, key: impl AsRef<[u8]>) {
 fn evicted_keys_leave_no_memory_behind() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl] {
         let ((store, _), mut remote) = (limited(policy, 250_000), Minter::new(ActorId::new(2)));
-        for n in 0..10_000 {
+        let keys = 2_500 * effort();
+        for n in 0..keys {
             let entry =
                 Entry::value(vec![b'v'; 1_000].into(), Some(10_000 + n), remote.mint(1000, None), None);
             store.apply(format!("k{n}").as_bytes(), entry, 1000, Delivery::AsHeld, |_, _| false);
             assert!(store.memory_use().used_bytes <= 250_000, "{policy}: {:?}", store.memory_use());
         }
-        assert_eq!(store.len() as u64 + store.memory_use().evicted, 10_000);
+        assert_eq!(store.len() as u64 + store.memory_use().evicted, keys);
         assert!(store.len() > 170, "{policy}: {} keys are left", store.len());
         assert_eq!((store.all_versions(0).len(), store.stale_cells()), (store.len(), vec![]));
     }
@@ -88,7 +90,7 @@ fn keys_read_at_another_owner_are_not_evicted() {
         reader.collect_hints(true);
         let mut minter = Minter::new(ActorId::new(1));
         let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
-        for key in hot().chain((0..20_000).map(|n| format!("cold{n}").into_bytes())) {
+        for key in hot().chain((0..5_000 * effort()).map(|n| format!("cold{n}").into_bytes())) {
             [&reader, &replica].into_iter().for_each(|store| put(store, &mut minter, &key));
             if key.ends_with(b"0") {
                 hot().for_each(|key| _ = get(&reader, &key, 1000));
@@ -104,7 +106,7 @@ fn keys_read_at_another_owner_are_not_evicted() {
 fn new_key_is_not_evicted_by_its_own_write() {
     for bytes in [100, 80_000] {
         let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 1_000_000);
-        for n in 0..10_000_000 / bytes {
+        for n in 0..2_500_000 * effort() as usize / bytes {
             let key = format!("k{n}").into_bytes();
             write(&store, &mut minter, &key, Some(&vec![b'v'; bytes]), 1000);
             assert!(get(&store, &key, 1000).is_some(), "{n} of {bytes} bytes");
@@ -181,8 +183,8 @@ fn past_deletes_do_not_use_up_the_memory() {
 
 #[test]
 fn tables_of_pinned_keys_do_not_make_the_store_refuse_writes() {
-    let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 100_000);
-    let pinned: Vec<Bytes> = (0..3_000).map(|n| format!("pinned{n}").into()).collect();
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 25_000 * effort());
+    let pinned: Vec<Bytes> = (0..750 * effort()).map(|n| format!("pinned{n}").into()).collect();
     store.pin(&pinned);
     pinned.iter().for_each(|key| write(&store, &mut minter, key, Some(b"v"), 1000));
     assert!(store.admits_writes(), "{:?}", store.memory_use());

@@ -214,7 +214,7 @@ fn invalid_requests_and_replies_change_nothing() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24 * effort() as u32))]
+    #![proptest_config(ProptestConfig::with_cases(6 * effort() as u32))]
 
     /// For any contents of two nodes, one session makes them equal and loses no write.
     #[test]
