@@ -9,6 +9,7 @@ use rumour_crdt::{Hlc, Merged};
 use rumour_transport::NodeId;
 
 use super::Replica;
+use crate::base::consistency::Consistency;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot::slot_of;
@@ -85,9 +86,7 @@ impl Replica {
             self.note_undelivered();
             self.store_unstored();
             // These keys were not queued for their new owners, whose queues would look as if they had delivered them.
-            let (mut waiting, _) = self.store.foreign_copies(0, usize::MAX);
-            waiting.retain(|key| self.fanout.holds(key));
-            self.departing.lock().unsent.extend(waiting);
+            self.resend_waiting_copies();
         }
         self.departing.lock().is_rerouting = false;
         let lineage = self.cluster.lock().configuration().map(Configuration::lineage);
@@ -235,31 +234,40 @@ impl Replica {
     /// Drops a foreign copy once its owners have all of it.
     pub(crate) fn release(&self, key: &[u8], version: Option<u64>) {
         if self.store.is_foreign(key) && !self.store.release(key, version, |key| self.owes(key)) {
-            self.drop_if_kept_for_absent(key);
+            self.drop_if_kept_for_absent(key, Consistency::Quorum);
         }
     }
 
     /// Drops a foreign copy that only disconnected owners lack, once the cluster evicts or removes tombstones without
     /// a member. The copy receives no writes, so it would bring back old data after the owners have evicted the key or
     /// removed its tombstone. It would also take memory from the cache for the whole outage.
-    fn drop_if_kept_for_absent(&self, key: &[u8]) {
-        let (evicts, removes) = (self.store.has_evicted_keys(), self.is_removing_without_absent());
-        if (evicts || removes) && self.fanout.waits_only_for_absent(key) {
+    ///
+    /// Unless it can be evicted, the copy stays until `enough` owners have it. Fewer than a majority can stop or crash
+    /// without a reported loss, so the owners [keep their tombstones](crate::replica::removal) for such a copy instead.
+    fn drop_if_kept_for_absent(&self, key: &[u8], enough: Consistency) {
+        let is_needed =
+            |key: &[u8], level| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key, level));
+        if self.store.has_evicted_keys() && self.fanout.waits_only_for_absent(key, Consistency::One) {
             self.fanout.give_up_on_absent(key);
-            let is_needed = |key: &[u8]| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key));
-            if evicts {
-                self.store.evict_foreign(key, is_needed);
-            }
-            if removes {
-                self.store.release(key, None, is_needed);
-            }
+            self.store.evict_foreign(key, |key| is_needed(key, Consistency::One));
+        }
+        if self.is_removing_without_absent() && self.fanout.waits_only_for_absent(key, enough) {
+            self.fanout.give_up_on_absent(key);
+            self.store.release(key, None, |key| is_needed(key, enough));
         }
     }
 
     /// Applies [`drop_if_kept_for_absent`](Self::drop_if_kept_for_absent) to all foreign copies.
-    pub(super) fn drop_copies_kept_for_absent(&self) {
+    pub(super) fn drop_copies_kept_for_absent(&self, enough: Consistency) {
         let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
-        foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key));
+        foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key, enough));
+    }
+
+    /// Offers the foreign copies that wait for any owner to all their owners again.
+    pub(super) fn resend_waiting_copies(&self) {
+        let (mut waiting, _) = self.store.foreign_copies(0, usize::MAX);
+        waiting.retain(|key| self.fanout.holds(key));
+        self.departing.lock().unsent.extend(waiting);
     }
 
     /// Records a change that did not fit in any owner's queue or in a sync message. If other nodes own the key, it
@@ -279,11 +287,13 @@ impl Replica {
                 && (is_unsent() || self.store.is_foreign(key) && self.fanout.holds(key))
     }
 
-    /// Returns whether every connected owner of a foreign key, and at least one, has this node's state of it. Does not
-    /// block, and returns `false` if it cannot take a lock.
-    pub(super) fn is_delivered(&self, key: &[u8]) -> bool {
+    /// Returns whether the connected owners of a foreign key are `enough`, and all have this node's state of it. Does
+    /// not block, and returns `false` if it cannot take a lock.
+    pub(super) fn is_delivered(&self, key: &[u8], enough: Consistency) -> bool {
         let departing = self.departing.try_lock();
-        departing.is_some_and(|departing| !departing.is_unsent(key) && self.fanout.waits_only_for_absent(key))
+        departing.is_some_and(|departing| {
+            !departing.is_unsent(key) && self.fanout.waits_only_for_absent(key, enough)
+        })
     }
 
     /// Returns whether an owner may lack this node's state of a key.
@@ -345,7 +355,7 @@ impl Replica {
         let is_kept = |key: &Bytes| self.store.is_pinned(key) || self.store.is_former(slot_of(key).into());
         for key in foreign_copies.iter().filter(|key| !is_kept(key)) {
             match self.fanout.holds(key) {
-                true => self.drop_if_kept_for_absent(key),
+                true => self.drop_if_kept_for_absent(key, Consistency::Quorum),
                 false => had_room &= self.offer(key),
             }
         }

@@ -76,6 +76,11 @@ impl Store {
         self.has_former.store(!slots.is_empty(), SeqCst);
     }
 
+    /// Sets the slots in which other nodes keep foreign copies. Their dead records are removed only by force.
+    pub(crate) fn set_copied(&self, slots: &SlotSet) {
+        self.copied.replace(slots);
+    }
+
     /// Returns whether there is any former slot. This check is cheap.
     pub(crate) fn has_former_slots(&self) -> bool {
         self.has_former.load(Relaxed)
@@ -163,6 +168,18 @@ impl Store {
             }
         }
         (foreign_copies, None)
+    }
+
+    /// Returns the slots in which this node has a foreign copy that is not dead.
+    pub(crate) fn live_foreign_slots(&self) -> Vec<u16> {
+        let mut slots = Vec::new();
+        for index in 0..SHARDS {
+            let shard = self.lock_shard_for_read(index);
+            let live =
+                self.foreign_slots(index, &shard).filter(|(_, found)| found.records().any(Record::is_live));
+            slots.extend(live.map(|(slot, _)| slot as u16));
+        }
+        slots
     }
 
     /// The keys of all records in a slot, tombstones included.

@@ -117,6 +117,8 @@ pub(crate) struct Store {
     /// The slots that this node has given up, and whose keys it keeps until it has compared them with an owner's.
     former: Marked,
     has_former: AtomicBool,
+    /// The slots whose dead records stay, because other nodes keep foreign copies in them.
+    copied: Marked,
     standstill: Arc<Standstill>,
     /// The slots in which this node has discarded no write to a key that it may not evict.
     complete: Marked,
@@ -179,6 +181,7 @@ impl Store {
             served: Marked::all(),
             former: Marked::none(),
             has_former: AtomicBool::new(false),
+            copied: Marked::none(),
             standstill: Arc::default(),
             complete: Marked::all(),
             merged: MergedWrites::default(),

@@ -281,11 +281,7 @@ fn history(writes: &[&Entry]) -> History {
 /// Checks the final state of a key. Only the node `other` is still running if there was a crash.
 fn outcome(history: &History, entry: Option<&Entry>, has_crash: bool) -> Checked {
     let (running, writers) = (&["other".to_owned()], &BTreeSet::new());
-    history.check_outcome(
-        entry,
-        NOW_MS,
-        Failures { running, writers, has_crash, has_forced: false, is_dropped: false },
-    )
+    history.check_outcome(entry, NOW_MS, Failures { running, writers, has_crash, is_dropped: false })
 }
 
 #[test]
@@ -362,22 +358,6 @@ fn an_earlier_expiry_wins_only_if_the_record_of_the_later_one_went_without_its_w
         assert_eq!(history.remove(at("writer"), &later, why), Ok(()));
         assert_eq!(history.merge(at("writer"), None, &earlier, &earlier), Ok(()));
         assert_eq!(outcome(&history, Some(&earlier), false).map_err(|broken| broken.rule), expected);
-    }
-}
-
-#[test]
-fn a_running_writer_must_restore_its_write_unless_it_kept_no_copy_for_an_absent_owner() {
-    let added = set(None, b"a", stamp(5, 1, 1));
-    let (running, writers) = (&["writer".to_owned()], &BTreeSet::from([ActorId::new(1)]));
-    for (is_owner, has_forced, is_excused) in
-        [(false, true, true), (false, false, false), (true, true, false)]
-    {
-        let failures = Failures { running, writers, has_crash: true, has_forced, is_dropped: false };
-        let mut history = History::default();
-        assert_eq!(history.mint(Site { is_owner, ..at("writer") }, None, &added), Ok(()));
-        assert_breaks(history.check_outcome(None, NOW_MS, failures), KEPT);
-        history.crash(&added);
-        assert_eq!(history.check_outcome(None, NOW_MS, failures).is_ok(), is_excused);
     }
 }
 

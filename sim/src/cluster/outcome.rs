@@ -44,7 +44,6 @@ impl Cluster {
                 running: &labels,
                 writers: &writers,
                 has_crash: ledger.has_crash(),
-                has_forced: ledger.removals().forced > 0,
                 is_dropped: false,
             };
             running.watch.report(outcome.check_flush());

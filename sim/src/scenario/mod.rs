@@ -199,6 +199,7 @@ pub fn all() -> &'static [Scenario] {
         removal::LEFT_BEHIND,
         removal::NEVER_BACK,
         removal::PREVIOUS_LIFE,
+        removal::LAST_COPY,
         removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,

@@ -4,6 +4,7 @@ use rumour_crdt::{ActorId, Hlc};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::slot_runs::SlotRuns;
+use crate::cluster::slot_set::SlotSet;
 use crate::replica::outbox::Mark;
 use crate::store::Confirmed;
 
@@ -16,8 +17,11 @@ pub(crate) struct DeliveryRequest {
     pub(crate) left_behind: Vec<ActorId>,
     /// Whether the sender has records to remove, so that the receiver should repair the owners that lack its writes.
     pub(crate) is_waiting: bool,
-    /// Whether those records need their room, so that the receiver should keep no foreign copies for absent owners.
+    /// Whether those records need their room, so that the receiver should drop the foreign copies that a majority of
+    /// their owners has.
     pub(crate) is_pressed: bool,
+    /// Whether the sender has no room left for the records that it keeps, so that one owner must be enough.
+    pub(crate) is_overfull: bool,
     /// The version of the runs that the sender has, or 0.
     pub(crate) runs_version: u64,
 }
@@ -35,6 +39,8 @@ pub(crate) struct DeliveryReport {
     /// The writer has dropped the foreign copies that it last wrote before this time. A copy receives no deletes, so
     /// it must not outlive its key's tombstone.
     pub(crate) released: Hlc,
+    /// The slots to which `released` does not apply, because too few owners have the writer's live copies in them.
+    pub(crate) copied: Option<SlotSet>,
     /// For which slots, and since when, every write was queued for the asker. `None` if the asker has this version.
     pub(crate) runs: Option<(u64, SlotRuns)>,
     pub(crate) confirmed: Confirmed,

@@ -4,6 +4,9 @@
 //! all *awaited* members have it. A member that is unreachable is awaited for `accept_loss_after`, or until the
 //! records need their room. It is then *left behind*: a record goes without it only if the writes that it removed
 //! count as [merged](coverage), so that the member's copies of them are recognised as dead when it returns.
+//!
+//! A foreign copy receives no deletes, so its writer drops it before the key's tombstone goes. If too few owners have
+//! the copy for that, the writer reports its slot as *copied*, and the owners keep the dead records of that slot.
 
 mod coverage;
 mod floor;
@@ -24,6 +27,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Replica;
+use crate::base::consistency::Consistency;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
@@ -67,6 +71,9 @@ struct State {
     floor: Floor,
     former: Option<FormerSlots>,
     reports: BTreeMap<ActorId, Report>,
+    /// The copied slots in this node's latest report, and those in the reports of the awaited members.
+    own_copied: Option<SlotSet>,
+    copied: Option<SlotSet>,
     /// For each writer, the latest time in its frames through which this node has merged its log.
     logged: BTreeMap<ActorId, LoggedTime>,
     /// For each owner, the latest overflow of a writer's queue for which this node has requested a repair.
@@ -188,14 +195,19 @@ impl Replica {
 
     /// Records the members without which a node removes records.
     fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) {
-        let mut apart = self.removals.apart.lock();
+        let me = ActorId::new(self.incarnation);
+        let (leaves_me, mut apart) = (left_behind.contains(&me), self.removals.apart.lock());
         let before =
             if left_behind.is_empty() { apart.remove(&node) } else { apart.insert(node, left_behind) };
         let has_changed = apart.get(&node) != before.as_ref();
         drop(apart);
         if has_changed {
-            self.drop_copies_kept_for_absent();
+            self.drop_copies_kept_for_absent(Consistency::Quorum);
             self.progress_changed.notify_waiters();
+        }
+        if leaves_me && before.is_none_or(|left| !left.contains(&me)) {
+            // That node has kept no tombstones for the remaining copies, but reports the dead ones when it gets them.
+            self.resend_waiting_copies();
         }
     }
 
@@ -243,3 +255,6 @@ impl Replica {
         stale
     }
 }
+
+#[cfg(test)]
+mod tests;

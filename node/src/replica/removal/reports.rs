@@ -8,7 +8,9 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{DeliveryReport, DeliveryRequest, State};
+use crate::base::consistency::Consistency;
 use crate::cluster::slot_runs::SlotRuns;
+use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
 use crate::replica::outbox::Mark;
 use crate::replica::watermarks::later;
@@ -25,6 +27,7 @@ pub(super) struct Report {
     pub(super) settled: Mark,
     pub(super) delivered: Mark,
     pub(super) released: Hlc,
+    pub(super) copied: Option<SlotSet>,
     runs: (u64, SlotRuns),
     /// The members that the writer knows this node not to await.
     pub(super) knows: Vec<ActorId>,
@@ -74,8 +77,9 @@ impl Replica {
         };
         let runs_version = report.map_or(0, |report| report.runs.0);
         let (clock, is_pressed) = (self.clock.send_time(), state.is_pressed);
+        let is_overfull = state.overfull.is_some() && report.is_some_and(|report| report.copied.is_some());
         (is_waiting || !report.is_some_and(is_current)).then_some((
-            DeliveryRequest { clock, left_behind, is_waiting, is_pressed, runs_version },
+            DeliveryRequest { clock, left_behind, is_waiting, is_pressed, is_overfull, runs_version },
             changes,
         ))
     }
@@ -94,7 +98,10 @@ impl Replica {
         }
         if request.is_pressed && state.peer_pressed.replace(Instant::now()).is_none() {
             self.removals.is_peer_pressed.store(true, Relaxed);
-            self.drop_copies_kept_for_absent();
+            self.drop_copies_kept_for_absent(Consistency::Quorum);
+        }
+        if request.is_overfull {
+            self.drop_copies_kept_for_absent(Consistency::One);
         }
         let settled = self.settle_mark(state);
         let [by_connected, by_all] =
@@ -102,11 +109,29 @@ impl Replica {
         let keeps_copies =
             by_all < by_connected && !self.is_removing_without_absent() && self.count_foreign_copies() > 0;
         let released = if keeps_copies { by_all } else { by_connected };
+        let copied = self.copied_slots(state.own_copied.take(), released > by_all);
+        state.own_copied.clone_from(&copied);
         let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
         let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
         let confirmed = self.store.peers().confirmations.own_report();
         let (minted, clock) = (self.clock.minted(), self.clock.send_time());
-        DeliveryReport { clock, minted, settled, delivered, released, runs, confirmed, overflows }
+        DeliveryReport { clock, minted, settled, delivered, released, copied, runs, confirmed, overflows }
+    }
+
+    /// Returns the slots with live foreign copies that outlast a report. `skips_absent` says whether its time of release
+    /// disregards disconnected owners.
+    fn copied_slots(&self, reported: Option<SlotSet>, skips_absent: bool) -> Option<SlotSet> {
+        if reported.is_none() && !skips_absent {
+            return None;
+        }
+        self.store_unstored();
+        // A slot stays listed until its copies are gone, because new owners' queues do not show how old these are.
+        let is_listed = |slot: &u16| {
+            reported.as_ref().is_some_and(|reported| reported.contains(*slot))
+                || skips_absent && !self.fanout.reaches_majority(*slot)
+        };
+        let copied: SlotSet = self.store.live_foreign_slots().into_iter().filter(is_listed).collect();
+        (!copied.is_empty()).then_some(copied)
     }
 
     /// Handles the answer to a [request](Self::delivery_request). `clock` must be past the clock in the answer.
@@ -134,6 +159,7 @@ impl Replica {
             settled: answer.settled,
             delivered: answer.delivered,
             released: answer.released,
+            copied: answer.copied,
             runs,
             knows: request.left_behind,
             changes,

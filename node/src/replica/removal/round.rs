@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::State;
 use super::floor::Reached;
+use crate::base::consistency::Consistency;
 use crate::base::fault_points::Limit;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
@@ -100,7 +101,13 @@ impl Replica {
             state.reviewed = Some(now);
             store.review_replaced();
         }
-        store.review_kept(if forces || is_review_due { Hlc::MAX } else { state.complete });
+        let has_changed = self.track_copied(state, &awaited);
+        // Without room, the records that foreign copies no longer hold back cannot wait for the next review.
+        if forces || is_review_due || state.overfull.is_some_and(|since| since == now || has_changed) {
+            store.review_kept(Hlc::MAX);
+        } else if state.copied.is_none() {
+            store.review_kept(state.complete);
+        }
         let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
         let is_waiting = store.tombstones() > 0 || invalidations.has_any() || has_returned || has_waited;
         state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
@@ -163,6 +170,19 @@ impl Replica {
             self.store.invalidations().take_owed();
         }
         (owners, accept_loss_after)
+    }
+
+    /// Makes the store keep the dead records of the slots that awaited members report as copied. Returns whether these
+    /// slots have changed.
+    fn track_copied(&self, state: &mut State, awaited: &[ActorId]) -> bool {
+        let reported = awaited.iter().filter_map(|member| state.reports.get(member)?.copied.clone());
+        let copied = reported.reduce(|all, slots| &all | &slots);
+        let has_changed = copied != state.copied;
+        if has_changed {
+            self.store.set_copied(copied.as_ref().unwrap_or(&SlotSet::none()));
+            state.copied = copied;
+        }
+        has_changed
     }
 
     /// Sets the members without which records are removed: these, and those that are left behind.
@@ -256,7 +276,9 @@ impl Replica {
 
     /// Removes some of the records that a round lets go. Call it again while the result is not complete.
     pub(crate) fn continue_round(&self, round: &Round) -> Collected {
-        let collected = self.collect_by(round.rule, round.known_at);
+        let enough =
+            if round.pressure == Pressure::Overfull { Consistency::One } else { Consistency::Quorum };
+        let collected = self.collect_by(round.rule, round.known_at, enough);
         if collected.forced > 0 {
             self.watermarks.lock().record_forced_collection(round.rule.until);
         }
@@ -269,14 +291,16 @@ impl Replica {
         self.collect_by(
             Rule { complete: agreed, until: agreed, lacks_members: false, forces: false },
             Hlc::ZERO,
+            Consistency::Quorum,
         );
     }
 
-    fn collect_by(&self, rule: Rule, known_at: Hlc) -> Collected {
+    /// A dead foreign copy that an absent owner lacks goes only if `enough` owners have it.
+    fn collect_by(&self, rule: Rule, known_at: Hlc, enough: Consistency) -> Collected {
         self.watermarks.lock().collecting(rule.until);
         let limit = self.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
         let refuse_older = || _ = self.removals.stale_before_ms.fetch_max(known_at.millis(), Relaxed);
-        let may_release = |key: &[u8]| self.is_delivered(key);
+        let may_release = |key: &[u8]| self.is_delivered(key, enough);
         let collected =
             self.store.collect(rule, limit, || self.clock.send_time(), (&refuse_older, &may_release));
         self.counters.collected.add(collected.collected);
@@ -309,6 +333,6 @@ impl Replica {
     pub(crate) fn remove_dead_without_members(&self) -> u64 {
         self.cover(&mut self.removals.state.lock(), &[], Instant::now());
         let rule = Rule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: true };
-        self.collect_by(rule, Hlc::ZERO).forced
+        self.collect_by(rule, Hlc::ZERO, Consistency::One).forced
     }
 }

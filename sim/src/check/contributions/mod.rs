@@ -65,8 +65,6 @@ struct Contribution {
     /// The epoch and the stamp of the latest expiry that a client set while its node held the contribution.
     expiry: (Stamp, Stamp),
     is_written_alone: bool,
-    /// Whether its writer did not own the key.
-    is_foreign: bool,
     /// Whether a node has hidden it because the key expired.
     has_expired: bool,
     /// Whether a node held it when it lost its memory.
@@ -319,7 +317,6 @@ impl History {
                 life: started.time,
                 expiry: (Stamp::ZERO, Stamp::ZERO),
                 is_written_alone: site.is_alone,
-                is_foreign: !site.is_owner,
                 has_expired: false,
                 was_in_crash: false,
                 end: None,

@@ -21,8 +21,6 @@ pub(crate) struct Failures<'a> {
     pub(crate) writers: &'a BTreeSet<ActorId>,
     /// Whether any node has lost its memory.
     pub(crate) has_crash: bool,
-    /// Whether any node has removed a record without an absent member.
-    pub(crate) has_forced: bool,
     /// Whether a node has evicted the key, or has reported the loss of its slot.
     pub(crate) is_dropped: bool,
 }
@@ -30,12 +28,6 @@ pub(crate) struct Failures<'a> {
 impl Failures<'_> {
     fn may_lose(&self, writer: ActorId) -> bool {
         self.has_crash && !self.writers.contains(&writer)
-    }
-
-    /// Whether a writer cannot restore a contribution. Once records go without an absent owner, a node that does not
-    /// own the key keeps no copy for that owner.
-    fn has_no_copy(&self, writer: ActorId, one: &Contribution) -> bool {
-        self.may_lose(writer) || one.is_foreign && self.has_forced
     }
 
     fn may_forget(&self, end: &End) -> bool {
@@ -65,7 +57,7 @@ impl History {
             match live.filter(|_| shown.contains(dot)) {
                 Some(entry) => self.check_shown(one, entry, failures)?,
                 None => require(
-                    self.may_be_gone(one) || one.was_in_crash && failures.has_no_copy(dot.actor, one),
+                    self.may_be_gone(one) || one.was_in_crash && failures.may_lose(dot.actor),
                     KEPT,
                     || format!("{} is missing from {}", describe(*dot, one), state()),
                 )?,

@@ -4,6 +4,7 @@
 mod absence;
 mod churn;
 mod keys;
+mod last_copy;
 mod replacement;
 mod reuse;
 
@@ -19,6 +20,7 @@ use crate::workload::{Failed, Reply};
 
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
 pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
+pub(super) use last_copy::SCENARIO as LAST_COPY;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
 

@@ -10,6 +10,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{Fanout, Routing};
+use crate::base::consistency::Consistency;
 use crate::cluster::slot::{SLOTS, slot_of};
 
 impl Fanout {
@@ -83,21 +84,29 @@ impl Fanout {
         }
     }
 
-    /// Returns whether a connected owner has all changes of `key`, and only disconnected peers still wait for
-    /// them. Does not block, and returns `false` if it cannot take a lock.
-    pub(crate) fn waits_only_for_absent(&self, key: &[u8]) -> bool {
+    /// Returns whether `enough` connected owners have all changes of `key`, and only disconnected peers still wait
+    /// for them. Does not block, and returns `false` if it cannot take a lock.
+    pub(crate) fn waits_only_for_absent(&self, key: &[u8], enough: Consistency) -> bool {
         let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return false };
-        let (mut is_delivered, mut is_awaited, mut is_hinted) = (false, false, false);
+        let (mut owners, mut delivered, mut is_awaited, mut is_hinted) = (0, 0, false, false);
         queues.of(key, |queue, is_owners| {
+            owners += usize::from(is_owners);
             match queue.outbox.try_lock().map(|mut outbox| (outbox.holds(key), outbox)) {
                 Some((holds, outbox)) if outbox.linked().is_none() => is_hinted |= holds,
-                Some((false, outbox)) => {
-                    is_delivered |= is_owners && !outbox.overflowed() && outbox.has_all_waiting();
-                }
+                Some((false, outbox)) => delivered += usize::from(is_owners && outbox.takes_copies()),
                 _ => is_awaited = true,
             }
         });
-        is_delivered && is_hinted && !is_awaited
+        delivered >= enough.needed(owners) && is_hinted && !is_awaited
+    }
+
+    /// Returns whether a majority of the owners of a foreign slot can acknowledge its copies.
+    pub(crate) fn reaches_majority(&self, slot: u16) -> bool {
+        let queues = self.queues.read();
+        let Some(routing) = &queues.routing else { return true };
+        let reached =
+            routing.of(slot).filter(|(queue, is_owners)| *is_owners && queue.outbox.lock().takes_copies());
+        reached.count() >= Consistency::Quorum.needed(routing.copies(slot))
     }
 
     /// Samples the queues for [`lag`](Self::lag). Must be called regularly.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::base::consistency::Consistency;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
 use crate::replica::outbox::{Change, HandoffStatus};
@@ -68,7 +69,7 @@ fn owner_whose_queue_overflowed_while_it_was_away_lacks_the_keys_that_wait_for_o
     b.outbox.lock().connected(2);
     fanout.begin_repair(&name(2));
     fanout.finish_repair(&name(2));
-    assert!(!fanout.waits_only_for_absent(key.as_bytes()));
+    assert!(!fanout.waits_only_for_absent(key.as_bytes(), Consistency::One));
     assert!(fanout.share_waiting(&b, key.as_bytes()) && b.outbox.lock().holds(key.as_bytes()));
 }
 
@@ -76,12 +77,14 @@ fn owner_whose_queue_overflowed_while_it_was_away_lacks_the_keys_that_wait_for_o
 fn key_waits_only_for_absent_peers_once_every_connected_peer_has_it() {
     // Whether the peer is connected, and whether the key is queued for it.
     let (delivered, awaited, hinted, absent) = ((true, false), (true, true), (false, true), (false, false));
+    // The results are those for one owner and for a majority.
     for (peers, expected) in [
-        (&[delivered, hinted][..], true),
-        (&[delivered, delivered, hinted, hinted, absent], true),
-        (&[delivered, absent], false),
-        (&[hinted, absent], false),
-        (&[delivered, awaited, hinted], false),
+        (&[delivered, hinted][..], [true, false]),
+        (&[delivered, delivered, hinted], [true, true]),
+        (&[delivered, delivered, hinted, hinted, absent], [true, false]),
+        (&[delivered, absent], [false, false]),
+        (&[hinted, absent], [false, false]),
+        (&[delivered, delivered, delivered, awaited, hinted], [false, false]),
     ] {
         let (fanout, key) = (Fanout::new(10, 1_000, Arc::default()), Bytes::from_static(b"k"));
         for (node, &(is_connected, is_queued)) in (1..).zip(peers) {
@@ -94,7 +97,9 @@ fn key_waits_only_for_absent_peers_once_every_connected_peer_has_it() {
                 assert!(fanout.enqueue_for(&name(node), &key, None));
             }
         }
-        assert_eq!(fanout.waits_only_for_absent(&key), expected, "{peers:?}");
+        let results =
+            [Consistency::One, Consistency::Quorum].map(|enough| fanout.waits_only_for_absent(&key, enough));
+        assert_eq!(results, expected, "{peers:?}");
         assert_eq!(fanout.holds(&key), peers.iter().any(|(_, is_queued)| *is_queued), "{peers:?}");
     }
 }

@@ -40,6 +40,11 @@ impl Outbox {
         self.has_all_waiting
     }
 
+    /// Returns whether the peer is connected, and has every waiting foreign copy that is not in the log.
+    pub(in crate::replica::outbox) fn takes_copies(&self) -> bool {
+        self.linked.is_some() && !self.overflowed() && self.has_all_waiting
+    }
+
     /// Records that every foreign copy that waits for another owner was logged, or will be offered again.
     pub(crate) fn mark_all_waiting(&mut self) {
         self.has_all_waiting = true;

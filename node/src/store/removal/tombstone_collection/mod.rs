@@ -56,7 +56,7 @@ pub(crate) enum Pressure {
     Overfull,
 }
 
-/// A function that is called before a record is removed, and one that returns whether an owner has a foreign key.
+/// A function that is called before a record is removed, and one that returns whether enough owners have a foreign key.
 /// Both are called under a shard's lock.
 type Hooks<'a> = (&'a dyn Fn(), &'a dyn Fn(&[u8]) -> bool);
 
@@ -145,7 +145,7 @@ impl Store {
             true => self.has_merged(slot, hash, &entry) && !self.merged.has_gap_before(slot, entry.dots()),
             false => is_delivered(key),
         };
-        let is_guarded = is_complete || is_guarded();
+        let is_guarded = !(is_held && self.copied.contains(slot)) && (is_complete || is_guarded());
         if !is_guarded && !rule.forces {
             shard.change_tombstone_queue(|queue| queue.keep(queued));
             return None;
@@ -178,7 +178,7 @@ impl Store {
         }
     }
 
-    /// Returns the number of records that are kept because they removed writes that may not count as merged.
+    /// Returns the number of records that are kept because older copies of their keys might not be recognised as dead.
     pub(crate) fn kept_tombstones(&self) -> usize {
         self.memory.kept.load(Relaxed).min(self.tombstones())
     }

@@ -32,6 +32,18 @@ fn tombstone_is_collected_by_arrival_time_not_by_stamp() {
 }
 
 #[test]
+fn tombstone_is_kept_while_another_node_has_copies_in_its_slot() {
+    let (store, mut minter) = new();
+    write(&store, &mut minter, b"copied", None);
+    write(&store, &mut minter, b"other", None);
+    store.set_copied(&SlotSet::from_iter([crate::cluster::slot::slot_of(b"copied")]));
+    assert_eq!((collect(&store, at(501), 100, at(500)), store.kept_tombstones()), (1, 1));
+    store.set_copied(&SlotSet::none());
+    store.review_kept(Hlc::MAX);
+    assert_eq!((collect(&store, at(501), 100, at(600)), store.tombstones()), (1, 0));
+}
+
+#[test]
 fn rewritten_or_redeleted_key_is_not_collected_early() {
     let (store, mut minter) = new();
     for key in [&b"again"[..], b"twice"] {

@@ -1,0 +1,87 @@
+//! Foreign copies that wait for absent owners while tombstones need their room.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::cluster::configuration::Standing;
+use crate::cluster::placement::Owners;
+use crate::cluster::placement::testing::{copies, founded, members};
+use crate::cluster::slot::slot_of;
+use crate::engine::testing::engines;
+use crate::services::replication::testing::carry;
+
+/// Returns a writer that owns nothing and two of three owners of a key, and that key. Only the first owner is connected,
+/// and has the writer's value.
+fn written() -> ([Arc<Replica>; 3], Bytes) {
+    let (nodes, configuration) = (engines::<3>(), founded(copies(3), members(2..=5)));
+    let owners = Owners::of(&configuration);
+    let is_theirs = |key: &Bytes| !owners.now(slot_of(key)).contains(&3);
+    let key = (0..).map(|number| Bytes::from(format!("{number}"))).find(is_theirs).expect("one of many");
+    let [writer, first, _] = &nodes;
+    let standing = first.cluster.lock().standing(&writer.node, writer.incarnation);
+    writer.cluster.lock().met(Standing { configuration: Some(configuration), ..standing }, 1_000_000);
+    writer.apply_configuration(false);
+    writer.engine().set_plain(key.clone(), "v");
+    carry(writer, first);
+    (nodes, key)
+}
+
+fn pressed() -> DeliveryRequest {
+    DeliveryRequest {
+        clock: Hlc::ZERO,
+        left_behind: Vec::new(),
+        is_waiting: true,
+        is_pressed: true,
+        is_overfull: false,
+        runs_version: 0,
+    }
+}
+
+/// Returns the slots that the writer reports as copied.
+fn ask(writer: &Replica, owner: &Replica, request: DeliveryRequest) -> Option<SlotSet> {
+    writer.delivery_report((&owner.node, ActorId::new(owner.incarnation)), request).copied
+}
+
+#[test]
+fn copy_stays_and_is_reported_until_a_majority_of_its_owners_has_it() {
+    let ([writer, first, second], key) = written();
+    assert_eq!(ask(&writer, &first, pressed()), Some(SlotSet::from_iter([slot_of(&key)])));
+    writer.clear_foreign();
+    assert!(writer.store.version(&key).is_some(), "one owner may stop without a reported loss");
+    carry(&writer, &second);
+    assert!(second.store.version(&key).is_some());
+    assert_eq!((writer.store.version(&key), ask(&writer, &first, pressed())), (None, None));
+}
+
+#[test]
+fn one_owner_is_enough_if_it_has_no_room_for_tombstones() {
+    let ([writer, first, _], key) = written();
+    assert_eq!(ask(&writer, &first, DeliveryRequest { is_overfull: true, ..pressed() }), None);
+    assert_eq!(writer.store.version(&key), None);
+}
+
+#[test]
+fn dead_copy_stays_without_holding_back_the_tombstones_of_owners() {
+    let ([writer, first, _], key) = written();
+    let deleted = writer.engine().overwrite(&key[..], |key| {
+        key.replace();
+    });
+    assert!(deleted.is_ok());
+    carry(&writer, &first);
+    assert_eq!((ask(&writer, &first, pressed()), writer.store.tombstones()), (None, 1));
+    assert!(writer.is_delivered(&key, Consistency::One) && !writer.is_delivered(&key, Consistency::Quorum));
+}
+
+#[test]
+fn copy_is_sent_again_to_an_owner_that_has_left_its_writer_behind() {
+    let ([writer, first, _], _) = written();
+    let left_behind = vec![ActorId::new(writer.incarnation)];
+    let resent = [(); 2].map(|()| {
+        ask(&writer, &first, DeliveryRequest { left_behind: left_behind.clone(), ..pressed() });
+        writer.clear_foreign();
+        let queued = writer.fanout.queued_for(&first.node);
+        carry(&writer, &first);
+        queued
+    });
+    assert_eq!(resent, [1, 0]);
+}

@@ -1,0 +1,85 @@
+//! A node writes keys of which it reaches only one owner. That owner deletes some of them, runs out of room for their
+//! tombstones, and ends.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Consistency, Tuning};
+
+use super::{call, end};
+use crate::check::SEQUENTIAL_MARK;
+use crate::cluster::{Cluster, Cut};
+use crate::runner::World;
+use crate::scenario::common::{all_settled, draw_cluster_tuned, eventually, pass, require, start};
+use crate::scenario::{Figures, Scenario, Script};
+use crate::workload::Reply;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "last-copy",
+    summary: "the only owner that a writer reaches deletes some of its keys and ends: the writer delivers the others",
+    nodes_default: 4,
+    nodes_min: 4,
+    evidence: &[],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+/// Maximum time until the nodes have noticed a change in who is reachable, and have synced.
+const DETECTION: Duration = Duration::from_secs(30);
+/// Long enough for replication, and for several rounds of removal.
+const PAUSE: Duration = Duration::from_secs(5);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let (replicas, is_stopped) = (rng.random_range(2..=3_u16), rng.random::<bool>());
+    world.parameter("ending", (replicas, is_stopped));
+    let tuning =
+        Tuning { rebalance_after: Duration::from_secs(3_600), tombstones_limit: 1, ..Tuning::default() };
+    let world = NonZeroU16::new(replicas).into_iter().fold(world, World::with_replicas);
+    let cluster = draw_cluster_tuned(&world, nodes, &tuning);
+    cluster.start_all().await;
+    let all = cluster.running();
+    all_settled(&cluster, &all).await;
+    let keys = [0, 1, 2, 3].map(|number| format!("{SEQUENTIAL_MARK}{{copied}}{number}"));
+    let [kept, deleted @ ..] = &keys;
+    let (owners, others): (Vec<usize>, Vec<usize>) = all
+        .iter()
+        .partition(|node| cluster.engine(**node).is_some_and(|engine| engine.holds(kept.as_bytes())));
+    let (owner, writer) = (owners[0], others[0]);
+    cluster.cut(Cut::BothWays, &[&others[..], &[owner]].concat(), &owners[1..]);
+    pass(&cluster, DETECTION).await;
+    for key in &keys {
+        write(&cluster, writer, &format!("SET {key} value")).await;
+    }
+    pass(&cluster, PAUSE).await;
+    for key in deleted {
+        write(&cluster, owner, &format!("DEL {key}")).await;
+    }
+    pass(&cluster, PAUSE).await;
+    // The Rust API merges the owner's state into the writer's copy.
+    if let Some(cache) = cluster.cache(writer) {
+        let read = cache.get(deleted[0].clone()).await;
+        let rule = "a foreign copy does not outlive its key's tombstone";
+        require(&cluster, matches!(read, Ok(None)), rule, || format!("{read:?}"));
+    }
+    if is_stopped {
+        // Whether the owner reports an incomplete handover makes no difference to the writer.
+        let _ = cluster.stop(owner).await;
+    } else {
+        cluster.crash(owner);
+    }
+    cluster.heal();
+    start(&cluster, owner).await;
+    all_settled(&cluster, &all).await;
+    eventually(&cluster, "a running writer delivers its write", DETECTION, async || {
+        let reply = call(&cluster, owners[1], Consistency::All, &format!("EXISTS {kept}")).await;
+        (reply != Ok(Reply::Integer(1))).then(|| format!("{reply:?}"))
+    })
+    .await;
+    end(&cluster, 0).await
+}
+
+async fn write(cluster: &Cluster, node: usize, command: &str) {
+    let reply = call(cluster, node, Consistency::One, command).await;
+    require(cluster, reply.is_ok(), "one owner is enough for a write", || format!("{command}: {reply:?}"));
+}
