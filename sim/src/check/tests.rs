@@ -321,6 +321,21 @@ fn an_expiry_ends_only_the_life_that_began_before_it() {
 }
 
 #[test]
+fn a_new_life_ends_a_later_put_only_in_a_state_that_has_expired() {
+    let first = set(None, b"a", stamp(5, 1, 1));
+    let mut ended = first.clone();
+    assert!(ended.set_expiry(Some(100), stamp(6, 1, 2)));
+    let (late, fresh) = (set(Some(&ended), b"b", stamp(105, 1, 3)), set(None, b"c", stamp(200, 2, 1)));
+    let (mut renewed, mut merged) = (late.clone(), late.clone());
+    assert!(renewed.set_expiry(None, stamp(106, 1, 4)));
+    let _ = merged.receive(&fresh, NOW_MS);
+    let mut history = history(&[&first, &ended, &late, &renewed]);
+    assert_eq!(history.mint(at("other"), None, &fresh), Ok(()));
+    assert_breaks(history.merge(at("writer"), Some(&renewed), &fresh, &merged), KEPT);
+    assert_eq!(history.merge(at("third"), Some(&late), &fresh, &merged), Ok(()));
+}
+
+#[test]
 fn deleted_data_returns_only_if_every_witness_crashed() {
     let added = set(None, b"a", stamp(5, 1, 1));
     let deleted = Entry::tombstone(stamp(6, 1, 2), Some(&added));
@@ -335,7 +350,7 @@ fn deleted_data_returns_only_if_every_witness_crashed() {
 }
 
 #[test]
-fn a_renewal_revives_data_only_on_a_node_that_did_not_know_it() {
+fn a_renewal_revives_data_only_on_a_node_that_forced_it_out_without_knowing_of_the_renewal() {
     let added = set(None, b"a", stamp(5, 1, 1));
     let (mut short, mut renewed) = (added.clone(), added.clone());
     assert!(short.set_expiry(Some(100), stamp(6, 1, 2)));
@@ -347,19 +362,30 @@ fn a_renewal_revives_data_only_on_a_node_that_did_not_know_it() {
     assert_eq!(history.remove(at("writer"), &short, Removal::Forced), Ok(()));
     assert_eq!(history.merge(at("writer"), None, &renewed, &renewed), Ok(()));
     assert_breaks(history.merge(at("other"), None, &renewed, &renewed), STAYS_REMOVED);
+    assert_eq!(
+        history.mint(at("third"), Some(&short), &Entry::tombstone(stamp(9, 3, 1), Some(&short))),
+        Ok(())
+    );
+    assert_breaks(history.merge(at("third"), None, &renewed, &renewed), STAYS_REMOVED);
     assert_breaks(outcome(&history, Some(&renewed), false), STAYS_REMOVED);
 }
 
 #[test]
 fn an_earlier_expiry_wins_only_if_the_record_of_the_later_one_went_without_its_writer() {
     let added = set(None, b"a", stamp(5, 1, 1));
-    let (mut earlier, mut later) = (added.clone(), added.clone());
-    assert!(earlier.set_expiry(Some(9_000), stamp(6, 2, 1)));
-    assert!(later.set_expiry(Some(100), stamp(7, 1, 2)));
-    for (why, expected) in [(Removal::Forced, Ok(())), (Removal::Collected, Err("the latest expiry wins"))] {
-        let mut history = history(&[&added, &later]);
+    let [mut first, mut earlier, mut later] = [added.clone(), added.clone(), added.clone()];
+    assert!(first.set_expiry(Some(100), stamp(6, 1, 2)));
+    assert!(earlier.set_expiry(Some(9_000), stamp(7, 2, 1)));
+    assert!(later.set_expiry(Some(100), stamp(8, 1, 3)));
+    let broken = Err("the latest expiry wins");
+    for (removed, why, expected) in [
+        (&later, Removal::Forced, Ok(())),
+        (&later, Removal::Collected, broken),
+        (&first, Removal::Forced, broken),
+    ] {
+        let mut history = history(&[&added, &first, &later]);
         assert_eq!(history.mint(at("other"), Some(&added), &earlier), Ok(()));
-        assert_eq!(history.remove(at("writer"), &later, why), Ok(()));
+        assert_eq!(history.remove(at("writer"), removed, why), Ok(()));
         assert_eq!(history.merge(at("writer"), None, &earlier, &earlier), Ok(()));
         assert_eq!(outcome(&history, Some(&earlier), false).map_err(|broken| broken.rule), expected);
     }

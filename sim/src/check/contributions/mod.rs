@@ -4,6 +4,7 @@
 //! requires that a removed contribution never shows again. So it holds across epochs and removed tombstones.
 //! This file records what happens to a key, and `rules` judges it.
 
+mod end;
 mod parts;
 mod rules;
 
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use rumour::internals::Removal;
 use rumour_crdt::{Body, Contents, Dot, Entry, Hlc, Kind, Stamp};
 
+use self::end::End;
 use self::parts::{Part, total, visit_parts};
 pub(crate) use self::parts::{Shown, shown_of};
 pub(crate) use self::rules::Failures;
@@ -79,27 +81,6 @@ enum Effect {
     Value(Bytes),
     Put(Bytes),
     Add(i128),
-}
-
-/// The removal of a contribution.
-#[derive(Debug)]
-struct End {
-    /// The incarnations that dropped it. Each that has been an owner with a record of that ever since is listed
-    /// with the latest expiry under which it did so.
-    witnesses: BTreeMap<String, Option<Stamp>>,
-    /// The expiry that the first witness knew.
-    expiry: Stamp,
-    /// Whether a node has since stored it under another expiry.
-    is_renewed: bool,
-    /// Whether a witness removed its record because every member had it.
-    is_collected: bool,
-}
-
-impl End {
-    /// Returns the expiry under which a node dropped the contribution, if it must still know of the removal.
-    fn known_expiry(&self, node: &str) -> Option<Stamp> {
-        self.witnesses.get(node).copied().flatten()
-    }
 }
 
 /// The contributions that a state holds.
@@ -209,10 +190,11 @@ impl History {
         let held = self.see(entry, site.now_ms)?;
         self.bury(site, held.iter(), entry);
         // A node that has not joined its cluster knows no members to wait for.
-        self.was_forced |= why == Removal::Forced || site.is_alone;
-        if why == Removal::Collected && !site.is_alone {
+        let is_forced = why == Removal::Forced || site.is_alone;
+        self.was_forced |= is_forced;
+        if is_forced || why == Removal::Collected {
             let ends = self.made.values_mut().filter_map(|one| one.end.as_mut());
-            ends.for_each(|end| end.is_collected |= end.known_expiry(site.node).is_some());
+            ends.for_each(|end| end.remove_record(site.node, is_forced));
         }
         Ok(())
     }
@@ -340,12 +322,7 @@ impl History {
     /// Records that a node has dropped contributions of the state `from`.
     fn bury<'a>(&mut self, site: Site<'_>, dots: impl Iterator<Item = &'a Dot>, from: &Entry) {
         let expiry = from.expiry().stamp;
-        self.update(dots, |one| {
-            let first = || End { witnesses: BTreeMap::new(), expiry, is_renewed: false, is_collected: false };
-            let end = one.end.get_or_insert_with(first);
-            let known = end.known_expiry(site.node).max(Some(expiry)).filter(|_| site.is_owner);
-            end.witnesses.insert(site.node.to_owned(), known);
-        });
+        self.update(dots, |one| one.end.get_or_insert_with(|| End::new(expiry)).add_witness(site, expiry));
     }
 
     /// Records that a node has stored `state`, which it made from `sources`, and checks what it shows.

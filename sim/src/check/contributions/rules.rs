@@ -104,8 +104,10 @@ impl History {
     ) -> Checked {
         lost.try_for_each(|dot| {
             let one = &self.made[dot];
+            // A node whose clock is behind can write to a key with a stamp that is past the key's expiry.
+            let is_late = one.has_expired && side.is_due(one.started.time.millis());
             // An expiry that was renewed in time explains nothing: one that takes effect hides the key or ends its epoch.
-            let has_ended = merged.stamp() > one.started || one.has_expired && merged.stamp() > side.stamp();
+            let has_ended = merged.stamp() > one.started || is_late && merged.stamp() > side.stamp();
             let shows_expiry = is_hidden || has_ended;
             require(
                 self.is_removed(one) || self.is_beaten(one) || shows_expiry && self.has_lapsed(one),
@@ -132,15 +134,9 @@ impl History {
 
     /// Checks that a node shows nothing that it has seen removed, or that every member has.
     pub(super) fn check_not_revived(&self, site: Site<'_>, state: &Entry, held: &Held) -> Checked {
-        let expiry = state.expiry().stamp;
         held.iter().try_for_each(|dot| {
             let one = &self.made[dot];
-            // An expiry that the first witness knew may still be new to this node.
-            let holds =
-                |known: Stamp| known == expiry || expiry == state.stamp() || !self.may_be_renewed(one);
-            let is_known = |end: &End| {
-                end.is_collected || site.is_owner && end.known_expiry(site.node).is_some_and(holds)
-            };
+            let is_known = |end: &End| end.is_known_at(site, state);
             require(self.lasting_end(one).is_none_or(|end| !is_known(end)), STAYS_REMOVED, || {
                 format!("{} shows again in {}", describe(*dot, one), State(state))
             })
@@ -157,8 +153,10 @@ impl History {
         require(may_win, "a write replaces everything that started before it", detail)?;
         let (epoch, expiry) = one.expiry;
         let has_expiry = epoch != state.stamp() || state.expiry().stamp >= expiry;
-        // The expiry has gone with its record if an absent member's concurrent one has kept the contribution.
-        let is_kept = self.was_forced && one.end.as_ref().is_some_and(|end| end.is_renewed);
+        // Once the record of the latest expiry is forced out, an absent member's own expiry has nothing to lose against.
+        let has_outlived = |end: &End| end.is_renewed && end.latest_expiry >= expiry;
+        let is_kept =
+            self.was_forced && state.expiry().stamp != epoch && one.end.as_ref().is_some_and(has_outlived);
         require(has_expiry || is_kept || failures.may_lose(expiry.actor), "the latest expiry wins", detail)
     }
 
@@ -171,12 +169,8 @@ impl History {
 
     /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key. So does
     /// that of a node whose clock has not reached the expiry yet.
-    fn may_be_renewed(&self, one: &Contribution) -> bool {
-        self.was_forced || one.has_expired
-    }
-
     fn is_renewed(&self, one: &Contribution, end: &End) -> bool {
-        self.may_be_renewed(one) && end.is_renewed
+        (self.was_forced || one.has_expired) && end.is_renewed
     }
 
     /// Whether the record of a concurrent write may have gone without waiting for the contribution's writer.
