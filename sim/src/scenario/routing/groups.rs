@@ -59,12 +59,23 @@ pub(super) fn draw_tuning(world: &World) -> Tuning {
     if overflows { Tuning { outbox_keys_limit: 1, ..Tuning::default() } } else { Tuning::default() }
 }
 
+fn overflows(cluster: &Cluster) -> bool {
+    cluster.tuning().outbox_keys_limit == 1
+}
+
+/// Waits for the repairs of overflowed logs. Without overflows, every node shows a routed write once it is answered.
+async fn await_repairs(cluster: &Cluster) {
+    if overflows(cluster) {
+        cluster.converge(CONVERGENCE_BOUND).await;
+    }
+}
+
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     check_blocked_consumers(cluster, "first").await?;
     for fault in Fault::draw(cluster) {
         let key = create(cluster, format_args!("{fault:?}")).await?;
         let rng = RefCell::new(cluster.world().rng(&key));
-        let may_miss_writes = cluster.tuning().outbox_keys_limit == 1 && !fault.is_graceful();
+        let may_miss_writes = overflows(cluster) && !fault.is_graceful();
         let consumers = Consumers { cluster, fault, may_miss_writes, key, rng, history: RefCell::default() };
         let creators = Creators::new(cluster, fault);
         let step = async |client: &mut RoutedClient| {
@@ -87,8 +98,7 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
 async fn create(cluster: &Cluster, name: impl std::fmt::Display) -> Result<String, Failed> {
     let key = key_named(format_args!("jobs-{name}"));
     call_once(cluster, 0, "local", &["XGROUP", "CREATE", &key, GROUP, "$", "MKSTREAM"]).await?;
-    // The creation may have overflowed a log.
-    cluster.converge(CONVERGENCE_BOUND).await;
+    await_repairs(cluster).await;
     Ok(key)
 }
 
@@ -173,8 +183,7 @@ impl Consumers<'_> {
         let pending = self.pending_at(0).await?;
         let mut client = RoutedClient::connect(cluster, 0, "local").await?;
         while !self.read(&mut client, "last", "50").await?.is_empty() {}
-        // A member that lags gets the last deliveries late.
-        cluster.converge(CONVERGENCE_BOUND).await;
+        await_repairs(cluster).await;
         let stored = self.stored().await?;
         let History { added, deliveries, acknowledgements, .. } = &*self.history.borrow();
         let owed = if self.may_lose_writes() { &stored } else { added };
