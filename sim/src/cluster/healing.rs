@@ -148,8 +148,10 @@ impl Cluster {
         let engine = self.engine(node)?;
         let (ready, status) = (engine.check_ready(), engine.status());
         let needs_majority = status.routing.as_ref().is_some_and(|routing| routing.needs_majority);
+        // This node could not be ready then, even if it stopped waiting for the missing members.
+        let lacks_majority = needs_majority && engine.check_majority().is_err();
         let has_joined = |ready: &Result<(), NotReady>| {
-            ready.is_ok() || needs_majority && matches!(ready, Err(NotReady::NoMajority))
+            ready.is_ok() || lacks_majority && matches!(ready, Err(NotReady::NoMajority))
         };
         // A new name waits for the missing members, as long as another node on its side has joined.
         let is_covered = matches!(ready, Err(NotReady::MembersDown { .. }))

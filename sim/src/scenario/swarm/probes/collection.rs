@@ -42,8 +42,6 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
             .within("a member that returns learns of deletes", RETURN_BOUND, || stage.survivor(&deleted))
             .await?;
         stage.await_removal(RETURN_BOUND + REMOVAL_BOUND).await?;
-        // It may have been removed from the members, and must then copy its slots again.
-        stage.within("a member that returns catches up", RETURN_BOUND, || stage.unsettled()).await?;
     } else {
         let (watch, key) = (stage.cluster.watch(deleter), deleted[1].key.as_bytes());
         let is_kept =
@@ -59,9 +57,24 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         }
         stage.await_removal(REMOVAL_BOUND.saturating_sub(began.elapsed())).await?;
     }
-    stage.within("collection removes no live value", Duration::ZERO, || stage.undelivered(&kept)).await?;
-    stage.within("deleted keys stay deleted", Duration::ZERO, || stage.survivor(&deleted)).await?;
-    if is_away { Ok(()) } else { stage.check_undisturbed(&meter) }
+    if !is_away {
+        check_values(stage, &kept, &deleted, &[]).await?;
+        return stage.check_undisturbed(&meter);
+    }
+    // The member may have been removed and admitted again. A node reads from other owners while it copies slots.
+    let copying = Vec::from_iter(stage.engines().filter_map(|(node, engine)| {
+        let slots = engine.status().slots;
+        (slots.served < slots.held).then_some(node)
+    }));
+    check_values(stage, &kept, &deleted, &copying).await?;
+    stage.within("a member that returns catches up", RETURN_BOUND, || stage.unsettled()).await?;
+    check_values(stage, &kept, &deleted, &[]).await
+}
+
+async fn check_values(stage: &Stage, kept: &[Written], deleted: &[Written], copying: &[usize]) -> Checked {
+    let undelivered = || stage.undelivered_except_to(copying, kept);
+    stage.within("collection removes no live value", Duration::ZERO, undelivered).await?;
+    stage.within("deleted keys stay deleted", Duration::ZERO, || stage.survivor(deleted)).await
 }
 
 /// Checks that the records written at `began` wait for the member that is `away`, but not for ever.

@@ -133,10 +133,12 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
     const WARM_UP_READS: usize = 70;
     let [writer, silent] = stage.pick();
     let keys: Vec<String> = (0..3).map(|_| stage.key_of("owed", &[silent])).collect::<Result<_, _>>()?;
-    // An answer is late by the owner's usual delay, which is twice as long after a probe that invalidated.
-    let all = stage.cache(writer)?.with(Consistency::All);
-    for _ in 0..WARM_UP_READS {
-        all.get_many(&keys[1..]).await?;
+    // A read asks another owner after three times the usual delay, and the bound below assumes one round trip for that.
+    if stage.has_slowed_reads {
+        let all = stage.cache(writer)?.with(Consistency::All);
+        for _ in 0..WARM_UP_READS {
+            all.get_many(&keys[1..]).await?;
+        }
     }
     let (meter, began) = (stage.cluster.meter(), Instant::now());
     stage.cluster.stall(silent);

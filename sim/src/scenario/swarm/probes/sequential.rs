@@ -71,6 +71,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     };
     // A node sends a peer the invalidations that it lacks before it answers that peer, which takes a round trip.
     let trips = if model.invalidates { 2 } else { 1 };
+    stage.has_slowed_reads |= model.invalidates;
     // Quorums overlap, so they need no time for replication between two operations.
     let needs_pauses = stage.rng.random();
     let weakest = if needs_pauses { Consistency::One } else { Consistency::Quorum };

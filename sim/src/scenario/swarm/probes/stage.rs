@@ -39,6 +39,8 @@ pub(super) struct Stage {
     pub(super) has_had_faults: bool,
     /// Whether an earlier probe has sent routed commands.
     pub(super) has_routed: bool,
+    /// Whether an earlier probe has read between invalidations, which doubles an owner's usual delay.
+    pub(super) has_slowed_reads: bool,
     names: u64,
 }
 
@@ -106,7 +108,15 @@ impl Stage {
         for node in 0..cluster.len() {
             cluster.limit_memory(node, MemoryLimit { bytes: setup.memory_bytes, policy: setup.policy });
         }
-        Self { cluster, rng, setup, has_had_faults: false, has_routed: false, names: 0 }
+        Self {
+            cluster,
+            rng,
+            setup,
+            has_had_faults: false,
+            has_routed: false,
+            has_slowed_reads: false,
+            names: 0,
+        }
     }
 
     pub(super) async fn found(&self) -> Checked {
@@ -273,9 +283,13 @@ impl Stage {
 
     /// Describes a value that one of its owners lacks, although no node has evicted it.
     pub(super) fn undelivered(&self, written: &[Written]) -> Option<String> {
+        self.undelivered_except_to(&[], written)
+    }
+
+    pub(super) fn undelivered_except_to(&self, excused: &[usize], written: &[Written]) -> Option<String> {
         written.iter().filter(|one| !self.was_evicted(&one.key)).find_map(|Written { key, value }| {
-            let lacking =
-                self.owners(key).into_iter().find(|node| self.stored(*node, key).as_ref() != Some(value));
+            let mut owners = self.owners(key).into_iter().filter(|node| !excused.contains(node));
+            let lacking = owners.find(|node| self.stored(*node, key).as_ref() != Some(value));
             lacking.map(|node| format!("{} lacks {key}", node_name(node)))
         })
     }
