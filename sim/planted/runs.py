@@ -73,4 +73,4 @@ def run(command: list[str], variables: dict[str, str], cpu_s_limit: float, cwd: 
 
 
 def simulate(simulator: Path, scenario: str, seed: int, variables: dict[str, str], cpu_s_limit: float) -> Run:
-    return run([str(simulator), "run", scenario, f"--seed={seed}", "--wall-budget-s=86400"], variables, cpu_s_limit)
+    return run([str(simulator), "run", scenario, f"--seed={seed}", "--fail-fast", "--wall-budget-s=86400"], variables, cpu_s_limit)

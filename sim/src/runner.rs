@@ -88,6 +88,7 @@ pub struct World {
     network: Network,
     trace: Trace,
     notes: Arc<Mutex<Notes>>,
+    violated: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -101,7 +102,7 @@ impl World {
     fn new(seed: u64, ownership: Ownership, trace: Trace) -> Self {
         let network = Network::start(seed::stream(seed, "network"), trace.clone());
         let (excerpt, started, notes) = (Excerpt::default(), Instant::now(), Arc::default());
-        Self { seed, ownership, excerpt, started, network, trace, notes }
+        Self { seed, ownership, excerpt, started, network, trace, notes, violated: Arc::default() }
     }
 
     /// Returns the seed of the run.
@@ -168,6 +169,12 @@ impl World {
         let violation = Violation { rule: rule.to_owned(), at_ms: self.trace.elapsed_ms(), detail };
         self.trace.note(format_args!("VIOLATION {violation}"));
         self.notes.lock().push(violation);
+        self.violated.notify_one();
+    }
+
+    /// Waits until a violation has been reported. Only one task may wait.
+    pub(crate) async fn violated(&self) {
+        self.violated.notified().await;
     }
 }
 

@@ -89,6 +89,14 @@ pub(super) fn run(
     Ok(ExitCode::from(VIOLATED))
 }
 
+pub(super) fn run_to_violation(scenario: &Scenario, arguments: &RunArguments) -> Result<ExitCode, RunError> {
+    let (nodes, excerpt) = (nodes(scenario, &arguments.common), arguments.excerpt.clone());
+    let report = scenario.run_to_violation(nodes, settings(arguments), excerpt)?;
+    let Some(violation) = report.violations.first() else { return Ok(ExitCode::SUCCESS) };
+    complain!("violation: {violation}");
+    Ok(ExitCode::from(VIOLATED))
+}
+
 pub(super) fn explain_seed(
     scenario: &'static Scenario,
     arguments: &ExplainArguments,

@@ -39,7 +39,13 @@ enum Command {
         json: bool,
     },
     /// Runs one seed of a scenario file or a built-in scenario.
-    Run(RunArguments),
+    Run {
+        #[command(flatten)]
+        arguments: RunArguments,
+        /// End the run of a built-in scenario at its first violation, and print only that.
+        #[arg(long, conflicts_with = "json")]
+        fail_fast: bool,
+    },
     /// Runs a range of seeds and reports every seed that misses an expectation or violates an invariant.
     Sweep(SweepArguments),
     /// Runs two scenario files on the same seeds, and shows their figures side by side.
@@ -156,7 +162,11 @@ impl Arguments {
                 built_in::list(json);
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Run(arguments) => run(&arguments, None),
+            Command::Run { arguments, fail_fast: false } => run(&arguments, None),
+            Command::Run { arguments, fail_fast: true } => match arguments.common.scenario {
+                Target::BuiltIn(scenario) => built_in::run_to_violation(scenario, &arguments),
+                Target::File(_) => refuse("--fail-fast needs a built-in scenario"),
+            },
             Command::Replay(arguments) => run(&arguments.run, arguments.expect_hash.as_deref()),
             Command::Explain(arguments) => match arguments.run.common.scenario {
                 Target::BuiltIn(scenario) => built_in::explain_seed(scenario, &arguments),

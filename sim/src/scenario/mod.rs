@@ -197,6 +197,7 @@ pub fn all() -> &'static [Scenario] {
         presets::LARGE,
         deletes::SCENARIO,
         removal::LEFT_BEHIND,
+        removal::ABSENT_OWNER,
         removal::NEVER_BACK,
         removal::PREVIOUS_LIFE,
         removal::FULL_OF_TOMBSTONES,
@@ -346,6 +347,28 @@ impl Scenario {
         })?;
         let story = trace.get().map(Trace::story).unwrap_or_default();
         Ok(Report::new(self.name, nodes, (seed, ownership, excerpt), outcome, story))
+    }
+
+    /// Like [`run_excerpt`](Self::run_excerpt), but ends the run at its first violation.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub fn run_to_violation(
+        &self,
+        nodes: usize,
+        settings: Settings,
+        excerpt: Excerpt,
+    ) -> Result<Report, RunError> {
+        let (described, script) = ((settings.seed, settings.ownership, excerpt.clone()), self.script);
+        let outcome = run(settings, move |world| async move {
+            // A random order of the branches would change the run.
+            tokio::select! {
+                biased;
+                () = world.violated() => Figures::default(),
+                figures = script(world.clone().with_excerpt(excerpt), nodes) => figures,
+            }
+        })?;
+        Ok(Report::new(self.name, nodes, described, outcome, Vec::new()))
     }
 }
 

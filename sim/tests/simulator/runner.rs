@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use rumour_sim::excerpt::Excerpt;
 use rumour_sim::runner::{Outcome, RunError, Settings, World, run};
+use rumour_sim::scenario::{Figures, Scenario, Script};
 use tokio::time::sleep;
 
 fn rules<T>(outcome: &Outcome<T>) -> Vec<&str> {
@@ -34,6 +36,26 @@ fn a_panic_of_a_task_ends_the_run_and_is_a_violation() {
     let outcome = run(Settings::new(1), script).unwrap();
     assert!(outcome.output.is_none());
     assert!(outcome.violations[0].detail.contains("a task fell"), "{:?}", outcome.violations);
+}
+
+#[test]
+fn a_run_can_end_at_its_first_violation() {
+    fn script(world: World, _: usize) -> Script {
+        Box::pin(async move {
+            for rule in ["first", "second"] {
+                world.violation(rule, "");
+                sleep(Duration::from_secs(1)).await;
+            }
+            Figures::default()
+        })
+    }
+    let scenario =
+        Scenario { name: "test", summary: "", nodes_default: 0, nodes_min: 0, evidence: &[], script };
+    assert_eq!(scenario.run(0, Settings::new(1)).unwrap().violations.len(), 2);
+    assert_eq!(
+        scenario.run_to_violation(0, Settings::new(1), Excerpt::default()).unwrap().violations.len(),
+        1
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! only by what clients were told.
 
 mod absence;
+mod absent_owner;
 mod churn;
 mod keys;
 mod replacement;
@@ -18,6 +19,7 @@ use crate::workload::routed::RoutedClient;
 use crate::workload::{Failed, Reply};
 
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
+pub(super) use absent_owner::SCENARIO as ABSENT_OWNER;
 pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;

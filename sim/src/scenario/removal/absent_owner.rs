@@ -1,0 +1,210 @@
+//! One owner is away while keys are deleted and their tombstones go. Each episode provokes one rule on a new cluster,
+//! whatever the seed.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rumour::internals::SetOptions;
+use rumour::{Consistency, Tuning};
+
+use super::{call, end};
+use crate::check::SEQUENTIAL_MARK;
+use crate::cluster::{Cluster, Cut, REMOVAL_BOUND, Writers, node_name};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::scenario::common::{all_settled, eventually, pass, require, start_settled};
+use crate::scenario::evidence::FORCED_TOMBSTONE;
+use crate::scenario::{Figures, Scenario, Script};
+use crate::workload::Reply;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "absent-owner",
+    summary: "tombstones go without an owner, after relayed writes, an overflow or a move of slots: no key returns",
+    nodes_default: NODES,
+    nodes_min: NODES,
+    evidence: &[FORCED_TOMBSTONE],
+    script: |world, _| -> Script { Box::pin(script(world)) },
+};
+
+const NODES: usize = 4;
+const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
+/// The number of keys that are written and deleted together. They exceed the limit of tombstones.
+const GROUP_KEYS: usize = 4;
+const TOMBSTONES_LIMIT: usize = 1;
+const OUTBOX_KEYS_LIMIT: usize = 20;
+/// Enough time for the owners to ask a writer how far it has delivered its writes.
+const PAUSE: Duration = Duration::from_secs(3);
+/// Maximum time until the nodes have found that a member is unreachable, and have synced without it.
+const DETECTION: Duration = Duration::from_secs(30);
+/// Maximum time until a node that returns is a member again, and has synced with its peers.
+const RETURN_BOUND: Duration = Duration::from_secs(90);
+const NEVER: Duration = Duration::from_secs(3_600);
+
+/// A cluster, and the role of each node for the keys of [`group`].
+struct Episode {
+    cluster: Cluster,
+    away: usize,
+    deleter: usize,
+    third_owner: usize,
+    non_owner: usize,
+}
+
+async fn script(world: World) -> Figures {
+    let world = world.with_replicas(OWNERS);
+    for overflows in [false, true] {
+        let Some(episode) = Episode::start(&world, NEVER).await else { continue };
+        if overflows {
+            episode.leave_gap().await
+        } else {
+            episode.relay_writes().await
+        }
+        episode.cluster.end().await;
+    }
+    let Some(episode) = Episode::start(&world, PAUSE).await else { return Figures::default() };
+    episode.move_slots().await;
+    end(&episode.cluster, 0).await
+}
+
+/// Returns the keys of some groups, each followed by `suffix`. All keys are in one slot.
+fn group(names: &[&str], suffix: &str) -> String {
+    let keys = names.iter().flat_map(|name| {
+        (0..GROUP_KEYS).map(move |number| format!("{SEQUENTIAL_MARK}{{slot}}{name}-{number}{suffix}"))
+    });
+    Vec::from_iter(keys).join(" ")
+}
+
+impl Episode {
+    /// Returns `None` if the number of owners was overridden.
+    async fn start(world: &World, rebalance_after: Duration) -> Option<Self> {
+        let tuning = Tuning {
+            rebalance_after,
+            sync_interval: Duration::from_secs(5),
+            tombstones_limit: TOMBSTONES_LIMIT,
+            outbox_keys_limit: OUTBOX_KEYS_LIMIT,
+            ..Tuning::default()
+        };
+        let cluster = Cluster::new(world.clone(), NODES, tuning, Writers::Anyone);
+        (cluster.owners() == NODES - 1).then_some(())?;
+        start_settled(&cluster).await;
+        pass(&cluster, PAUSE).await;
+        let mut nodes: [usize; NODES] = std::array::from_fn(|node| node);
+        nodes.sort_by_key(|node| cluster.engine(*node).is_some_and(|engine| engine.holds(b"{slot}")));
+        let [non_owner, away, deleter, third_owner] = nodes;
+        Some(Self { cluster, away, deleter, third_owner, non_owner })
+    }
+
+    /// An owner loses its links to the other owners one at a time, and writes in between.
+    async fn relay_writes(&self) {
+        let Self { ref cluster, away, deleter, third_owner, non_owner } = *self;
+        // Quorum reads at the non-owner therefore prefer the owner that is away.
+        self.slow_down(20);
+        self.write(away, Consistency::All, "known").await;
+        pass(cluster, PAUSE).await;
+        // Only the deleter can tell the third owner that these writes count as merged.
+        cluster.cut(Cut::BothWays, &[away], &[third_owner]);
+        self.write(away, Consistency::Quorum, "relayed").await;
+        pass(cluster, PAUSE).await;
+        // Nobody learns that of these writes, so their tombstones must stay.
+        self.write(away, Consistency::Quorum, "last").await;
+        cluster.cut(Cut::BothWays, &[away], &[deleter]);
+        let groups = ["known", "relayed", "last"];
+        self.delete(deleter, &groups).await;
+        self.await_removal(&[deleter, third_owner], GROUP_KEYS).await;
+        let shown = self.shown(non_owner, Consistency::Quorum, &groups).await;
+        let rule = "a quorum read does not count an owner that was left behind";
+        require(cluster, shown.is_none(), rule, || shown.unwrap_or_default());
+        self.reunite(&groups).await;
+    }
+
+    /// A writer's queues overflow just after it has written some keys, which leaves a gap in every owner's merged
+    /// writes. It writes those keys again while an owner is away.
+    async fn leave_gap(&self) {
+        let Self { ref cluster, away, deleter, third_owner, non_owner } = *self;
+        // The writer's report then arrives before sync has repaired the overflow.
+        self.slow_down(300);
+        self.write(deleter, Consistency::All, "known").await;
+        pass(cluster, PAUSE).await;
+        let Some(engine) = cluster.engine(non_owner) else { return };
+        let fillers = (0..10 * OUTBOX_KEYS_LIMIT).map(|number| format!("{SEQUENTIAL_MARK}filler-{number}"));
+        for key in group(&["twice"], "").split(' ').map(str::to_owned).chain(fillers) {
+            let set = engine.set(key.as_bytes(), "first".into(), SetOptions::default());
+            require(cluster, set.is_ok(), "a healthy node accepts writes", || format!("{key}: {set:?}"));
+        }
+        pass(cluster, PAUSE).await;
+        self.write(non_owner, Consistency::All, "after-gap").await;
+        pass(cluster, PAUSE).await;
+        cluster.isolate(away);
+        self.write(non_owner, Consistency::Quorum, "twice").await;
+        let groups = ["known", "twice"];
+        self.delete(deleter, &groups).await;
+        self.await_removal(&[deleter, third_owner], GROUP_KEYS).await;
+        self.reunite(&groups).await;
+    }
+
+    /// An isolated owner deletes keys and removes their tombstones, while the other members take over its slots.
+    async fn move_slots(&self) {
+        let Self { ref cluster, away, deleter, third_owner, non_owner } = *self;
+        self.write(deleter, Consistency::All, "known").await;
+        pass(cluster, PAUSE).await;
+        cluster.isolate(away);
+        self.delete(away, &["known"]).await;
+        self.await_removal(&[away], 0).await;
+        all_settled(cluster, &[deleter, third_owner, non_owner]).await;
+        self.reunite(&["known"]).await;
+    }
+
+    fn slow_down(&self, latency_ms: u64) {
+        let faults = LinkFaults { latency_ms, ..LinkFaults::NONE };
+        self.cluster.slow_down(self.third_owner, self.non_owner, Some(faults));
+    }
+
+    async fn write(&self, node: usize, level: Consistency, name: &str) {
+        self.expect(node, level, &format!("MSET {}", group(&[name], " value")), Reply::Status).await;
+    }
+
+    async fn delete(&self, node: usize, groups: &[&str]) {
+        let deleted = Reply::Integer((groups.len() * GROUP_KEYS) as i64);
+        self.expect(node, Consistency::One, &format!("DEL {}", group(groups, "")), deleted).await;
+    }
+
+    async fn expect(&self, node: usize, level: Consistency, command: &str, expected: Reply) {
+        let reply = call(&self.cluster, node, level, command).await;
+        require(&self.cluster, reply == Ok(expected), "a command succeeds if enough owners answer", || {
+            format!("{command} at {}: {reply:?}", node_name(node))
+        });
+    }
+
+    /// Waits until `nodes` have no more tombstones than their limit, besides the `kept` ones that must stay.
+    async fn await_removal(&self, nodes: &[usize], kept: usize) {
+        // The deletes must first have arrived.
+        pass(&self.cluster, PAUSE).await;
+        let crowded = |node: &usize| {
+            let status = self.cluster.engine(*node)?.status();
+            (status.tombstones > (kept + TOMBSTONES_LIMIT) as u64).then(|| {
+                format!("{} has {} tombstones: {:?}", node_name(*node), status.tombstones, status.collection)
+            })
+        };
+        let rule = "a tombstone goes once a connected owner has merged the writes that it removed";
+        eventually(&self.cluster, rule, DETECTION + REMOVAL_BOUND, async || nodes.iter().find_map(crowded))
+            .await;
+    }
+
+    /// Describes the reply of a node, unless it shows none of the keys.
+    async fn shown(&self, node: usize, level: Consistency, groups: &[&str]) -> Option<String> {
+        let reply = call(&self.cluster, node, level, &format!("EXISTS {}", group(groups, ""))).await;
+        (reply != Ok(Reply::Integer(0))).then(|| format!("EXISTS at {}: {reply:?}", node_name(node)))
+    }
+
+    async fn reunite(&self, deleted: &[&str]) {
+        self.cluster.heal();
+        let shown = || async move {
+            for node in 0..NODES {
+                if let Some(shown) = self.shown(node, Consistency::One, deleted).await {
+                    return Some(shown);
+                }
+            }
+            None
+        };
+        eventually(&self.cluster, "a member that returns revives no deleted key", RETURN_BOUND, shown).await;
+    }
+}
