@@ -113,12 +113,12 @@ impl PubSubService {
     }
 
     async fn run(self: Arc<Self>) {
-        let (replica, mut next_review) = (&self.peers.replica, Instant::now());
+        let (replica, mut next_review, mut relayed_since) = (&self.peers.replica, Instant::now(), None);
         loop {
             self.submit_signals();
             if Instant::now() >= next_review {
                 self.review_kept(Instant::now());
-                self.check_relay();
+                self.check_relay(&mut relayed_since);
                 next_review = Instant::now() + REVIEW_INTERVAL;
             }
             let end = Some(self.log.lock()).filter(|log| !log.is_idle()).map(|log| log.end());

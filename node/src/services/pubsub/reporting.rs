@@ -19,6 +19,8 @@ use crate::services::routing::Primary;
 const REPORT_PATIENCE: Duration = Duration::from_secs(2);
 /// The time within which a crashed member is disconnected, and a key has a primary again.
 const FAILOVER_PATIENCE: Duration = Duration::from_secs(30);
+/// The time within which all members notice a crash. Until then, the first to notice it finds a relay to the primary.
+const RELAY_PATIENCE: Duration = Duration::from_secs(5);
 
 impl PubSubService {
     /// Publishes the expiries that the store has signalled, or keeps them for later.
@@ -140,8 +142,11 @@ impl PubSubService {
     }
 
     /// Disconnects the subscribers of expiries if this node gets neither the primary's writes nor its reports.
-    pub(super) fn check_relay(&self) {
-        if self.reports_expiries() && self.routing.has_one_primary() && self.routing.needs_relay(0) {
+    /// `relayed_since` holds the time since which that has been so.
+    pub(super) fn check_relay(&self, relayed_since: &mut Option<Instant>) {
+        if !(self.reports_expiries() && self.routing.has_one_primary() && self.routing.needs_relay(0)) {
+            *relayed_since = None;
+        } else if relayed_since.get_or_insert_with(Instant::now).elapsed() >= RELAY_PATIENCE {
             self.subscribers.disconnect_notified();
         }
     }

@@ -11,7 +11,7 @@ use super::messages::{Received, receive_during};
 use super::turns::restart;
 use super::{LAGGING, SECOND, key_named, with_links};
 use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
+use crate::cluster::{Cluster, Cut, node_name};
 use crate::scenario::common::require;
 use crate::workload::routed::{RoutedClient, call_once};
 use crate::workload::{Failed, Reply};
@@ -29,6 +29,9 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
         check_late_renewal(cluster).await?;
         check_crashed_writer(cluster).await?;
         check_crashed_primary(cluster).await?;
+        if cluster.owners() == cluster.len() {
+            check_relay(cluster).await?;
+        }
     }
     Ok(())
 }
@@ -113,6 +116,33 @@ async fn check_crashed_primary(cluster: &Cluster) -> Result<(), Failed> {
         Ok(())
     };
     check_crash(cluster, primary_of(cluster, &keys[0])?, &keys, write).await
+}
+
+/// Breaks the link between the primary of all keys and one node. If the primary crashes soon after, that node merely
+/// notices the crash first.
+async fn check_relay(cluster: &Cluster) -> Result<(), Failed> {
+    let (primary, node) = (0, cluster.len() - 1);
+    for crashes in [true, false] {
+        let work = async {
+            cluster.cut(Cut::BothWays, &[primary], &[node]);
+            sleep(Duration::from_millis(1_500)).await;
+            if crashes {
+                cluster.crash(primary);
+            }
+            sleep(3 * REPORT_BOUND).await;
+            Ok(())
+        };
+        for received in receive_during(cluster, &[node], CHANNEL, work).await? {
+            let rule = "only a lasting relay disconnects subscribers of expiries";
+            require(cluster, received.is_disconnected != crashes, rule, || format!("{received:?}"));
+        }
+        cluster.heal();
+        if crashes {
+            restart(cluster, primary).await;
+        }
+    }
+    await_one_primary(cluster).await;
+    Ok(())
 }
 
 /// Crashes `victim` after `write`, and checks that the subscribers of the other nodes learn of all `keys`.
