@@ -100,6 +100,18 @@ pub(crate) fn is_written_only_by(entry: &Entry, actor: ActorId) -> bool {
     entry.writers().skip(1).all(|writer| writer == actor)
 }
 
+/// Returns the time at which to merge two entries. A write that follows an expiry starts a new life, even if this
+/// node's clock has not reached the expiry.
+#[inline]
+pub(super) fn life_ms(held: &Entry, incoming: &Entry, now_ms: u64) -> u64 {
+    let has_expiry = held.expiry().at_ms.or(incoming.expiry().at_ms).is_some();
+    if has_expiry && held.contents().or(incoming.contents()).is_some() {
+        now_ms.max(held.newest().max(incoming.newest()).time.millis())
+    } else {
+        now_ms
+    }
+}
+
 impl Store {
     /// Merges an entry that came from a peer, in place.
     ///
@@ -339,13 +351,14 @@ impl Store {
         wanted: impl Fn(&Entry) -> bool,
     ) {
         let (_, hash, key) = at;
-        let Some(mut entry) = self.pins.with(hash, |pin| pin.unproven.take()).flatten().filter(wanted) else {
-            return;
-        };
-        entry.expire(now_ms);
-        self.hide_incoming(key, &mut entry, true);
-        if entry.stamp() >= shard.flushed() || database_of(key) != 0 {
-            self.merge(shard, at, (entry, ANY_WRITER), now_ms, Checks::default(), |_, _| false);
+        let unproven = self.pins.with(hash, |pin| pin.unproven.take()).flatten();
+        let Some(unproven) = unproven.map(|it| *it).filter(|it| wanted(&it.merged)) else { return };
+        for mut entry in unproven.ended.into_iter().chain([unproven.merged]) {
+            entry.expire(now_ms);
+            self.hide_incoming(key, &mut entry, true);
+            if entry.stamp() >= shard.flushed() || database_of(key) != 0 {
+                self.merge(shard, at, (entry, ANY_WRITER), now_ms, Checks::default(), |_, _| false);
+            }
         }
     }
 
@@ -369,16 +382,7 @@ impl Store {
         slot.change = Some((writer, self.floor_time()));
         slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
-            // A write that follows an expiry starts a new life, even if this node's clock has not reached the expiry.
-            let life_ms = match present {
-                Some(held)
-                    if held.expiry().at_ms.or(incoming.expiry().at_ms).is_some()
-                        && held.contents().or(incoming.contents()).is_some() =>
-                {
-                    now_ms.max(held.newest().max(incoming.newest()).time.millis())
-                }
-                _ => now_ms,
-            };
+            let life_ms = present.as_ref().map_or(now_ms, |held| life_ms(held, &incoming, now_ms));
             let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(life_ms);
             // A delta does not show whether its expiry has ended a life that began before the one held here.
             let brings_past_expiry = |entry: &Entry| {

@@ -9,3 +9,4 @@ pub(super) mod last_writes;
 pub(super) mod pins;
 pub(super) mod purge;
 pub(super) mod recent_evictions;
+mod unproven;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Entry, Hlc};
 
+use super::unproven::Unproven;
 use crate::store::Store;
 
 /// The capacity that the table keeps after a request with many keys.
@@ -29,8 +30,8 @@ pub(in crate::store) struct Pins {
 pub(in crate::store) struct Pin {
     hash: u64,
     users: usize,
-    /// The merge of all copies and deltas that have arrived and may be stale or incomplete. No client sees it.
-    pub(in crate::store) unproven: Option<Entry>,
+    /// Boxed, because most pins never have one.
+    pub(in crate::store) unproven: Option<Box<Unproven>>,
     /// The local time at which the owners were asked and none had the key. A write may then recreate the key
     /// from empty.
     pub(in crate::store) absent_since: Option<Hlc>,
@@ -96,17 +97,10 @@ impl Pin {
         self.removed.push(version);
     }
 
-    pub(in crate::store) fn keep(&mut self, mut incoming: Entry, now_ms: u64) {
+    pub(in crate::store) fn keep(&mut self, incoming: Entry, now_ms: u64) {
         self.removed.retain(|version| incoming.is_delta() || *version != incoming.version());
-        let Some(kept) = &mut self.unproven else {
-            self.unproven = Some(incoming);
-            return;
-        };
-        // A delta of a later epoch would look complete if it were merged into a complete state.
-        if kept.stamp() < incoming.stamp() {
-            std::mem::swap(kept, &mut incoming);
-        }
-        let _ = kept.receive(&incoming, now_ms);
+        let before = self.unproven.take().map(|before| *before);
+        self.unproven = Some(Box::new(Unproven::with(before, incoming, now_ms)));
     }
 }
 

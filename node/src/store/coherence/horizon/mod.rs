@@ -174,7 +174,7 @@ impl Store {
                 }
                 doubts.extend(self.doubts(&shard, slot, hash));
                 let kept = |entry: &Entry| (entry.is_delta(), entry.stamp().time);
-                match self.pins.with(hash, |pin| pin.unproven.as_ref().map(kept)).flatten() {
+                match self.pins.with(hash, |pin| pin.unproven.as_ref().map(|it| kept(&it.merged))).flatten() {
                     // Only a delta has arrived. Its writer holds the rest of the key, or did a moment ago.
                     Some((true, _)) => return Verdict::Stale,
                     kept => kept.map(|(_, epoch)| epoch),
