@@ -25,6 +25,8 @@ const SETTLE_MIN: Duration = NEW_OWNER_GRACE.saturating_add(Duration::from_secs(
 /// An overloaded cluster always has a repair to do.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// The pause after the timeout. A round starts sync sessions, which must not add much to an overload.
+const LATE_ROUND_PAUSE: Duration = Duration::from_secs(10);
 /// A single round could miss a purge that is paid between two of its answers.
 const CALM_ROUNDS: u32 = 2;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +41,45 @@ impl Rpc for Settle {
     type Reply = bool;
 }
 
+/// The result of asking all connected peers once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Round {
+    Alone,
+    Busy,
+    /// No repair is known, but a peer has not answered.
+    Unanswered,
+    Calm,
+}
+
+/// Runs rounds until the repairs have ended. Calls `become_ready` then, or at the timeout.
+async fn settle<F: Future<Output = Round>>(round: impl Fn() -> F, become_ready: impl FnOnce()) {
+    let in_time = async {
+        let (began, mut calm_rounds) = (Instant::now(), 0);
+        while calm_rounds < CALM_ROUNDS || began.elapsed() < SETTLE_MIN {
+            calm_rounds = match round().await {
+                Round::Alone => return,
+                Round::Busy => 0,
+                // A peer that does not answer may be down, which must not block a restart.
+                Round::Unanswered | Round::Calm => calm_rounds + 1,
+            };
+            sleep(ROUND_PAUSE).await;
+        }
+    };
+    if timeout(SETTLE_TIMEOUT, in_time).await.is_ok() {
+        return become_ready();
+    }
+    tracing::warn!(
+        "ready before all repairs have ended: stopping another node now may lose keys that only it holds"
+    );
+    become_ready();
+    let mut calm_rounds = 0;
+    while calm_rounds < CALM_ROUNDS {
+        sleep(if calm_rounds == 0 { LATE_ROUND_PAUSE } else { ROUND_PAUSE }).await;
+        calm_rounds = if round().await == Round::Calm { calm_rounds + 1 } else { 0 };
+    }
+    tracing::info!("the remaining repairs have ended: another node may be stopped");
+}
+
 impl Runtime {
     /// Withholds readiness until this node has settled with its peers, if any node has evicted.
     pub(super) fn begin_settling(self: &Arc<Self>) {
@@ -48,36 +89,35 @@ impl Runtime {
         self.replica.is_settling.store(true, SeqCst);
         let runtime = self.clone();
         self.peers.spawn(async move {
-            if timeout(SETTLE_TIMEOUT, runtime.settle()).await.is_err() {
-                tracing::warn!(
-                    "ready before all repairs have ended: stopping another node now may lose keys that only it holds"
-                );
-            }
-            runtime.replica.is_settling.store(false, SeqCst);
-            runtime.peers.trace_progress(format_args!("has settled"));
+            let become_ready = || {
+                runtime.replica.is_settling.store(false, SeqCst);
+                runtime.peers.trace_progress(format_args!("has settled"));
+            };
+            settle(|| runtime.settle_round(), become_ready).await;
         });
     }
 
-    async fn settle(self: &Arc<Self>) {
-        let (began, mut calm_rounds) = (Instant::now(), 0);
-        while calm_rounds < CALM_ROUNDS || began.elapsed() < SETTLE_MIN {
-            let (peers, mut asked) = (self.peers.track_owners(), Vec::new());
-            if peers.is_empty() {
-                return;
+    async fn settle_round(self: &Arc<Self>) -> Round {
+        let (peers, mut asked) = (self.peers.track_owners(), Vec::new());
+        if peers.is_empty() {
+            return Round::Alone;
+        }
+        for peer in &peers {
+            if Settle::is_supported_by(peer) {
+                asked.push(Settle.send(peer, REQUEST_TIMEOUT));
             }
-            for peer in &peers {
-                if Settle::is_supported_by(peer) {
-                    asked.push(Settle.send(peer, REQUEST_TIMEOUT));
-                }
-            }
-            // A peer that does not answer may be down, which must not block a restart.
-            let mut is_calm = join_all(asked).await.into_iter().all(|reply| reply.unwrap_or(true));
-            for peer in &peers {
-                is_calm &= !self.sync_if_due(peer.info());
-            }
-            is_calm &= !(self.replica.store.is_far_from_full() && self.jobs.is_running(Job::RecallMissed));
-            calm_rounds = if is_calm { calm_rounds + 1 } else { 0 };
-            sleep(ROUND_PAUSE).await;
+        }
+        let replies = join_all(asked).await;
+        let mut is_busy = replies.iter().any(|reply| matches!(reply, Ok(false)));
+        for peer in &peers {
+            is_busy |= self.sync_if_due(peer.info());
+        }
+        if is_busy || self.replica.store.is_far_from_full() && self.jobs.is_running(Job::RecallMissed) {
+            Round::Busy
+        } else if replies.iter().any(Result::is_err) {
+            Round::Unanswered
+        } else {
+            Round::Calm
         }
     }
 
@@ -100,5 +140,37 @@ impl Serve<Settle> for Runtime {
         // The copies of an owner that has not caught up would be doubted during the next restart.
         let has_caught_up = self.replica.cluster.lock().has_caught_up();
         Ok(!self.sync_if_due(from) && has_caught_up)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    /// Returns the seconds until readiness and until the end, if repairs take `seconds`. After the timeout,
+    /// their rounds end with `late`.
+    async fn seconds_to_settle(late: Round, seconds: u64) -> (Option<u64>, u64) {
+        let (began, ready_at) = (Instant::now(), Cell::new(None));
+        let now = || began.elapsed().as_secs();
+        let round = || {
+            ready(match now() {
+                now if now >= seconds => Round::Calm,
+                now if now < SETTLE_TIMEOUT.as_secs() => Round::Busy,
+                _ => late,
+            })
+        };
+        settle(round, || ready_at.set(Some(now()))).await;
+        (ready_at.get(), now())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_of_repairs_is_awaited_after_the_timeout() {
+        assert_eq!(seconds_to_settle(Round::Busy, 20).await, (Some(20), 20));
+        for late in [Round::Busy, Round::Unanswered, Round::Alone] {
+            assert_eq!(seconds_to_settle(late, 95).await, (Some(30), 100), "{late:?}");
+        }
     }
 }
