@@ -44,9 +44,10 @@ use crate::error::CacheError;
 /// [`CacheError::PrimaryLost`] and [`CacheError::Unconfirmed`]. A pop may then have lost its element.
 ///
 /// # Cancellation
-/// No change is cancel-safe. If its future is dropped, the change may still be made, and **the element of a pop is
-/// then lost**. Pass a timeout to [`pop_front_timeout`](Self::pop_front_timeout) instead of racing it against a
-/// timer, or use [`move_to`](Self::move_to), which keeps the element in another list.
+/// If the future of a change is dropped, the change may still be made. The element of such a pop is pushed back in
+/// the background, so later calls can overtake it, and a list that was emptied or deleted returns without an expiry.
+/// **The element is lost if this node stops first, or if the push fails.** To avoid both, pass a timeout to
+/// [`pop_front_timeout`](Self::pop_front_timeout), or use [`move_to`](Self::move_to).
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct List<'a> {
@@ -225,13 +226,13 @@ impl<'a> List<'a> {
         };
         let mut operation = ListOperation { key: self.key.clone(), change, is_blocking: false, waiter: None };
         if timeout.is_zero() {
-            return Ok(engine.change_list(&operation).await?.element);
+            return engine.take_element(&operation).await;
         }
         let mut waiter = engine.waiting().add(vec![self.key.clone()], destination, None, end.interest());
         (operation.is_blocking, operation.waiter) = (true, Some(waiter.ticket()));
         let mut attempts = !engine.list_looks_empty(&operation);
         loop {
-            if attempts && let Some(element) = engine.change_list(&operation).await?.element {
+            if attempts && let Some(element) = engine.take_element(&operation).await? {
                 waiter.note_served();
                 return Ok(Some(element));
             }

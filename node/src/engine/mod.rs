@@ -25,6 +25,7 @@ mod in_place;
 mod invalidation;
 mod keys;
 mod keyspace;
+mod list_pops;
 mod list_writer;
 mod load_turn;
 mod loading;

@@ -20,7 +20,7 @@ use crate::services::routing::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult, LaneGuard, Primary, Receipt,
 };
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListOperation {
     pub(crate) key: Bytes,
     pub(crate) change: ListChange,
@@ -31,7 +31,7 @@ pub(crate) struct ListOperation {
     pub(crate) waiter: Option<Ticket>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum ListChange {
     PushFront(Bytes),
     PushBack(Bytes),

@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt, join_all};
 use rumour::values::{VALUE_BYTES_LIMIT, ValueType};
 use rumour::{Cache, CacheError, Consistency, Node};
 use tokio::time::{sleep, timeout};
@@ -80,6 +80,24 @@ async fn every_job_is_popped_once_although_timeouts_fire_during_pops() {
         produce(&nodes[1].cache(), &jobs, workers.len()).await;
         let taken = timeout(PATIENCE, join_all(workers)).await.unwrap();
         assert_eq!(sorted(taken.into_iter().map(Result::unwrap).collect()), jobs);
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_pop_puts_its_element_back() {
+    let (nodes, jobs) = (cluster(2, 2, |node| node).await, jobs(3));
+    let primary = nodes[0].cache();
+    produce(&primary, &jobs, 0).await;
+    for cache in nodes.iter().map(Node::cache) {
+        let list = cache.list("jobs");
+        for mut pop in [list.pop_front().boxed(), list.pop_back_timeout(PATIENCE).boxed()] {
+            while primary.list("jobs").len().await == Ok(jobs.len()) {
+                assert_eq!(pop.as_mut().now_or_never(), None);
+                tokio::task::yield_now().await;
+            }
+            drop(pop);
+            eventually(async || primary.list("jobs").range(..).await.unwrap() == jobs).await;
+        }
     }
 }
 
