@@ -81,7 +81,8 @@ async fn script(world: World, nodes: usize) -> Figures {
         "survivor",
         "lives",
     ];
-    let ending = endings[run.rng.random_range(0..endings.len())];
+    // Consecutive seeds cover all endings.
+    let ending = endings[(world.seed() % endings.len() as u64) as usize];
     world.parameter("ending", ending);
     match ending {
         "cut" => _ = run.snapshot(Some(nodes - 1)).await,
