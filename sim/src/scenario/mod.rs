@@ -300,6 +300,7 @@ pub fn all() -> &'static [Scenario] {
         locks::LOST_SESSION,
         locks::IDLE,
         leases::RESTARTS,
+        swarm::PROBES,
         swarm::SCENARIO,
     ];
     ALL

@@ -30,6 +30,7 @@ use crate::workload::{
 };
 use faults::Faults;
 use plan::{Crowding, Plan};
+use probes::Selection;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swarm",
@@ -40,6 +41,20 @@ pub(super) const SCENARIO: Scenario = Scenario {
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
+pub(super) const PROBES: Scenario = Scenario {
+    name: "probes",
+    summary: "every probe of `swarm` that suits the seed's healthy cluster: single operations and faults take bounded time and work",
+    nodes_default: 5,
+    evidence: &[],
+    script: |world, _| -> Script {
+        Box::pin(async move {
+            probes::run(&world, Selection::All).await;
+            Figures::default()
+        })
+    },
+    ..SCENARIO
+};
+
 /// Memory for a store's records of past nodes, which it needs however few keys it holds. Without this
 /// allowance no key would fit.
 const HISTORY_BYTES: u64 = 40_000;
@@ -48,7 +63,7 @@ const TAG_READS_PER_WRITE: u32 = 3;
 
 async fn script(world: World, nodes: usize) -> Figures {
     let figures = storm(world.clone(), nodes).await;
-    probes::run(&world).await;
+    probes::run(&world, Selection::Drawn).await;
     figures
 }
 

@@ -118,27 +118,38 @@ impl Probe {
     }
 }
 
-/// Runs this seed's probes on new clusters. No other cluster may be running.
-pub(super) async fn run(world: &World) {
+/// Which of the probes that suit the seed's cluster are run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Selection {
+    Drawn,
+    All,
+}
+
+/// Runs probes on new clusters. No other cluster may be running.
+pub(super) async fn run(world: &World, selection: Selection) {
     world.network().heal();
     let mut stage = Stage::draw(world);
     let report =
         |checked: Checked| checked.unwrap_or_else(|Broken { rule, detail }| world.violation(rule, detail));
-    report(run_on(&mut stage).await);
+    report(run_on(&mut stage, selection).await);
     stage.cluster.end().await;
     world.network().heal();
     report(policies::probe(world).await);
 }
 
-async fn run_on(stage: &mut Stage) -> Checked {
+async fn run_on(stage: &mut Stage, selection: Selection) -> Checked {
     let mut probes = Probe::suiting(stage);
     stage.found().await?;
     if stage.is_full() {
         eviction::fill(stage).await?;
     }
-    probes.shuffle(&mut stage.rng);
-    probes.truncate(PROBES_PER_RUN - 1);
-    probes.insert(stage.rng.random_range(0..PROBES_PER_RUN), Probe::Reuse);
+    if selection == Selection::Drawn {
+        probes.shuffle(&mut stage.rng);
+        probes.truncate(PROBES_PER_RUN - 1);
+        probes.insert(stage.rng.random_range(0..PROBES_PER_RUN), Probe::Reuse);
+    } else {
+        probes.push(Probe::Reuse);
+    }
     stage.cluster.world().parameter("probes", format!("{probes:?}"));
     for probe in probes {
         stage.settle().await?;
