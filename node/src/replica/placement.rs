@@ -258,9 +258,16 @@ impl Replica {
     }
 
     /// Applies [`drop_if_kept_for_absent`](Self::drop_if_kept_for_absent) to all foreign copies.
-    pub(super) fn drop_copies_kept_for_absent(&self, enough: Consistency) {
+    pub(super) fn drop_copies_kept_for_absent(&self) {
         let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
-        foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key, enough));
+        foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key, Consistency::Quorum));
+    }
+
+    /// Drops the foreign copies for which `owner` has no room to keep tombstones, even if no other owner has them.
+    pub(super) fn drop_copies_owned_by(&self, owner: u64) {
+        let (mut foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
+        foreign_copies.retain(|key| self.cluster.lock().owns(owner, slot_of(key)));
+        foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key, Consistency::One));
     }
 
     /// Offers the foreign copies that wait for any owner to all their owners again.

@@ -54,6 +54,15 @@ impl Routing {
         self.routes.owners.now(slot).len()
     }
 
+    /// Returns the number of other members that cannot acknowledge foreign copies.
+    pub(super) fn unreached(&self) -> usize {
+        let members = self.routes.owners.configuration().members().iter().zip(&self.now);
+        let others = members.filter(|(member, _)| member.node != self.me);
+        others
+            .filter(|(_, queue)| queue.as_ref().is_none_or(|queue| !queue.outbox.lock().takes_copies()))
+            .count()
+    }
+
     /// Returns the slots that the member of this name owns.
     pub(super) fn slots_of(&self, node: &NodeId) -> SlotSet {
         let member = self.routes.owners.configuration().incarnation_of(node);

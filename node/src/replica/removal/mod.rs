@@ -27,7 +27,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Replica;
-use crate::base::consistency::Consistency;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
@@ -202,7 +201,7 @@ impl Replica {
         let has_changed = apart.get(&node) != before.as_ref();
         drop(apart);
         if has_changed {
-            self.drop_copies_kept_for_absent(Consistency::Quorum);
+            self.drop_copies_kept_for_absent();
             self.progress_changed.notify_waiters();
         }
         if leaves_me && before.is_none_or(|left| !left.contains(&me)) {

@@ -8,7 +8,6 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{DeliveryReport, DeliveryRequest, State};
-use crate::base::consistency::Consistency;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
@@ -77,7 +76,9 @@ impl Replica {
         };
         let runs_version = report.map_or(0, |report| report.runs.0);
         let (clock, is_pressed) = (self.clock.send_time(), state.is_pressed);
-        let is_overfull = state.overfull.is_some() && report.is_some_and(|report| report.copied.is_some());
+        let holds_any = |slots: &SlotSet| slots.iter().any(|slot| !self.store.is_foreign_slot(slot));
+        let is_overfull = state.overfull.is_some()
+            && report.and_then(|report| report.copied.as_ref()).is_some_and(holds_any);
         (is_waiting || !report.is_some_and(is_current)).then_some((
             DeliveryRequest { clock, left_behind, is_waiting, is_pressed, is_overfull, runs_version },
             changes,
@@ -98,10 +99,10 @@ impl Replica {
         }
         if request.is_pressed && state.peer_pressed.replace(Instant::now()).is_none() {
             self.removals.is_peer_pressed.store(true, Relaxed);
-            self.drop_copies_kept_for_absent(Consistency::Quorum);
+            self.drop_copies_kept_for_absent();
         }
         if request.is_overfull {
-            self.drop_copies_kept_for_absent(Consistency::One);
+            self.drop_copies_owned_by(asker.get());
         }
         let settled = self.settle_mark(state);
         let [by_connected, by_all] =
@@ -121,14 +122,15 @@ impl Replica {
     /// Returns the slots with live foreign copies that outlast a report. `skips_absent` says whether its time of release
     /// disregards disconnected owners.
     fn copied_slots(&self, reported: Option<SlotSet>, skips_absent: bool) -> Option<SlotSet> {
-        if reported.is_none() && !skips_absent {
+        let may_add = skips_absent && self.fanout.may_lack_majority();
+        if reported.is_none() && !may_add {
             return None;
         }
         self.store_unstored();
         // A slot stays listed until its copies are gone, because new owners' queues do not show how old these are.
         let is_listed = |slot: &u16| {
             reported.as_ref().is_some_and(|reported| reported.contains(*slot))
-                || skips_absent && !self.fanout.reaches_majority(*slot)
+                || may_add && !self.fanout.reaches_majority(*slot)
         };
         let copied: SlotSet = self.store.live_foreign_slots().into_iter().filter(is_listed).collect();
         (!copied.is_empty()).then_some(copied)

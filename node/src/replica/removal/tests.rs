@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::base::consistency::Consistency;
 use crate::cluster::configuration::Standing;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members};
 use crate::cluster::slot::slot_of;
-use crate::engine::testing::engines;
+use crate::engine::testing::{engine_at, engines};
 use crate::services::replication::testing::carry;
 
 /// Returns a writer that owns nothing and two of three owners of a key, and that key. Only the first owner is connected,
@@ -56,7 +57,9 @@ fn copy_stays_and_is_reported_until_a_majority_of_its_owners_has_it() {
 #[test]
 fn one_owner_is_enough_if_it_has_no_room_for_tombstones() {
     let ([writer, first, _], key) = written();
-    assert_eq!(ask(&writer, &first, DeliveryRequest { is_overfull: true, ..pressed() }), None);
+    let overfull = || DeliveryRequest { is_overfull: true, ..pressed() };
+    assert!(ask(&writer, &engine_at(5, 1_000_000), overfull()).is_some(), "this node does not own the key");
+    assert_eq!(ask(&writer, &first, overfull()), None);
     assert_eq!(writer.store.version(&key), None);
 }
 

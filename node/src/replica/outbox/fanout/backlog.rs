@@ -88,9 +88,10 @@ impl Fanout {
     /// for them. Does not block, and returns `false` if it cannot take a lock.
     pub(crate) fn waits_only_for_absent(&self, key: &[u8], enough: Consistency) -> bool {
         let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return false };
-        let (mut owners, mut delivered, mut is_awaited, mut is_hinted) = (0, 0, false, false);
+        let owners =
+            queues.routing.as_ref().map_or(queues.by_node.len(), |routing| routing.copies(slot_of(key)));
+        let (mut delivered, mut is_awaited, mut is_hinted) = (0, false, false);
         queues.of(key, |queue, is_owners| {
-            owners += usize::from(is_owners);
             match queue.outbox.try_lock().map(|mut outbox| (outbox.holds(key), outbox)) {
                 Some((holds, outbox)) if outbox.linked().is_none() => is_hinted |= holds,
                 Some((false, outbox)) => delivered += usize::from(is_owners && outbox.takes_copies()),
@@ -107,6 +108,15 @@ impl Fanout {
         let reached =
             routing.of(slot).filter(|(queue, is_owners)| *is_owners && queue.outbox.lock().takes_copies());
         reached.count() >= Consistency::Quorum.needed(routing.copies(slot))
+    }
+
+    /// Returns whether so many members are out of reach that [`reaches_majority`](Self::reaches_majority) may fail.
+    pub(crate) fn may_lack_majority(&self) -> bool {
+        self.queues
+            .read()
+            .routing
+            .as_ref()
+            .is_some_and(|routing| 2 * routing.unreached() >= routing.copies(0))
     }
 
     /// Samples the queues for [`lag`](Self::lag). Must be called regularly.

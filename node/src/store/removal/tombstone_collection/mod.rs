@@ -159,7 +159,7 @@ impl Store {
         if is_complete && is_held {
             self.note_removed(slot, hash, &entry);
         }
-        let why = if is_complete || is_guarded && !rule.lacks_members {
+        let why = if is_guarded && (is_complete || !rule.lacks_members) {
             Removal::Collected
         } else {
             Removal::Forced
