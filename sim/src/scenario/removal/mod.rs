@@ -2,8 +2,10 @@
 //! only by what clients were told.
 
 mod absence;
+mod absent_owner;
 mod churn;
 mod keys;
+mod last_copy;
 mod replacement;
 mod reuse;
 
@@ -18,7 +20,9 @@ use crate::workload::routed::RoutedClient;
 use crate::workload::{Failed, Reply};
 
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
+pub(super) use absent_owner::SCENARIO as ABSENT_OWNER;
 pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
+pub(super) use last_copy::SCENARIO as LAST_COPY;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
 
