@@ -73,6 +73,8 @@ struct State {
     /// The copied slots in this node's latest report, and those in the reports of the awaited members.
     own_copied: Option<SlotSet>,
     copied: Option<SlotSet>,
+    /// The state of the links when a report last disregarded absent owners.
+    links: Vec<(u64, bool)>,
     /// For each writer, the latest time in its frames through which this node has merged its log.
     logged: BTreeMap<ActorId, LoggedTime>,
     /// For each owner, the latest overflow of a writer's queue for which this node has requested a repair.

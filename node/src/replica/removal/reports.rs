@@ -112,6 +112,13 @@ impl Replica {
         let released = if keeps_copies { by_all } else { by_connected };
         let copied = self.copied_slots(state.own_copied.take(), released > by_all);
         state.own_copied.clone_from(&copied);
+        if released > by_all {
+            // A change of the links lets copies go without an acknowledgement, and this report counts them as gone.
+            let links = self.fanout.link_states();
+            if std::mem::replace(&mut state.links, links) != state.links {
+                self.drop_copies_kept_for_absent();
+            }
+        }
         let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
         let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
         let confirmed = self.store.peers().confirmations.own_report();

@@ -55,6 +55,19 @@ fn copy_stays_and_is_reported_until_a_majority_of_its_owners_has_it() {
 }
 
 #[test]
+fn copy_goes_before_the_next_report_if_a_link_breaks_after_a_majority_has_it() {
+    let ([writer, first, second], key) = written();
+    let third = engine_at(4, 1_000_000);
+    let queue = writer.fanout.queue(&third.node);
+    let link = writer.link_queue(&queue, third.incarnation);
+    carry(&writer, &second);
+    ask(&writer, &first, pressed());
+    assert!(writer.store.version(&key).is_some(), "a connected owner lacks it");
+    queue.outbox.lock().disconnected(link);
+    assert_eq!((ask(&writer, &first, pressed()), writer.store.version(&key)), (None, None));
+}
+
+#[test]
 fn one_owner_is_enough_if_it_has_no_room_for_tombstones() {
     let ([writer, first, _], key) = written();
     let overfull = || DeliveryRequest { is_overfull: true, ..pressed() };

@@ -119,6 +119,11 @@ impl Fanout {
             .is_some_and(|routing| 2 * routing.unreached() >= routing.copies(0))
     }
 
+    /// Returns a value that changes whenever a peer connects, disconnects or stops taking foreign copies.
+    pub(crate) fn link_states(&self) -> Vec<(u64, bool)> {
+        self.queues.read().by_node.values().map(|queue| queue.outbox.lock().link_state()).collect()
+    }
+
     /// Samples the queues for [`lag`](Self::lag). Must be called regularly.
     pub(crate) fn sample_lag(&self, now: Instant) {
         self.queues.read().by_node.values().for_each(|queue| queue.sample(now));

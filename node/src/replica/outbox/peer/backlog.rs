@@ -45,6 +45,11 @@ impl Outbox {
         self.linked.is_some() && !self.overflowed() && self.has_all_waiting
     }
 
+    /// Returns the number of the latest link, and whether it [takes copies](Self::takes_copies).
+    pub(in crate::replica::outbox) fn link_state(&self) -> (u64, bool) {
+        (self.link, self.takes_copies())
+    }
+
     /// Records that every foreign copy that waits for another owner was logged, or will be offered again.
     pub(crate) fn mark_all_waiting(&mut self) {
         self.has_all_waiting = true;
