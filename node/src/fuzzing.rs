@@ -1,5 +1,5 @@
 //! Access to private parsers for the targets in `sim/fuzz`, which hold the assertions. Only `cargo fuzz`
-//! compiles this module.
+//! and clippy compile this module.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,9 @@ use crate::peers::{Probe, Rpc, Traced};
 use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
 use crate::replica::Replica;
-use crate::runtime::{AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
+use crate::runtime::{
+    AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
+};
 use crate::services::replication::fuzzing::merge_frames;
 pub use crate::services::replication::fuzzing::{LOG_WRITER, log_frame};
 use crate::services::replication::{Ack, Reassembler};
@@ -37,6 +39,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<ReadClock>(),
     rpc::<Goodbye>(),
     rpc::<PausePops>(),
+    rpc::<Settle>(),
     rpc::<AsksForAll>(),
     rpc::<configuration::Standing>(),
     rpc::<agreement::Request>(),
@@ -73,6 +76,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<sync::Settlement>(),
     rpc::<sync::Purge>(),
     rpc::<eviction::Confirm>(),
+    rpc::<eviction::LastConfirmation>(),
     rpc::<crate::replica::removal::DeliveryRequest>(),
     rpc::<crate::services::removal::MergedRequest>(),
     rpc::<eviction::Hints>(),
@@ -87,6 +91,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<reads::Prompt>(),
     rpc::<reads::CompareRequest>(),
     rpc::<reads::PullRequest>(),
+    rpc::<reads::HasMerged>(),
     rpc::<reads::ExportRequest>(),
     [recode::<Traced>, recode::<Ack>],
 ]

@@ -9,6 +9,7 @@ import argparse
 import os
 import re
 import sys
+import tempfile
 import time
 from collections import defaultdict
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -64,15 +65,18 @@ def read_bugs() -> dict[str, Bug]:
 
 
 def build_simulator() -> Path:
+    if built := os.environ.get("RUMOUR_SIM"):
+        return Path(built).resolve()
     copy = REPOSITORY / "target/planted"
-    # Planting the same bugs again would rewrite their files, and so compile them again.
-    version = output("git", "rev-parse", "HEAD", cwd=REPOSITORY) + output("git", "hash-object", str(PATCH), cwd=REPOSITORY)
-    marker = copy / "version"
-    if not marker.exists() or marker.read_text() != version:
-        marker.unlink(missing_ok=True)
+    if not (copy / ".git").exists():
         check_out("HEAD", copy)
-        output("git", "apply", "--3way", str(PATCH), cwd=copy)
-        marker.write_text(version)
+    # The bugs are planted in an index first. Only files that differ are then written, so only their crates are compiled again.
+    with tempfile.TemporaryDirectory() as folder:
+        git = ("env", f"GIT_INDEX_FILE={folder}/index", "git")
+        output(*git, "read-tree", "HEAD", cwd=REPOSITORY)
+        output(*git, "apply", "--cached", str(PATCH), cwd=REPOSITORY)
+        tree = output(*git, "write-tree", cwd=REPOSITORY).strip()
+    output("git", "read-tree", "--reset", "-u", tree, cwd=copy)
     output("cargo", "build", "--profile", "quick", "--locked", "-p", "rumour-sim", "--target-dir=target", cwd=copy)
     return copy / "target/quick/rumour-sim"
 
@@ -149,6 +153,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("check", help="checks that the patch applies and that `scenarios` lists its bugs, without a build")
+    commands.add_parser("build", help="builds the simulator with the bugs, and prints its path")
     replay = commands.add_parser("replay", help="replays the pinned runs")
     pin = commands.add_parser("pin", help="replays them, searches for the bugs whose pins are stale or missing, and rewrites `scenarios`")
     pin.add_argument("minutes", type=float, help="the time after the replay in which the search may start runs")
@@ -164,10 +169,13 @@ def main() -> None:
     if arguments.command == "check":
         output("git", "apply", "--check", str(PATCH), cwd=REPOSITORY)
         return
+    if arguments.command == "build":
+        print(build_simulator())
+        return
     if unknown := set(arguments.bugs) - known.keys():
         raise SystemExit(f"no such bug in {SCENARIOS}: {' '.join(sorted(unknown))}")
     bugs = [bug for bug in known.values() if bug.name in arguments.bugs or not arguments.bugs]
-    simulator = Path(os.environ.get("RUMOUR_SIM") or build_simulator()).resolve()
+    simulator = build_simulator()
     listed = {line.split()[0] for line in output(str(simulator), "list", cwd=REPOSITORY).splitlines()}
     if unknown := {scenario for bug in bugs for scenario in bug.scenarios} - listed:
         raise SystemExit(f"no such scenario in {simulator}: {' '.join(sorted(unknown))}")

@@ -178,21 +178,26 @@ def compile_sample(copy: Path, drawn: list[dict[str, Any]], size: int) -> tuple[
 
 
 class UnitTests:
-    """Runs the tests that need no other program. They must pass without a mutant."""
+    """Runs the tests that need no other program. Those that fail without a mutant do not count."""
 
     def __init__(self, programs: Programs) -> None:
         self.folders = programs.tests
         self.cpu_s_limits: dict[Path, float] = {}
+        self.skipped: list[str] = []
         for program in self.folders:
             control = self.run(program, "", TESTS_CPU_S_LIMIT)
-            if control.code != 0:
-                raise SystemExit(f"{control.printed}\n{program} fails without a mutant")
+            if "\ntest result: " not in control.printed:
+                raise SystemExit(f"{control.printed}\n{program} does not finish without a mutant")
+            for test in re.findall(r"^    (\S+)$", control.printed.rpartition("\nfailures:\n")[2] if control.code else "", re.MULTILINE):
+                print(f"{test} fails without a mutant, and does not count", flush=True)
+                self.skipped.append(f"--skip={test}")
             self.cpu_s_limits[program] = 3 * control.cpu_s + 10
 
     def run(self, program: Path, mutant: str, cpu_s_limit: float) -> Run:
         # RUSTC_BOOTSTRAP allows the unstable option.
         variables = {SWITCH: mutant, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(self.folders[program])}
-        return run([str(program), "--test-threads=1", "-Zunstable-options", "--fail-fast"], variables, cpu_s_limit, self.folders[program])
+        options = ["-Zunstable-options", "--fail-fast", "--exact", *self.skipped] if mutant else []
+        return run([str(program), "--test-threads=1", *options], variables, cpu_s_limit, self.folders[program])
 
     def hunt(self, mutant: Mutant) -> str | None:
         """Returns the test that fails, crashes or does not end."""
