@@ -212,7 +212,7 @@ impl<'a> List<'a> {
     }
 
     async fn count(&self, change: ListChange) -> Result<usize, CacheError> {
-        let operation = ListOperation { key: self.key.clone(), change, is_blocking: false, waiter: None };
+        let operation = ListOperation::new(self.key.clone(), change);
         Ok(self.engine.change_list(&operation).await?.count)
     }
 
@@ -224,7 +224,7 @@ impl<'a> List<'a> {
             ListChange::PopBack => (End::Tail, None),
             _ => (End::Head, None),
         };
-        let mut operation = ListOperation { key: self.key.clone(), change, is_blocking: false, waiter: None };
+        let mut operation = ListOperation::new(self.key.clone(), change);
         if timeout.is_zero() {
             return engine.take_element(&operation).await;
         }

@@ -3,16 +3,18 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 
 use super::{Engine, ListChange, ListOperation};
 use crate::error::CacheError;
 
-/// A pop in flight. If it is dropped, a task completes it and returns its element to the list.
+/// A pop in flight. Dropping it withdraws the pop. If that is too late, a task returns its element to the list.
 struct PopGuard<'a> {
     engine: &'a Engine,
     key: &'a Bytes,
     /// `None` once the pop has ended.
     pop: Option<BoxFuture<'static, Result<Option<Bytes>, CacheError>>>,
+    withdrawal: CancellationToken,
     undo: fn(Bytes) -> ListChange,
     /// A future may be dropped outside its runtime.
     runtime: Option<Handle>,
@@ -21,7 +23,8 @@ struct PopGuard<'a> {
 impl Engine {
     /// Executes a pop or a move, and returns its element. A cancelled pop puts its element back.
     pub(crate) async fn take_element(&self, operation: &ListOperation) -> Result<Option<Bytes>, CacheError> {
-        let (engine, owned) = (self.clone(), operation.clone());
+        let (engine, withdrawal) = (self.clone(), CancellationToken::new());
+        let owned = ListOperation { withdrawal: Some(withdrawal.clone()), ..operation.clone() };
         let attempt: BoxFuture<'static, Result<Option<Bytes>, CacheError>> =
             Box::pin(async move { engine.change_list(&owned).await.map(|reply| reply.element) });
         let undo: fn(Bytes) -> ListChange = match operation.change {
@@ -30,7 +33,7 @@ impl Engine {
             _ => return attempt.await,
         };
         let runtime = Handle::try_current().ok();
-        let mut guard = PopGuard { engine: self, key: &operation.key, pop: None, undo, runtime };
+        let mut guard = PopGuard { engine: self, key: &operation.key, pop: None, withdrawal, undo, runtime };
         let result = guard.pop.insert(attempt).await;
         guard.pop = None;
         result
@@ -41,10 +44,11 @@ impl Drop for PopGuard<'_> {
     fn drop(&mut self) {
         let (Some(pop), Some(runtime)) = (self.pop.take(), &self.runtime) else { return };
         let (engine, key, undo) = (self.engine.clone(), self.key.clone(), self.undo);
+        self.withdrawal.cancel();
         let _entered = runtime.enter();
         self.engine.spawn(async move {
             let Ok(Some(element)) = pop.await else { return };
-            let push = ListOperation { key, change: undo(element), is_blocking: false, waiter: None };
+            let push = ListOperation::new(key, undo(element));
             if let Err(error) = engine.change_list(&push).await {
                 tracing::warn!(%error, "the element of a cancelled pop may be lost: use `move_to` to keep it");
             }

@@ -9,6 +9,7 @@ use rumour_crdt::{Selection, ValueType};
 use rumour_transport::{NodeId, Peer, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::{Access, End, Engine, Levels, PinGuard, check_value};
 use crate::base::consistency::{Consistency, Tally};
@@ -29,6 +30,9 @@ pub(crate) struct ListOperation {
     /// The caller, if it waits. It travels in the job.
     #[serde(skip)]
     pub(crate) waiter: Option<Ticket>,
+    /// Once this is cancelled, the operation fails unless it has been sent or applied.
+    #[serde(skip)]
+    pub(super) withdrawal: Option<CancellationToken>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -59,6 +63,15 @@ pub(crate) struct ListReply {
 type ListResult = Result<ListReply, CacheError>;
 
 impl ListOperation {
+    pub(crate) fn new(key: Bytes, change: ListChange) -> Self {
+        Self { key, change, is_blocking: false, waiter: None, withdrawal: None }
+    }
+
+    fn check_wanted(&self) -> Result<(), CacheError> {
+        let is_withdrawn = self.withdrawal.as_ref().is_some_and(CancellationToken::is_cancelled);
+        if is_withdrawn { Err(CacheError::Closed) } else { Ok(()) }
+    }
+
     fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let destination = if let ListChange::MoveTo(key) = &self.change { Some(&key[..]) } else { None };
         once(&self.key[..]).chain(destination)
@@ -77,6 +90,7 @@ impl Engine {
                 return result;
             }
             routing.barrier().await;
+            operation.check_wanted()?;
             match routing.primary(slot_of(&operation.key)) {
                 Primary::Here(_) => continue,
                 Primary::Other(primary) => {
@@ -156,6 +170,7 @@ impl Engine {
     }
 
     fn check_list_operation(&self, operation: &ListOperation) -> Result<(), CacheError> {
+        operation.check_wanted()?;
         operation.keys().try_for_each(|key| self.check_key(key))?;
         match &operation.change {
             ListChange::PushFront(value) | ListChange::PushBack(value) => {

@@ -102,6 +102,19 @@ async fn a_dropped_pop_puts_its_element_back() {
 }
 
 #[tokio::test]
+async fn a_pop_that_is_dropped_before_it_is_sent_is_withdrawn() {
+    let (nodes, jobs) = (cluster(2, 2, |node| node).await, jobs(3));
+    let (cache, forwarded) = (nodes[1].cache(), || nodes[1].status().routing.unwrap().forwarded);
+    produce(&cache, &jobs[..1], 0).await;
+    let before = forwarded();
+    // The pop has to wait until the primary has this write.
+    cache.set("earlier", "write").await.unwrap();
+    assert_eq!(cache.list("jobs").pop_front().now_or_never(), None);
+    produce(&cache, &jobs[1..], 0).await;
+    assert_eq!((forwarded() - before, cache.list("jobs").range(..).await), (2, Ok(jobs)));
+}
+
+#[tokio::test]
 async fn a_push_at_another_node_ends_a_wait() {
     for owners in [3, 1] {
         let nodes = cluster(3, owners, |node| node).await;

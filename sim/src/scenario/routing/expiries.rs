@@ -119,12 +119,15 @@ async fn check_crashed_primary(cluster: &Cluster) -> Result<(), Failed> {
 }
 
 /// Breaks the link between the primary of all keys and one node. If the primary crashes soon after, that node merely
-/// notices the crash first.
+/// notices the crash first, and learns from the others whether it has missed a report.
 async fn check_relay(cluster: &Cluster) -> Result<(), Failed> {
-    let (primary, node) = (0, cluster.len() - 1);
-    for crashes in [true, false] {
+    let (primary, node, key) = (0, cluster.len() - 1, key_named("missed"));
+    for (crashes, expires) in [(true, false), (true, true), (false, false)] {
         let work = async {
             cluster.cut(Cut::BothWays, &[primary], &[node]);
+            if expires {
+                call_once(cluster, primary, "local", &["SET", &key, "v", "PX", "200"]).await?;
+            }
             sleep(Duration::from_millis(1_500)).await;
             if crashes {
                 cluster.crash(primary);
@@ -133,8 +136,9 @@ async fn check_relay(cluster: &Cluster) -> Result<(), Failed> {
             Ok(())
         };
         for received in receive_during(cluster, &[node], CHANNEL, work).await? {
-            let rule = "only a lasting relay disconnects subscribers of expiries";
-            require(cluster, received.is_disconnected != crashes, rule, || format!("{received:?}"));
+            let rule = "only a missed expiry or a lasting relay disconnects a subscriber";
+            let is_informed = received.is_disconnected || received.messages.contains(&key);
+            require(cluster, is_informed == (expires || !crashes), rule, || format!("{received:?}"));
         }
         cluster.heal();
         if crashes {
