@@ -40,6 +40,14 @@ fn staleness_is_bounded_by_the_delay_and_quorums_cost_a_round_trip() {
 }
 
 #[test]
+fn quorum_read_at_a_node_that_does_not_own_the_key_waits_for_a_slow_owner() {
+    let workload = "[[workloads]]\nkeys = 20\nrate = 10\nwrites = 0\nread = 'quorum'\nnodes = 'a'";
+    let fault = "[[faults]]\nkind = 'slow'\nnodes = 'b'\ndelay = '250ms'\nat = '0s'";
+    let expect = "[expect]\navailability = 1\nread_latency_max = '>= 500ms'";
+    passes(&format!("[settings]\nreplicas = 2\n{workload}\n{fault}\n{expect}"));
+}
+
+#[test]
 fn a_node_that_crashes_in_a_partition_loses_exactly_the_writes_that_it_acknowledged_there() {
     let faults = "[[faults]]\nkind = 'partition'\nnodes = 'b'\nat = '0s'\n[[faults]]\nkind = 'crash'\nnodes = 'b'\nat = '1s'";
     for kind in ["string", "counter", "hash"] {

@@ -178,6 +178,13 @@ impl ReadService {
                     }
                 }
                 Ok(Some(None)) if spare.is_empty() => {}
+                Err(_)
+                    if spare.is_empty()
+                        && until < deadline
+                        && self.lacks_only_answers(keys, level, &answers, asking.len()) =>
+                {
+                    until = deadline;
+                }
                 Ok(None) | Err(_) if spare.is_empty() => return (tally, answers),
                 Err(_) if hedge_at == late_at && replies.load(Relaxed) == first_asked => {
                     hedge_at += CATCH_UP_PATIENCE;
@@ -187,22 +194,48 @@ impl ReadService {
                     asking.extend(spare.drain(..).map(ask));
                 }
             }
-            // The `+ 1` is this node's own answer.
+            // With this node's own answer, these may be enough. That is checked for each key after the pause.
             if spare.is_empty() && !answers.is_empty() && answers.len() + 1 >= tally.needed {
                 until = until.min(Instant::now() + pause);
             }
         }
     }
 
+    /// Returns whether a key needs one of the `pending` answers, and a retry would ask no other owner. A retry would
+    /// only begin the wait for a slow owner again.
+    fn lacks_only_answers(
+        &self,
+        keys: &Keys,
+        level: Consistency,
+        answers: &[Answer],
+        pending: usize,
+    ) -> bool {
+        if !self.can_reach_level(keys, level) || self.usable_holders(keys).len() > answers.len() + pending {
+            return false;
+        }
+        let tallies = self.tallies(keys, level, answers);
+        let cluster = self.replica.cluster.lock();
+        let me = cluster.place_of(self.replica.incarnation);
+        tallies.iter().any(|(key, tally)| {
+            let answered = answers.iter().filter(|answer| answer.keys.contains(key)).count();
+            answered + usize::from(cluster.is_held_by(key.at.slot, me)) < tally.needed
+        })
+    }
+
     /// Splits the nodes to query into those whose answers are enough if they all count, and the rest.
     fn choose_owners(&self, keys: &Keys, mut tallies: Vec<(&Key, Tally)>) -> (Vec<Holder>, Vec<Holder>) {
-        let mut holders = self.connected_holders(keys);
-        self.sort_by_preference(&mut holders, |(peer, _)| peer);
-        self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
-        holders.into_iter().partition(|(_, held)| {
+        self.usable_holders(keys).into_iter().partition(|(_, held)| {
             let open = tallies.iter_mut().filter(|(key, tally)| !tally.is_reached() && held.contains(key));
             open.map(|(_, tally)| tally.answered += 1).count() > 0
         })
+    }
+
+    /// Returns the nodes that may be queried together, in the order of preference.
+    fn usable_holders(&self, keys: &Keys) -> Vec<Holder> {
+        let mut holders = self.connected_holders(keys);
+        self.sort_by_preference(&mut holders, |(peer, _)| peer);
+        self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
+        holders
     }
 
     /// Returns the connected nodes that hold any of the keys, each with the keys that it holds. A node that
