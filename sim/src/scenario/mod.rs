@@ -241,6 +241,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::outage::HOT_KEYS,
         full_cache::outage::REFILL,
         full_cache::restart::SCENARIO,
+        full_cache::restart_in_outage::SCENARIO,
         full_cache::notices::SCENARIO,
         divergent_views::SCENARIO,
         quorum::SCENARIO,

@@ -169,22 +169,22 @@ impl SyncService {
             }
             let clock = self.replica.clock.send_time();
             store.peers().debts.note_applied(&handover, clock);
+            let has_kept = store.peers().debts.note_kept(&purged.kept, until, clock);
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
             // Other owners may hold the current values. A node that does not evict them must get them all.
             let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
             let capacity = store.capacity();
-            if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
-            {
+            if has_kept || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack {
                 self.replica.request_repairs();
             }
-            if purged.kept > 0 || is_creditor || purged.dropped > 0 {
+            if has_kept || is_creditor || purged.dropped > 0 {
                 // New owners may have copied stale values that this node has evicted since.
                 store.peers().confirmations.request_repairs_if_gained(handover.debt.oldest(), clock);
             }
             tracing::info!(
                 purged.dropped,
-                purged.kept,
+                purged.kept = purged.kept.len(),
                 "dropped keys whose latest writes a peer had evicted"
             );
         }

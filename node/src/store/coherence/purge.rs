@@ -36,11 +36,11 @@ pub(crate) enum SlotContents {
 }
 
 /// The result of a purge.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct Purged {
     pub(crate) dropped: u64,
-    /// Number of possibly stale copies that this node is not allowed to evict.
-    pub(crate) kept: u64,
+    /// The key hashes of the possibly stale copies that this node is not allowed to evict.
+    pub(crate) kept: Vec<u64>,
 }
 
 impl Store {
@@ -136,7 +136,7 @@ impl Store {
         for hash in stale {
             let may_go = |record: &Record, _: &_| self.may_drop(slot, record);
             let has_gone = self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, may_go);
-            *if has_gone { &mut purged.dropped } else { &mut purged.kept } += 1;
+            if has_gone { purged.dropped += 1 } else { purged.kept.push(hash) }
         }
         if !shard.slot(index).on_disk.all().is_empty() {
             let mut open = shard.slot_mut(&self.digest_key, index);

@@ -5,7 +5,7 @@
 //! nodes, so that they survive the debtor and no node copies the older value in the meantime. Paid debts are
 //! kept until the watermark passes them, for owners that have copied from the creditor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rumour_crdt::{ActorId, Hlc};
@@ -18,6 +18,8 @@ use crate::cluster::slot_set::SlotSet;
 
 /// Maximum number of creditors for which peers can hand over debts.
 const CREDITORS_LIMIT: usize = 256;
+/// Maximum number of kept keys that are remembered. Further ones cause a repair at each purge.
+const KEPT_LIMIT: usize = 65_536;
 
 /// Keys of which one owner, the creditor, may hold stale copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub(crate) struct Debts {
     /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
     /// copied from may have been stale, or may have copied from a stale owner in turn.
     filled: Option<(SlotSet, Hlc)>,
+    /// The hashes of the keys that purges have kept since that fill ended. Repairs were requested for them.
+    kept: BTreeSet<u64>,
     /// A time that increases with every addition, even while the clock stands still.
     added: Hlc,
 }
@@ -126,7 +130,7 @@ impl Account {
 
 impl Debts {
     pub(in crate::store) fn new(me: ActorId) -> Self {
-        Self { me, accounts: BTreeMap::new(), filled: None, added: Hlc::ZERO }
+        Self { me, accounts: BTreeMap::new(), filled: None, kept: BTreeSet::new(), added: Hlc::ZERO }
     }
 
     /// Records that this node has evicted a write that the creditor may lack.
@@ -154,7 +158,9 @@ impl Debts {
     /// Cancels debts whose writes have been confirmed meanwhile, and forgets those that the watermark has passed.
     pub(in crate::store) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
         let floor = confirmations.floor();
-        self.filled.take_if(|(_, until)| *until < floor);
+        if self.filled.take_if(|(_, until)| *until < floor).is_some() {
+            self.kept.clear();
+        }
         // A peer may still know a debt, which this node would apply again if it forgot that it has.
         let was_filled = self.filled.is_some();
         self.accounts
@@ -247,8 +253,24 @@ impl Debts {
         own.pay(debt, clock);
     }
 
+    /// Records the keys that a purge up to the epoch `until` could not drop. Returns whether they need repairs.
+    ///
+    /// A debt to an absent owner names the same keys again whenever it has grown, and each repair hands it over. It
+    /// concerns this node only for writes before the end of its fill, so one later repair with each owner is enough.
+    /// For the writes that it misses afterwards, this node is a creditor itself, and `until` is `Hlc::MAX`.
+    pub(crate) fn note_kept(&mut self, hashes: &[u64], until: Hlc, clock: Hlc) -> bool {
+        if until >= clock || hashes.len() > KEPT_LIMIT {
+            return !hashes.is_empty();
+        }
+        let new = Vec::from_iter(hashes.iter().copied().filter(|hash| !self.kept.contains(hash)));
+        let room = KEPT_LIMIT - self.kept.len();
+        self.kept.extend(new.iter().copied().take(room));
+        !new.is_empty()
+    }
+
     /// Records that this node is filling these slots, and may receive stale copies until the given time.
     pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
+        self.kept.clear();
         let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
         *ended = until.max(*ended);
         if !(slots & &!&*filled).is_empty() {

@@ -104,3 +104,16 @@ fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
         assert_eq!(third.take_over(&handover, at(40)).map(|(_, until)| until), purged);
     }
 }
+
+#[test]
+fn key_that_the_debts_of_others_name_again_needs_one_repair_after_each_fill() {
+    let mut debts = Debts::new(THIRD);
+    for end in [30, 60] {
+        debts.note_filling(&SlotSet::all(), at(end));
+        let mut needs_repair = |hashes: &[u64], clock| debts.note_kept(hashes, at(end), at(clock));
+        assert!(needs_repair(&[7], end) && needs_repair(&[7], end + 1));
+        assert!(!needs_repair(&[7], end + 2) && !needs_repair(&[], end + 2));
+        assert!(needs_repair(&[7, 8], end + 3) && !needs_repair(&[7, 8], end + 4));
+    }
+    assert!(debts.note_kept(&[7], Hlc::MAX, at(70)), "a debt to this node itself names a new write");
+}

@@ -1,0 +1,83 @@
+//! The growing debt to an absent member must not keep a node that has restarted meanwhile repairing.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use rumour::Tuning;
+use tokio::time::{Instant, sleep};
+
+use super::{EVICTED, SMALL, Setback, cache_of, cluster_of, found, play, require, write_filler};
+use crate::cluster::{Cluster, node_name};
+use crate::scenario::Scenario;
+use crate::scenario::common::start;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "restart-in-outage",
+    summary: "a node without a limit restarts while a member is absent and another evicts: its repairs end",
+    nodes_default: NODES,
+    nodes_min: NODES,
+    evidence: EVICTED,
+    script: |world, _| {
+        let tuning = Tuning { rebalance_after: Duration::from_secs(3_600), ..Tuning::default() };
+        play(cluster_of(&world, &[SMALL, None, None, None, None], tuning), restart_in_outage)
+    },
+};
+
+const NODES: usize = 5;
+const SMALL_NODE: usize = 0;
+const ABSENT: usize = 1;
+const RESTARTED: usize = 2;
+/// The small node evicts a counter before its next increment.
+const COUNTERS: usize = 25;
+/// The time in which the absent member is found to be down, and is owed a purge of every counter.
+const OUTAGE: Duration = Duration::from_secs(10);
+/// Half of the time after which a node gives up waiting for its repairs.
+const READY_BOUND: Duration = Duration::from_secs(15);
+/// Long enough for four repairs with each peer.
+const WATCHED: Duration = Duration::from_secs(13);
+const RULE: &str = "a restarted node's repairs end during an outage";
+
+async fn restart_in_outage(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, NODES).await;
+    cluster.isolate(ABSENT);
+    let is_over = Cell::new(false);
+    let watch = async {
+        let watched = restart_and_watch(cluster).await;
+        is_over.set(true);
+        watched
+    };
+    let (watched, counted) = tokio::join!(watch, count(cluster, &is_over));
+    watched.and(counted)
+}
+
+async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
+    sleep(OUTAGE).await;
+    cluster.stop(RESTARTED).await?;
+    start(cluster, RESTARTED).await;
+    cluster.wait_until_serving(RESTARTED).await;
+    let (cache, deadline) = (cache_of(cluster, RESTARTED)?, Instant::now() + READY_BOUND);
+    while cache.engine().check_ready().is_err() && Instant::now() < deadline {
+        sleep(Duration::from_millis(100)).await;
+    }
+    let (readiness, before) = (cache.engine().check_ready(), cache.engine().eviction().repairs);
+    sleep(WATCHED).await;
+    let repairs = cache.engine().eviction().repairs - before;
+    require(cluster, readiness.is_ok() && repairs < NODES as u64, RULE, || {
+        format!(
+            "{} reported {readiness:?} after {before} repairs, and made {repairs} more",
+            node_name(RESTARTED)
+        )
+    });
+    Ok(())
+}
+
+async fn count(cluster: &Cluster, is_over: &Cell<bool>) -> Result<(), Setback> {
+    let cache = cache_of(cluster, SMALL_NODE)?;
+    for number in (0..COUNTERS).cycle().take_while(|_| !is_over.get()) {
+        sleep(Duration::from_millis(90)).await;
+        write_filler(&cache).await?;
+        // A recall may fail until the absent member is found to be down.
+        let _ = cache.counter(format!("+counter-{number}")).add(1).await;
+    }
+    Ok(())
+}
