@@ -52,7 +52,8 @@ async fn restart_in_outage(cluster: &Cluster) -> Result<(), Setback> {
 
 async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
     sleep(OUTAGE).await;
-    cluster.stop(RESTARTED).await?;
+    // The handover to the absent member may fail.
+    let _ = cluster.stop(RESTARTED).await;
     start(cluster, RESTARTED).await;
     cluster.wait_until_serving(RESTARTED).await;
     let (cache, deadline) = (cache_of(cluster, RESTARTED)?, Instant::now() + READY_BOUND);
