@@ -200,7 +200,7 @@ pub fn all() -> &'static [Scenario] {
         removal::ABSENT_OWNER,
         removal::NEVER_BACK,
         removal::PREVIOUS_LIFE,
-        removal::LAST_COPY,
+        removal::ONLY_OWNER,
         removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,

@@ -5,7 +5,7 @@ mod absence;
 mod absent_owner;
 mod churn;
 mod keys;
-mod last_copy;
+mod only_owner;
 mod replacement;
 mod reuse;
 
@@ -22,7 +22,7 @@ use crate::workload::{Failed, Reply};
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
 pub(super) use absent_owner::SCENARIO as ABSENT_OWNER;
 pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
-pub(super) use last_copy::SCENARIO as LAST_COPY;
+pub(super) use only_owner::SCENARIO as ONLY_OWNER;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
 

@@ -16,7 +16,7 @@ use crate::scenario::{Figures, Scenario, Script};
 use crate::workload::Reply;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
-    name: "last-copy",
+    name: "only-owner",
     summary: "the only owner that a writer reaches deletes some of its keys and ends: the writer delivers the others",
     nodes_default: 4,
     nodes_min: 4,
