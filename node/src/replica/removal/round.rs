@@ -75,6 +75,7 @@ impl Replica {
         let awaited = Vec::from_iter(
             owners.iter().copied().filter(|owner| !(leaves && state.absences.is_absent(*owner))),
         );
+        let have_copies_changed = self.track_copied(state, &awaited);
         let (floor, settled) = self.floor_of(state, &awaited, clock);
         let latest = Reached { floor, known_at: later(clock, self.clock.max_skew()) };
         let ripe = match owners.is_empty() {
@@ -101,9 +102,9 @@ impl Replica {
             state.reviewed = Some(now);
             store.review_replaced();
         }
-        let has_changed = self.track_copied(state, &awaited);
         // Without room, the records that foreign copies no longer hold back cannot wait for the next review.
-        if forces || is_review_due || state.overfull.is_some_and(|since| since == now || has_changed) {
+        if forces || is_review_due || state.overfull.is_some_and(|since| since == now || have_copies_changed)
+        {
             store.review_kept(Hlc::MAX);
         } else if state.copied.is_none() {
             store.review_kept(state.complete);
