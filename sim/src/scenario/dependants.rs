@@ -14,9 +14,12 @@ use rumour::{Cache, CacheError, Consistency, Loaded};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::common::{await_tasks, cut_for_a_while, draw_links, eventually, pass, start_skewed};
+use super::common::{
+    await_tasks, cut_for_a_while, draw_links, eventually, issue, pass, require, start_skewed,
+};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, PARENT_PREFIX, node_name};
+use crate::net::LinkFaults;
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -31,6 +34,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
+const INVALIDATES: &str = "changing a key invalidates the values derived from it";
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const PARENTS: usize = 4;
 /// Number of derived values. Value `n` depends on parents `n` and `n + 1`.
@@ -55,8 +59,9 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = start_skewed(&world, nodes, &mut rng).await;
     // The start time of a load depends on what the nodes know of each other's clocks.
     sleep(Duration::from_secs(2)).await;
-    draw_links(&world);
     let client = Client { cluster: cluster.clone(), ends: Arc::default(), made: Arc::default() };
+    client.change_far_from_dependant().await;
+    draw_links(&world);
     let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
         .map(|number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")), number)))
         .collect();
@@ -155,7 +160,7 @@ impl Client {
         {
             let detail =
                 format!("{} at {}: {shown:?}, changed at {}", made(which), node_name(other), node_name(node));
-            self.cluster.violation("changing a key invalidates the values derived from it", detail);
+            self.cluster.violation(INVALIDATES, detail);
         }
     }
 
@@ -203,6 +208,37 @@ impl Client {
             let rule = "a value lasts exactly as long as its indirect dependencies";
             self.cluster.violation(rule, format!("{before:?}, then {after:?}"));
         }
+        Some(())
+    }
+
+    /// Deletes a parent whose owners are far from those of a derived value. No later quorum read may see that value.
+    async fn change_far_from_dependant(&self) -> Option<()> {
+        let (cluster, parent) = (&self.cluster, format!("{PARENT_PREFIX}distant"));
+        let holds =
+            |node: usize, key: &str| cluster.engine(node).is_some_and(|engine| engine.holds(key.as_bytes()));
+        let (near, far): (Vec<usize>, Vec<usize>) =
+            cluster.running().into_iter().partition(|node| holds(*node, &parent));
+        let mut names = (0..1_000).map(|number| format!("{parent} {number}"));
+        let derived = names.find(|key| near.iter().all(|node| !holds(*node, key)))?;
+        let changer = cluster.cache(*near.first()?)?.with(Consistency::Quorum);
+        let reader = cluster.cache(*far.first()?)?.with(Consistency::Quorum);
+        let all = reader.with(Consistency::All);
+        all.set(parent.clone(), issue(cluster, &parent, "parent")).await.ok()?;
+        all.set(derived.clone(), issue(cluster, &derived, "derived"))
+            .made_from([parent.clone()])
+            .await
+            .ok()?;
+        let slow_down = |faults| {
+            for from in &near {
+                far.iter().for_each(|to| cluster.slow_down(*from, *to, faults));
+            }
+        };
+        slow_down(Some(LinkFaults { latency_ms: 200, ..LinkFaults::NONE }));
+        let (deleted, shown) = (changer.delete(parent.clone()).await, reader.get(derived.clone()).await);
+        slow_down(None);
+        require(cluster, deleted == Ok(true) && shown == Ok(None), INVALIDATES, || {
+            format!("{derived} is {shown:?} after a delete that returned {deleted:?}")
+        });
         Some(())
     }
 

@@ -309,8 +309,10 @@ pub(super) async fn play(
     nodes: usize,
     steps: impl AsyncFnOnce(&Cluster, usize) -> Option<()>,
 ) -> Figures {
-    let cluster = form(&world, nodes).await;
+    let (began, cluster) = (Instant::now(), form(&world, nodes).await);
     drop(lock_at(&cluster, 0).await);
+    let took = began.elapsed();
+    require(&cluster, took >= LEASE_LIMIT, "a new group waits out earlier leases", || format!("{took:?}"));
     let is_played = async { steps(&cluster, leader(&cluster)?).await }.await.is_some();
     require(&cluster, is_played, "a group with a majority serves registers", || {
         format!("{:?}", statuses(&cluster).next())

@@ -8,6 +8,7 @@ mod common;
 mod costs;
 mod deletes;
 mod dependants;
+mod deposed_leader;
 mod disk;
 mod divergent_views;
 mod eviction;
@@ -300,6 +301,7 @@ pub fn all() -> &'static [Scenario] {
         locks::RESTARTS,
         locks::FORGETFUL_VOTER,
         locks::LOST_SESSION,
+        deposed_leader::SCENARIO,
         locks::IDLE,
         leases::RESTARTS,
         swarm::PROBES,

@@ -223,7 +223,9 @@ async fn excused_elsewhere(cluster: &Cluster) -> Written {
 async fn fenced(cluster: &Cluster) -> Written {
     let old = write_owned(cluster, 0, &[3, 4], 5, 0).await;
     cluster.cut(Cut::BothWays, &[0, 1, 2], &[3, 4]);
+    let lost = write_owned(cluster, 3, &[3, 4], 5, 0).await;
     cluster.check_healing().await;
+    check_reads(cluster, 0, &lost).await;
     let Some(cache) = cluster.cache(0).map(|cache| cache.with(Consistency::Quorum)) else { return old };
     for (key, _) in &old {
         if let Err(error) = cache.set(key.clone(), issue(cluster, key, format!("{key} anew"))).await {
