@@ -10,7 +10,7 @@ use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
 use super::{
     EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate, play, reconnect,
 };
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Cut};
 use crate::scenario::Scenario;
 use crate::scenario::common::start;
 
@@ -86,9 +86,17 @@ async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
 async fn missed_start(cluster: &Cluster) -> Result<(), Setback> {
     let keys: Vec<Key> = keys(12).into_iter().filter(|key| !key.is_string()).collect();
     found(cluster, 3).await;
+    let (starter, extender) = (cache_of(cluster, EVICTORS[0])?, cache_of(cluster, EVICTORS[1])?);
+    // The holder has an earlier life of half of the keys, and may keep it because it cannot evict.
+    let (reused, unknown) = keys.split_at(keys.len() / 2);
+    for key in reused {
+        key.write_new(&starter.with(Consistency::All)).await?;
+    }
     sleep(SPREAD).await;
     isolate(cluster, HOLDER);
-    let (starter, extender) = (cache_of(cluster, EVICTORS[0])?, cache_of(cluster, EVICTORS[1])?);
+    for key in reused {
+        starter.delete(&key.name).await?;
+    }
     for key in &keys {
         key.write_old(&starter).await?;
     }
@@ -99,8 +107,15 @@ async fn missed_start(cluster: &Cluster) -> Result<(), Setback> {
     evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await?;
     sleep(Duration::from_millis(cluster.world().rng("events").random_range(0..15_000))).await;
     reconnect(cluster, HOLDER);
-    sleep(10 * SPREAD).await;
-    expect_everywhere(cluster, &keys, &[Shown::Old, Shown::Extended, Shown::Miss], NO_FRAGMENT).await;
+    // The extensions arrive first.
+    cluster.cut(Cut::BothWays, &[HOLDER], &EVICTORS[..1]);
+    let whole = [Shown::New, Shown::Old, Shown::Extended, Shown::Miss];
+    for _ in 0..2 {
+        sleep(10 * SPREAD).await;
+        expect_everywhere(cluster, reused, &whole, NO_FRAGMENT).await;
+        expect_everywhere(cluster, unknown, &whole[1..], NO_FRAGMENT).await;
+        cluster.join_sides();
+    }
     Ok(())
 }
 
