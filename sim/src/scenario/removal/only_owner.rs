@@ -40,6 +40,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     let all = cluster.running();
     all_settled(&cluster, &all).await;
+    // Former owners still hold their slots for a moment.
+    pass(&cluster, PAUSE).await;
     let keys = [0, 1, 2, 3].map(|number| format!("{SEQUENTIAL_MARK}{{copied}}{number}"));
     let [kept, deleted @ ..] = &keys;
     let (owners, others): (Vec<usize>, Vec<usize>) = all
