@@ -8,12 +8,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::seq::IndexedRandom;
-use rumour::disk::DiskSettings;
+use rumour::disk::{DiskSettings, DiskStatus};
 use rumour::internals::Access;
 use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
-use super::common::{all_settled, eventually, skew_clocks, start, start_settled};
+use super::common::{all_settled, eventually, require, skew_clocks, start, start_settled};
 use super::history::{History, name};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
@@ -123,7 +123,14 @@ async fn script(world: World, nodes: usize) -> Figures {
         "time" => {
             // Wait until tombstones and invalidations have been collected.
             sleep(Duration::from_secs(120)).await;
-            check("removed entries do not return from disk").await;
+            let rule = "removed entries do not return from disk";
+            check(rule).await;
+            let before = total(&cluster, |disk| disk.misses);
+            check(rule).await;
+            let again = total(&cluster, |disk| disk.misses) - before;
+            require(&cluster, again == 0, "an invalidated entry is read from disk only once", || {
+                format!("{again} reads")
+            });
         }
         _ => {
             let fault = WriteFault::ALL.choose(&mut rng).copied();
@@ -138,10 +145,13 @@ async fn script(world: World, nodes: usize) -> Figures {
             check("entries lost or corrupted on disk are restored from peers").await;
         }
     }
-    let hits = |node| Some(cluster.engine(node)?.status().disk?.hits);
-    let recalled = cluster.running().into_iter().filter_map(hits).sum();
+    let recalled = total(&cluster, |disk| disk.hits);
     cluster.end().await;
     Figures { recalled, ..Figures::default() }
+}
+
+fn total(cluster: &Cluster, count: fn(&DiskStatus) -> u64) -> u64 {
+    cluster.engines().filter_map(|engine| engine.status().disk).map(|disk| count(&disk)).sum()
 }
 
 async fn without_quorum(cluster: &Cluster, history: &History) -> Option<String> {

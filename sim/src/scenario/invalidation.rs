@@ -12,10 +12,11 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::common::{
-    all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, start_skewed,
+    all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, require, start_skewed,
 };
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, INVALIDATED_PREFIXES};
+use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::workload::TagClients;
 
@@ -44,6 +45,7 @@ const SWEEP_BOUND: Duration = Duration::from_secs(5);
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let cluster = start_skewed(&world, nodes, &mut rng).await;
+    overtake_value(&cluster).await;
     draw_links(&world);
     let clients = TagClients::new(&cluster);
     return_and_read(&cluster, &clients, &mut world.rng("return")).await;
@@ -75,6 +77,27 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.end().await;
     let converged_after_s = converged.map(|took| took.as_secs_f64());
     Figures { reads, invalidated, converged_after_s, ..Figures::default() }
+}
+
+/// An invalidation reaches a node before the value that it hides.
+async fn overtake_value(cluster: &Cluster) -> Option<()> {
+    const KEY: &str = "overtaken";
+    const DELAY: Duration = Duration::from_millis(300);
+    let (writer, origin, remote) = (cluster.cache(0)?, cluster.cache(1)?, cluster.cache(2)?);
+    sleep(Duration::from_secs(1)).await;
+    cluster.slow_down(0, 2, Some(LinkFaults { latency_ms: DELAY.as_millis() as u64, ..LinkFaults::NONE }));
+    let is_written = writer.set(KEY, issue(cluster, KEY, KEY)).tags([KEY]).await.is_ok();
+    sleep(DELAY / 4).await;
+    // An invalidation is later than every value that its node has seen, whatever the clocks say.
+    let is_seen = is_written && matches!(origin.get(KEY).await, Ok(Some(_)));
+    let is_hidden = is_seen && origin.invalidate_tag(KEY).await.is_ok();
+    sleep(DELAY).await;
+    cluster.slow_down(0, 2, None);
+    let shown = remote.get(KEY).await;
+    let rule = "a value that arrives after its invalidation stays hidden";
+    require(cluster, !is_hidden || shown == Ok(None), rule, || format!("{shown:?}"));
+    sleep(DELAY).await;
+    Some(())
 }
 
 /// A partitioned node writes values that no other node has, and the other nodes invalidate. The node then

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use rand::Rng;
 use rumour::Tuning;
+use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, all_settled, eventually, issue, pass};
+use super::common::{all_count, all_settled, eventually, issue, pass, start_settled};
 use super::evidence::WRITE;
 use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers};
+use crate::cluster::{Cluster, Count, Cut, Writers};
 use crate::net::LinkFaults;
 use crate::runner::World;
 
@@ -39,6 +40,13 @@ pub(super) const LOST: Scenario = Scenario {
     summary: "a node crashes after its writes reached one peer, and that peer is stopped: the peer forwards \
               them",
     script: |world, nodes| -> Script { Box::pin(lost(world, nodes)) },
+    ..EARLY
+};
+
+pub(super) const BROKEN_REPAIR: Scenario = Scenario {
+    name: "broken-repair",
+    summary: "a node is isolated while sync repairs an overflow, and stops: it reports an error if peers lack writes",
+    script: |world, nodes| -> Script { Box::pin(broken_repair(world, nodes)) },
     ..EARLY
 };
 
@@ -79,9 +87,34 @@ async fn early(world: World, nodes: usize) -> Figures {
     let written = write(&cluster).await;
     cluster.heal();
     pass(&cluster, Duration::from_millis(rng.random_range(0..30_000))).await;
+    stop_writer(&cluster, &written).await
+}
+
+async fn broken_repair(world: World, nodes: usize) -> Figures {
+    let tuning = Tuning {
+        outbox_keys_limit: world.rng("events").random_range(1..=5),
+        sync_interval: Duration::from_secs(3_600),
+        ..Tuning::default()
+    };
+    let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
+    start_settled(&cluster).await;
+    pass(&cluster, Duration::from_secs(5)).await;
+    world.network().set_faults(LinkFaults { latency_ms: 50, ..LinkFaults::NONE });
+    let (meter, written) = (cluster.meter(), write(&cluster).await);
+    // The queues have drained by the time that a session compares digests.
+    let until = Instant::now() + SPREAD_BOUND;
+    while meter.read().get(Count::SYNC_REQUESTS) == 0 && Instant::now() < until {
+        sleep(Duration::from_millis(5)).await;
+    }
+    cluster.isolate(WRITER);
+    pass(&cluster, Duration::from_secs(30)).await;
+    stop_writer(&cluster, &written).await
+}
+
+async fn stop_writer(cluster: &Cluster, written: &[String]) -> Figures {
     if cluster.stop(WRITER).await.is_ok() {
         let rule = "a node that stops without an error has handed everything over";
-        eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
+        eventually(cluster, rule, SPREAD_BOUND, || missing(cluster, written)).await;
     }
     cluster.end().await;
     Figures { acked_writes: written.len() as u64, ..Figures::default() }

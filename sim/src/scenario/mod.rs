@@ -269,6 +269,7 @@ pub fn all() -> &'static [Scenario] {
         overtaken_copy::SCENARIO,
         lone_writer::REPLACED,
         lone_writer::EARLY,
+        lone_writer::BROKEN_REPAIR,
         lone_writer::LOST,
         silent::SCENARIO,
         founder::SCENARIO,

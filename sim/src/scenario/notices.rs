@@ -15,7 +15,9 @@ use rumour::Cache;
 use rumour::cache::Change;
 use tokio::time::{sleep, timeout};
 
-use super::common::{all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, start_skewed};
+use super::common::{
+    all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, require, start_skewed,
+};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::Cluster;
 use crate::runner::World;
@@ -45,6 +47,7 @@ type Copies = Arc<Mutex<BTreeMap<Bytes, Option<Bytes>>>>;
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let cluster = start_skewed(&world.clone().with_replicas(OWNERS), nodes, &mut rng).await;
+    change_before_first_poll(&cluster).await;
     let services: Vec<(Cache, Copies)> =
         (0..SERVICES).filter_map(|node| Some((cluster.cache(node)?, Copies::default()))).collect();
     let tasks: Vec<_> =
@@ -69,6 +72,20 @@ async fn script(world: World, nodes: usize) -> Figures {
 
 fn name(key: usize) -> Bytes {
     format!("{PREFIX}{key}").into()
+}
+
+/// Changes a key after a service has subscribed, but before its owners have learned of that.
+async fn change_before_first_poll(cluster: &Cluster) -> Option<()> {
+    // The notices that follow the start of a cluster would hide a missing one.
+    sleep(NOTICE_BOUND).await;
+    let (service, writer) = (cluster.cache(0)?, cluster.cache(SERVICES)?);
+    let is_suited = |key: &Bytes| !service.engine().holds(key) && writer.engine().holds(key);
+    let key = (KEYS..1_000).map(name).find(is_suited)?;
+    let mut changes = service.changes(PREFIX);
+    writer.set(key.clone(), issue(cluster, &key, "first")).await.ok()?;
+    let is_notified = timeout(NOTICE_BOUND, changes.next()).await.is_ok();
+    require(cluster, is_notified, "a new subscription misses no change", || key.escape_ascii().to_string());
+    Some(())
 }
 
 /// Rereads each key as soon as its copy is dropped, which is when the owners are most likely to differ.
