@@ -6,7 +6,7 @@ use std::time::Duration;
 use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
-use super::{EVICTED, SMALL, Setback, cache_of, cluster_of, found, play, require, write_filler};
+use super::{EVICTED, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require, write_filler};
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::Scenario;
 use crate::scenario::common::start;
@@ -39,6 +39,8 @@ const RULE: &str = "a restarted node's repairs end during an outage";
 
 async fn restart_in_outage(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, NODES).await;
+    // The founders would otherwise count as filled after the first writes, and apply the debt too.
+    sleep(2 * SPREAD).await;
     cluster.isolate(ABSENT);
     let is_over = Cell::new(false);
     let watch = async {
