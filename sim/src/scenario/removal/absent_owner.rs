@@ -12,7 +12,7 @@ use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, Cut, REMOVAL_BOUND, Writers, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
-use crate::scenario::common::{all_settled, eventually, pass, require, start_settled};
+use crate::scenario::common::{all_settled, crash_for, eventually, pass, require, start_settled};
 use crate::scenario::evidence::FORCED_TOMBSTONE;
 use crate::scenario::{Figures, Scenario, Script};
 use crate::workload::Reply;
@@ -149,7 +149,13 @@ impl Episode {
         cluster.isolate(away);
         self.delete(away, &["known"]).await;
         self.await_removal(&[away], 0).await;
-        all_settled(cluster, &[deleter, third_owner, non_owner]).await;
+        let members = [deleter, third_owner, non_owner];
+        all_settled(cluster, &members).await;
+        // After a second move, the returning node is not even a former owner, so no regular session covers its slots.
+        pass(cluster, PAUSE).await;
+        crash_for(cluster, non_owner, PAUSE).await;
+        all_settled(cluster, &members).await;
+        pass(cluster, PAUSE).await;
         self.reunite(&["known"]).await;
     }
 
