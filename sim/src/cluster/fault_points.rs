@@ -33,6 +33,8 @@ pub(crate) struct Injector(Mutex<State>);
 #[derive(Default)]
 struct State {
     faults: Option<(PointFaults, SmallRng)>,
+    /// The delay of the next node that reaches a point.
+    once: Option<(FaultPoint, Duration)>,
     limits: BTreeMap<Limit, usize>,
     /// The number of requests that nodes have received, by the kind in the wire protocol.
     requests: BTreeMap<u8, u64>,
@@ -70,6 +72,9 @@ impl Injector {
     pub(crate) fn delay_at(&self, point: FaultPoint) -> Duration {
         if let FaultPoint::Request(kind) = point {
             *self.0.lock().requests.entry(kind).or_default() += 1;
+        }
+        if let Some((_, delay)) = self.0.lock().once.take_if(|(at, _)| *at == point) {
+            return delay;
         }
         self.draw_at(point, |odds, rng| match rng.random_ratio(odds.delay_permille, 1_000) {
             true => Duration::from_millis(rng.random_range(1..=odds.delay_ms_max)),
@@ -118,6 +123,11 @@ impl Cluster {
         };
         self.world().parameter("fault_points", faults);
         self.shared.injector.0.lock().faults = Some((faults, rng));
+    }
+
+    /// Delays the next node that reaches `point`.
+    pub(crate) fn delay_once(&self, point: FaultPoint, delay: Duration) {
+        self.shared.injector.0.lock().once = Some((point, delay));
     }
 
     pub(crate) fn stop_point_faults(&self) {

@@ -20,6 +20,7 @@ mod founder;
 mod full_cache;
 mod functions;
 mod graceful;
+mod held_batch;
 mod history;
 mod idle_expiry;
 mod invalidation;
@@ -212,6 +213,7 @@ pub fn all() -> &'static [Scenario] {
         sources::SCENARIO,
         near_copies::SCENARIO,
         late::SCENARIO,
+        held_batch::SCENARIO,
         transfer::SCENARIO,
         units::SCENARIO,
         join::SCENARIO,

@@ -10,7 +10,7 @@ use rumour::Tuning;
 use rumour::values::VALUE_BYTES_LIMIT;
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, pass, start, start_each};
+use super::common::{all_count, pass, require, start, start_each};
 use super::evidence::{COLLECTED_TOMBSTONE, RECEIVED_PART};
 use super::late::delete_once_there;
 use super::{Figures, Scenario, Script};
@@ -75,7 +75,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_millis(rng.random_range(5_000..15_000))).await;
     acked_writes += u64::from(delete_once_there(&cluster, deleter, KEY).await);
     cluster.join_sides();
-    pass(&cluster, TRANSFER).await;
+    watch_transfer(&cluster).await;
     let is_shown = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.exists(KEY.as_bytes()));
     for node in (0..nodes).filter(is_shown) {
         world.violation("deleted keys do not return", node_name(node));
@@ -83,6 +83,21 @@ async fn script(world: World, nodes: usize) -> Figures {
     let (parts_received, removed) = (cluster.parts_received(), cluster.removals());
     cluster.end().await;
     Figures { acked_writes, parts_received, removed, ..Figures::default() }
+}
+
+/// Lets the transfer end, and checks that a node keeps the tombstone until then.
+async fn watch_transfer(cluster: &Cluster) {
+    let (until, mut parts_at_removal) = (Instant::now() + TRANSFER, None);
+    while Instant::now() < until {
+        pass(cluster, Duration::from_secs(3)).await;
+        if cluster.engines().all(|engine| engine.status().tombstones == 0) {
+            parts_at_removal.get_or_insert(cluster.parts_received());
+        }
+    }
+    let late_parts = parts_at_removal.map_or(0, |parts| cluster.parts_received() - parts);
+    require(cluster, late_parts == 0, "a tombstone outlasts the transfers of its key", || {
+        format!("{late_parts} parts arrived after its removal")
+    });
 }
 
 async fn await_value(cluster: &Cluster, node: usize) {

@@ -1,0 +1,64 @@
+//! A node is slow to merge a batch whose writer has crashed, so no report ever covers its write. The key is deleted
+//! meanwhile, and its tombstone is removed.
+
+use std::time::Duration;
+
+use rumour::Tuning;
+use rumour::internals::FaultPoint;
+use tokio::time::sleep;
+
+use super::common::{pass, require, start, start_settled};
+use super::evidence::COLLECTED_TOMBSTONE;
+use super::late::delete_once_there;
+use super::{Figures, Scenario, Script};
+use crate::cluster::{Cluster, Writers, node_name};
+use crate::net::LinkFaults;
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "held-batch",
+    summary: "a crashed writer's batch waits in its receiver until the key's tombstone has gone: the key does not return",
+    nodes_default: NODES,
+    nodes_min: NODES,
+    evidence: &[COLLECTED_TOMBSTONE],
+    script: |world, _| -> Script { Box::pin(script(world)) },
+};
+
+const NODES: usize = 3;
+const WRITER: usize = 0;
+const DELETER: usize = 1;
+const KEY: &str = "held";
+/// Time after which the members' agreed time advances steadily.
+const STEADY: Duration = Duration::from_secs(40);
+/// Longer than a tombstone stays, and shorter than the age at which every message is refused.
+const DELAY: Duration = Duration::from_secs(18);
+
+async fn script(world: World) -> Figures {
+    // With these settings, the members agree through sync sessions before their reports let the tombstone go.
+    let tuning = Tuning {
+        sync_interval: Duration::from_millis(500),
+        max_clock_skew: Duration::from_secs(2),
+        ..Tuning::default()
+    };
+    let cluster = Cluster::new(world, NODES, tuning, Writers::Anyone);
+    start_settled(&cluster).await;
+    pass(&cluster, STEADY).await;
+    // The other node's batch arrives first.
+    cluster.slow_down(WRITER, DELETER, Some(LinkFaults { latency_ms: 10, ..LinkFaults::NONE }));
+    cluster.delay_once(FaultPoint::Batch, DELAY);
+    let Some(cache) = cluster.cache(WRITER) else { return Figures::default() };
+    let is_written = cache.set(KEY, "value").await.is_ok();
+    drop(cache);
+    sleep(Duration::from_millis(15)).await;
+    cluster.crash(WRITER);
+    let is_deleted = is_written && delete_once_there(&cluster, DELETER, KEY).await;
+    start(&cluster, WRITER).await;
+    pass(&cluster, DELAY + Duration::from_secs(1)).await;
+    for node in cluster.running() {
+        let is_shown = cluster.engine(node).is_some_and(|engine| engine.exists(KEY.as_bytes()));
+        require(&cluster, !(is_deleted && is_shown), "deleted keys do not return", || node_name(node));
+    }
+    let removed = cluster.removals();
+    cluster.end().await;
+    Figures { acked_writes: u64::from(is_written) + u64::from(is_deleted), removed, ..Figures::default() }
+}
