@@ -51,7 +51,7 @@ struct Episode {
 
 async fn script(world: World) -> Figures {
     let world = world.with_replicas(OWNERS);
-    for overflows in [false, true] {
+    for number in 0..3 {
         let Some(episode) = Episode::start(&world, NEVER).await else { continue };
         if overflows {
             episode.leave_gap().await
