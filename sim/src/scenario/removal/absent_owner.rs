@@ -26,6 +26,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     script: |world, _| -> Script { Box::pin(script(world)) },
 };
 
+const SUCCEEDS: &str = "a command succeeds if enough owners answer";
 const NODES: usize = 4;
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 /// The number of keys that are written and deleted together. They exceed the limit of tombstones.
@@ -53,10 +54,10 @@ async fn script(world: World) -> Figures {
     let world = world.with_replicas(OWNERS);
     for number in 0..3 {
         let Some(episode) = Episode::start(&world, NEVER).await else { continue };
-        if overflows {
-            episode.leave_gap().await
-        } else {
-            episode.relay_writes().await
+        match number {
+            0 => episode.relay_writes().await,
+            1 => episode.leave_gap().await,
+            _ => episode.miss_increment().await,
         }
         episode.cluster.end().await;
     }
@@ -141,6 +142,37 @@ impl Episode {
         self.reunite(&groups).await;
     }
 
+    /// The absent owner misses an increment whose writer drops its copy. The writer then reaches only that owner, and
+    /// must not continue its share from the total that it finds there.
+    async fn miss_increment(&self) {
+        let Self { ref cluster, away, deleter, third_owner, non_owner } = *self;
+        let key = format!("{SEQUENTIAL_MARK}{{slot}}counter");
+        let Some(cache) = cluster.cache(non_owner) else { return };
+        let add = async |level: Consistency, amount: i64| {
+            let added = cache.with(level).counter(key.clone()).add(amount).await;
+            require(cluster, added.is_ok(), SUCCEEDS, || format!("adding {amount}: {added:?}"));
+        };
+        add(Consistency::All, 1).await;
+        self.write(deleter, Consistency::All, "known").await;
+        pass(cluster, PAUSE).await;
+        cluster.isolate(away);
+        self.delete(deleter, &["known"]).await;
+        self.await_removal(&[deleter, third_owner], 0).await;
+        add(Consistency::Quorum, 10).await;
+        pass(cluster, PAUSE).await;
+        cluster.join_sides();
+        cluster.cut(Cut::BothWays, &[non_owner, away], &[deleter, third_owner]);
+        pass(cluster, DETECTION).await;
+        add(Consistency::One, 100).await;
+        self.reunite(&["known"]).await;
+        let read = &format!("GET {key}");
+        let wrong = || async move {
+            let total = call(cluster, deleter, Consistency::All, read).await.and_then(Reply::number);
+            (total != Ok(111)).then(|| format!("{total:?}"))
+        };
+        eventually(cluster, "every acknowledged increment counts", DETECTION, wrong).await;
+    }
+
     /// An isolated owner deletes keys and removes their tombstones, while the other members take over its slots.
     async fn move_slots(&self) {
         let Self { ref cluster, away, deleter, third_owner, non_owner } = *self;
@@ -175,7 +207,7 @@ impl Episode {
 
     async fn expect(&self, node: usize, level: Consistency, command: &str, expected: Reply) {
         let reply = call(&self.cluster, node, level, command).await;
-        require(&self.cluster, reply == Ok(expected), "a command succeeds if enough owners answer", || {
+        require(&self.cluster, reply == Ok(expected), SUCCEEDS, || {
             format!("{command} at {}: {reply:?}", node_name(node))
         });
     }
