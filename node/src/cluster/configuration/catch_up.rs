@@ -398,6 +398,7 @@ impl ClusterConfig {
             return MoveOn::ShowFirst(to_show);
         }
         self.progress.moved_on = placed;
+        self.unfill_given_up();
         MoveOn::Done { keeps_copies }
     }
 

@@ -32,6 +32,13 @@ impl ClusterConfig {
         is_news
     }
 
+    /// Stops counting the slots that this node no longer holds as filled. It drops their keys, and must fetch them
+    /// again if the slots return.
+    pub(super) fn unfill_given_up(&mut self) {
+        let holds = self.slot_state().holds;
+        self.filled = self.filled.take().map(|filled| &filled & &holds);
+    }
+
     /// The other owners and former owners of the slots that this node is to fill.
     pub(super) fn other_holders(&self) -> Vec<Share> {
         let Some(owners) = &self.owners else { return Vec::new() };

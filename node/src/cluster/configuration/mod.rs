@@ -494,8 +494,8 @@ impl ClusterConfig {
         // If this node skipped a configuration, other nodes may have held its slots under it, so `filled` is
         // reset.
         let is_next = before.is_some_and(|before| before.precedes_in_placement(configuration));
-        let holds = self.slot_state().holds;
-        self.filled = self.filled.take().filter(|_| is_next).map(|filled| &filled & &holds);
+        self.filled = self.filled.take().filter(|_| is_next);
+        self.unfill_given_up();
         // In a skipped configuration, a similar suspension may have ended and started again.
         self.loss_timer = self.loss_timer.filter(|_| is_next);
         self.follow_suspension(before.and_then(Configuration::suspension));

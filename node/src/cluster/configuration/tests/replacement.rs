@@ -123,3 +123,22 @@ async fn majority_that_returns_link_by_link_removes_only_the_dead_member() {
     world.settle(SOON);
     assert!(world.cluster(1).suspension().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn readmitted_member_does_not_serve_the_slots_that_it_has_handed_over() {
+    let mut world = World::replicating(3, 3).at_rest();
+    world.separate(&[2], &[0, 1]);
+    world.pass(REBALANCE_AFTER + SOON);
+    world.settle_among(&[0, 1]);
+    let (now, all) = (world.now, world.cluster(2).configuration().unwrap().members().to_vec());
+    world.cut.clear();
+    world.connect();
+    let removed = world.cluster(2);
+    let without = removed.configuration().unwrap().clone();
+    assert!(!removed.is_member() && removed.fill(|_| Hlc::MAX, now));
+    without.members().iter().for_each(|owner| removed.showed(owner.incarnation, without.epoch()));
+    assert!(matches!(removed.move_on(), MoveOn::Done { .. }));
+    removed.learn(&without.followed_by(all).unwrap(), 1);
+    let slots = removed.slot_state();
+    assert!(slots.holds.is_all() && slots.serves.is_empty(), "{slots:?}");
+}
