@@ -5,15 +5,11 @@ use std::collections::BTreeSet;
 use rumour::internals::Removal;
 use rumour_crdt::Entry;
 
-use super::{NOW_MS, assert_breaks, set, stamp, value};
-use crate::check::{Checked, Failures, History, Site};
+use super::{NOW_MS, assert_breaks, at, set, stamp, value};
+use crate::check::{Checked, Failures, History};
 
 const KEPT: &str = "an acknowledged write is kept";
 const STAYS_REMOVED: &str = "removed data stays removed";
-
-fn at(node: &str) -> Site<'_> {
-    Site { node, is_owner: true, is_alone: false, now_ms: NOW_MS }
-}
 
 /// Returns the history of a key to which the node `writer` made these writes in sequence.
 fn history(writes: &[&Entry]) -> History {

@@ -7,7 +7,7 @@ use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Contents, Data, Entry, Hlc, Kind, Origin, Stamp};
 use tokio::time::Instant;
 
-use super::{Broken, Checked, Eviction, Ledger, Replica};
+use super::{Broken, Checked, Eviction, Ledger, Replica, Site};
 use crate::cluster::Writers;
 
 const KEY: &[u8] = b"key";
@@ -30,6 +30,10 @@ fn set(before: Option<&Entry>, added: &[u8], stamp: Stamp) -> Entry {
         members.put(added, (), None, Origin { stamp, unbroken_since: 0 }, delta);
     }
     entry
+}
+
+fn at(node: &str) -> Site<'_> {
+    Site { node, is_owner: true, is_alone: false, now_ms: NOW_MS }
 }
 
 fn expired(mut entry: Entry) -> Entry {
