@@ -110,7 +110,7 @@ impl Replica {
         let keeps_copies =
             by_all < by_connected && !self.is_removing_without_absent() && self.count_foreign_copies() > 0;
         let released = if keeps_copies { by_all } else { by_connected };
-        let copied = self.copied_slots(state.own_copied.take(), released > by_all);
+        let copied = self.copied_slots(state.own_copied.as_ref(), released > by_all);
         state.own_copied.clone_from(&copied);
         if released > by_all {
             // A change of the links lets copies go without an acknowledgement, and this report counts them as gone.
@@ -128,7 +128,7 @@ impl Replica {
 
     /// Returns the slots with live foreign copies that outlast a report. `skips_absent` says whether its time of release
     /// disregards disconnected owners.
-    fn copied_slots(&self, reported: Option<SlotSet>, skips_absent: bool) -> Option<SlotSet> {
+    fn copied_slots(&self, reported: Option<&SlotSet>, skips_absent: bool) -> Option<SlotSet> {
         let may_add = skips_absent && self.fanout.may_lack_majority();
         if reported.is_none() && !may_add {
             return None;
@@ -136,7 +136,7 @@ impl Replica {
         self.store_unstored();
         // A slot stays listed until its copies are gone, because new owners' queues do not show how old these are.
         let is_listed = |slot: &u16| {
-            reported.as_ref().is_some_and(|reported| reported.contains(*slot))
+            reported.is_some_and(|reported| reported.contains(*slot))
                 || may_add && !self.fanout.reaches_majority(*slot)
         };
         let copied: SlotSet = self.store.live_foreign_slots().into_iter().filter(is_listed).collect();
