@@ -263,6 +263,7 @@ pub fn all() -> &'static [Scenario] {
         overlapping::TWO_DOWN,
         overlapping::DOWN_AND_RESTARTED,
         overlapping::DEAD_NEWCOMERS,
+        overlapping::EMPTY_NEWCOMERS,
         overlapping::EXCUSED_ELSEWHERE,
         overlapping::FENCED,
         overlapping::DRAINED,

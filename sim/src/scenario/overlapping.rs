@@ -32,6 +32,13 @@ pub(super) const DEAD_NEWCOMERS: Scenario = Scenario {
     ..TWO_DOWN
 };
 
+pub(super) const EMPTY_NEWCOMERS: Scenario = Scenario {
+    name: "empty-newcomers",
+    summary: "half of the members restart before two new nodes have their data: every write is kept or reported as lost",
+    script: |world, _| play(world, 7, empty_newcomers),
+    ..TWO_DOWN
+};
+
 pub(super) const EXCUSED_ELSEWHERE: Scenario = Scenario {
     name: "excused-elsewhere",
     summary: "a node is missing because of other slots when its co-owner restarts: the write that only it holds is not missed",
@@ -164,20 +171,44 @@ async fn two_down(cluster: &Cluster) -> Written {
 
 async fn dead_newcomers(cluster: &Cluster) -> Written {
     let newcomers = [4, 5, 6];
-    for node in newcomers {
-        // The result does not matter, because the node has nothing to hand over.
-        let _ = cluster.leave(node).await;
-        cluster.check_healing().await;
-    }
-    let written = write_owned(cluster, 0, &[], 200, 0).await;
-    start_each(cluster, &newcomers).await;
-    while !newcomers.iter().all(|node| cluster.is_listed(*node)) {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    let written = shrink_and_write(cluster, 0).await;
+    admit(cluster, &newcomers).await;
     newcomers.into_iter().for_each(|node| cluster.crash(node));
     cluster.check_healing().await;
     check_survivors(cluster, &written).await;
     written
+}
+
+/// The recovery overtakes the move, so some slots have a majority of former owners that never received them.
+async fn empty_newcomers(cluster: &Cluster) -> Written {
+    let (survivor, restarted, newcomers) = (0, [1, 2, 3], [5, 6]);
+    let written = shrink_and_write(cluster, 20_000).await;
+    for node in newcomers {
+        cluster.slow_down(survivor, node, Some(LinkFaults { latency_ms: 300, ..LinkFaults::NONE }));
+    }
+    admit(cluster, &newcomers).await;
+    restarted.into_iter().for_each(|node| cluster.crash(node));
+    start_each(cluster, &restarted).await;
+    pass(cluster, REBALANCE_AFTER).await;
+    written
+}
+
+/// Lets all but the first four nodes leave, and writes keys in many slots.
+async fn shrink_and_write(cluster: &Cluster, padding: usize) -> Written {
+    for node in 4..cluster.len() {
+        // The result does not matter, because the node has nothing to hand over.
+        let _ = cluster.leave(node).await;
+        cluster.check_healing().await;
+    }
+    write_owned(cluster, 0, &[], 200, padding).await
+}
+
+/// Starts nodes, and returns as soon as they are members.
+async fn admit(cluster: &Cluster, newcomers: &[usize]) {
+    start_each(cluster, newcomers).await;
+    while !newcomers.iter().all(|node| cluster.is_listed(*node)) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
 }
 
 async fn down_and_restarted(cluster: &Cluster) -> Written {

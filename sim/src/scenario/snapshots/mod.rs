@@ -1,25 +1,27 @@
 //! Snapshots are taken during writes, partitions and disk faults. Then all nodes crash and restart from the
 //! stored snapshots.
 
+mod endings;
+
 use std::num::{NonZeroU16, NonZeroUsize};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::CacheError;
 use rumour::snapshot::SnapshotSettings;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::common::{all_count, draw_cluster, eventually, skew_clocks, start, start_settled};
 use super::history::History;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, PARENT_PREFIX};
-use crate::disk::{SimDisk, WriteFault};
+use crate::disk::SimDisk;
 use crate::net::LinkFaults;
 use crate::runner::World;
+use endings::ENDINGS;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "snapshots",
@@ -47,10 +49,15 @@ struct Run {
 
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
-    let replicas = NonZeroU16::new(*[0, 2, 3].choose(&mut rng).unwrap_or(&0));
+    let ending = ENDINGS[(world.seed() % ENDINGS.len() as u64) as usize];
+    world.parameter("ending", ending);
+    let replicas = match ending {
+        "one by one" | "survivor" => None,
+        _ => NonZeroU16::new(*[0, 2, 3].choose(&mut rng).unwrap_or(&0)),
+    };
     let (places, latency_ms_max) =
         (*[1, 1, 2, nodes].choose(&mut rng).unwrap_or(&1), *[1, 40, 600].choose(&mut rng).unwrap_or(&1));
-    world.parameter("replicas_and_places", (replicas, places));
+    world.parameter("replicas_places_latency", (replicas, places, latency_ms_max));
     let cluster = draw_cluster(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes);
     let disks: Vec<_> =
         (0..places).map(|place| SimDisk::new(world.rng(&format!("disk {place}")), latency_ms_max)).collect();
@@ -70,33 +77,7 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("a healthy cluster takes a snapshot", error);
         }
     }
-    let endings = [
-        "cut",
-        "disk",
-        "midway",
-        "stopped",
-        "stopped in turn",
-        "rolling restart",
-        "one by one",
-        "survivor",
-        "lives",
-    ];
-    // Consecutive seeds cover all endings.
-    let ending = endings[(world.seed() % endings.len() as u64) as usize];
-    world.parameter("ending", ending);
-    match ending {
-        "cut" => _ = run.snapshot(Some(nodes - 1)).await,
-        "disk" => run.snapshot_on_faulty_disks().await,
-        "midway" => {
-            _ = timeout(Duration::from_millis(run.rng.random_range(0..12_000)), run.snapshot(None)).await;
-        }
-        "stopped" => run.restart_together().await,
-        "stopped in turn" => run.stop_in_turn().await,
-        "rolling restart" => run.restart_in_turn().await,
-        "one by one" => run.crash_while_others_start().await,
-        "survivor" => run.restore_beside_survivor().await,
-        _ => run.restart_one().await,
-    }
+    run.play(ending).await;
     let reads = run.crash_and_start().await;
     run.cluster.end().await;
     Figures { reads, ..Figures::default() }
@@ -128,148 +109,6 @@ impl Run {
         cluster.world().network().heal();
         self.confirmed.push((taken.map_err(|error| error.to_string())?.number, states));
         Ok(())
-    }
-
-    async fn snapshot_on_faulty_disks(&mut self) {
-        let fault = WriteFault::ALL.choose(&mut self.rng).copied();
-        self.cluster.world().parameter("disk_fault", fault);
-        self.disks.iter().for_each(|disk| disk.set_fault(fault));
-        // The snapshot may fail, in which case the previous one remains.
-        let _ = self.snapshot(None).await;
-        self.disks.iter().for_each(|disk| disk.set_fault(None));
-    }
-
-    /// Stops all nodes, one of them slightly later and after another write. Each node is restarted as soon as
-    /// it has stopped.
-    async fn restart_together(&mut self) {
-        self.history.change_some(KEYS, 0, &mut self.rng).await;
-        let cluster = &self.cluster;
-        let restart = async |node| {
-            if node == 1 {
-                sleep(Duration::from_millis(400)).await;
-                self.history.change(node, false).await;
-            }
-            // Peers that are also stopping may not accept the writes that are queued for them.
-            let _ = cluster.stop(node).await;
-            start(cluster, node).await;
-        };
-        join_all((0..cluster.len()).map(restart)).await;
-        self.supervise().await;
-        self.check("nodes that are stopped together lose nothing", &self.history.now()).await;
-    }
-
-    /// Stops the nodes one after another. The last ones may keep running without the keys of the first ones.
-    async fn stop_in_turn(&mut self) {
-        for node in 0..self.cluster.len() {
-            let _ = self.cluster.stop(node).await;
-            sleep(Duration::from_millis(self.rng.random_range(0..6_000))).await;
-        }
-    }
-
-    /// Restarts the nodes one after another, and each takes a snapshot when it stops. A snapshot that is
-    /// requested during the first stop must outlast them all.
-    async fn restart_in_turn(&mut self) {
-        let (cluster, asked_after_ms) = (&self.cluster, self.rng.random_range(0..400));
-        let request = async {
-            sleep(Duration::from_millis(asked_after_ms)).await;
-            cluster.engine(1)?.take_cluster_snapshot().await.ok()
-        };
-        let restart = async {
-            for node in 0..cluster.len() {
-                let _ = cluster.stop(node).await;
-                start(cluster, node).await;
-                all_count(cluster, &cluster.running()).await;
-            }
-        };
-        let (requested, ()) = tokio::join!(request, restart);
-        let number = requested.map(|snapshot| snapshot.number);
-        self.check_retention(number.or(self.confirmed.last().map(|(number, _)| *number)));
-    }
-
-    fn check_retention(&self, requested: Option<u64>) {
-        let number_of = |name: String| name.strip_suffix("/manifest")?.split_once('-')?.0.parse::<u64>().ok();
-        for disk in &self.disks {
-            let kept: Vec<u64> = disk.files().into_keys().filter_map(number_of).collect();
-            let detail = format!("{requested:?} was requested, and {kept:?} are kept");
-            if requested.is_some_and(|number| !kept.contains(&number)) {
-                self.cluster.violation("shutdown snapshots do not displace requested ones", detail);
-            } else if kept.len() > 2 * KEPT.get() {
-                self.cluster.violation("the number of shutdown snapshots is bounded", detail);
-            }
-        }
-    }
-
-    /// Crashes the last node that has the data while the other nodes, freshly restarted, are learning of the
-    /// cluster from it.
-    async fn crash_while_others_start(&mut self) {
-        // With partial replication, the cluster would survive with the keys that the last node owned.
-        if self.cluster.owners() < self.cluster.len() {
-            return;
-        }
-        self.cluster.converge(START_BOUND).await;
-        for node in (0..self.cluster.len()).rev() {
-            if node == 0 {
-                sleep(Duration::from_millis(self.rng.random_range(0..3_000))).await;
-            }
-            self.cluster.crash(node);
-            start(&self.cluster, node).await;
-        }
-        self.supervise().await;
-        if let Some((_, states)) = self.confirmed.last() {
-            self.check("a cluster does not outlive its data", states).await;
-        }
-    }
-
-    /// Restores a majority from its snapshot while a partitioned member keeps running with later writes. Neither side
-    /// may take the other's writes for removed.
-    async fn restore_beside_survivor(&mut self) {
-        let (cluster, history) = (&self.cluster, &self.history);
-        // With partial replication, the survivor would have only some of the later writes.
-        let Some(engine) = cluster.engine(0).filter(|_| cluster.owners() == cluster.len()) else { return };
-        cluster.converge(START_BOUND).await;
-        let Ok(taken) = engine.take_cluster_snapshot().await else { return };
-        drop(engine);
-        self.confirmed.push((taken.number, history.now()));
-        let write_all = async || _ = join_all(history.keys().map(|key| history.change(key, false))).await;
-        write_all().await;
-        sleep(Duration::from_secs(self.rng.random_range(2..80))).await;
-        let (survivor, others) = (cluster.len() - 1, Vec::from_iter(0..cluster.len() - 1));
-        cluster.cut(Cut::BothWays, &[survivor], &others);
-        others.iter().for_each(|node| cluster.crash(*node));
-        join_all(others.iter().map(|node| start(cluster, *node))).await;
-        let is_waiting = async || {
-            others
-                .iter()
-                .find(|node| !cluster.engine(**node).is_some_and(|engine| engine.is_serving()))
-                .map(|node| format!("n{node}"))
-        };
-        eventually(cluster, "a majority starts from its snapshot", START_BOUND, is_waiting).await;
-        write_all().await;
-        sleep(Duration::from_secs(self.rng.random_range(2..80))).await;
-        cluster.join_sides();
-        self.supervise().await;
-        cluster.converge(START_BOUND).await;
-        self.check("a restored cluster and a survivor keep each other's writes", &history.now()).await;
-    }
-
-    /// Restarts a node without seeds and partitioned from its peers, which have collected the deletes made
-    /// since the snapshot.
-    async fn restart_one(&mut self) {
-        let cluster = &self.cluster;
-        self.history.change_some(KEYS, 0, &mut self.rng).await;
-        sleep(Duration::from_secs(70)).await;
-        cluster.crash(0);
-        cluster.cut(Cut::BothWays, &[0], &cluster.running());
-        let started = cluster.start_alone(0).await;
-        sleep(Duration::from_secs(18)).await;
-        if cluster.engine(0).is_none_or(|engine| engine.is_serving()) {
-            cluster.violation("a lone node loads no snapshot", format!("{started:?}"));
-        }
-        cluster.join_sides();
-        all_count(cluster, &cluster.running()).await;
-        // If the node had loaded the snapshot, its entries would spread by sync.
-        sleep(Duration::from_secs(25)).await;
-        self.check("no snapshot is loaded into a running cluster", &self.history.now()).await;
     }
 
     /// Crashes all nodes, restarts them from their snapshots and checks the result. Returns the number of
