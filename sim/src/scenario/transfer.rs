@@ -1,7 +1,6 @@
 //! A transfer takes longer than it takes to delete the value and collect its tombstone. The rest of the
 //! transfer must not revive the value.
 
-use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rand::Rng;
@@ -31,7 +30,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const KEY: &str = "+long";
 /// The number of fields of maximum size. Together they are far more than a link carries at once.
 const FIELDS: usize = 3;
-const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 /// Maximum time for the value to reach the well-connected nodes.
 const ARRIVAL_BOUND: Duration = Duration::from_secs(20);
 /// Minimum time for which the new node waits for the rest of the value.
@@ -39,7 +37,7 @@ const TRANSFER: Duration = Duration::from_secs(240);
 
 async fn script(world: World, nodes: usize) -> Figures {
     let tuning = Tuning { sync_interval: Duration::from_secs(3), ..Tuning::default() };
-    let cluster = Cluster::new(world.clone().with_replicas(OWNERS), nodes, tuning, Writers::Anyone);
+    let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Anyone);
     let mut rng = world.rng("transfer");
     let mut shuffled: Vec<usize> = (0..nodes).collect();
     shuffled.shuffle(&mut rng);
@@ -75,12 +73,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_millis(rng.random_range(5_000..15_000))).await;
     acked_writes += u64::from(delete_once_there(&cluster, deleter, KEY).await);
     cluster.join_sides();
+    let earlier_parts = cluster.parts_received();
     watch_transfer(&cluster).await;
     let is_shown = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.exists(KEY.as_bytes()));
     for node in (0..nodes).filter(is_shown) {
         world.violation("deleted keys do not return", node_name(node));
     }
-    let (parts_received, removed) = (cluster.parts_received(), cluster.removals());
+    let (parts_received, removed) = (cluster.parts_received() - earlier_parts, cluster.removals());
     cluster.end().await;
     Figures { acked_writes, parts_received, removed, ..Figures::default() }
 }
