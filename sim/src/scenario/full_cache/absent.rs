@@ -10,9 +10,9 @@ use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
 use super::{
     EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate, play, reconnect,
 };
-use crate::cluster::{Cluster, Cut};
+use crate::cluster::{Cluster, Count, Cut};
 use crate::scenario::Scenario;
-use crate::scenario::common::start;
+use crate::scenario::common::{require, start};
 
 pub(in crate::scenario) const ORPHAN_DELTA: Scenario = Scenario {
     name: "orphan-delta",
@@ -58,11 +58,15 @@ async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("events");
     let keys: Vec<Key> = keys(12).into_iter().filter(|key| !key.is_string()).collect();
     leave_one_copy(cluster, &keys).await?;
-    let holder = cache_of(cluster, HOLDER)?;
+    let (holder, meter) = (cache_of(cluster, HOLDER)?, cluster.meter());
     for key in &keys {
         key.extend(&holder).await?;
     }
     sleep(Duration::from_millis(rng.random_range(20..500))).await;
+    let (sent, deltas) = (meter.read().get(Count::Replicated), (keys.len() * EVICTORS.len()) as u64);
+    require(cluster, sent < 2 * deltas, "a delta of an evicted key is not followed by the whole key", || {
+        format!("{sent} changes were sent for {deltas} deltas")
+    });
     if rng.random() {
         cluster.crash(HOLDER);
     } else {
