@@ -161,30 +161,32 @@ impl SyncService {
         self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
-            let mut purged = Purged::default();
+            let (mut purged, applied) =
+                (Purged::default(), store.peers().debts.applied_part(&handover, until));
+            let debt = (&*handover.debt, applied.as_deref());
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {
-                slots.iter().for_each(|slot| store.purge_slot(*slot, &handover.debt, until, &mut purged));
+                slots.iter().for_each(|slot| store.purge_slot(*slot, debt, until, &mut purged));
                 worker::yield_between_steps().await;
             }
             let clock = self.replica.clock.send_time();
-            store.peers().debts.note_applied(&handover, clock);
-            let has_kept = store.peers().debts.note_kept(&purged.kept, until, clock);
+            store.peers().debts.note_applied(&handover, until, clock);
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
             // Other owners may hold the current values. A node that does not evict them must get them all.
             let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
             let capacity = store.capacity();
-            if has_kept || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack {
+            if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
+            {
                 self.replica.request_repairs();
             }
-            if has_kept || is_creditor || purged.dropped > 0 {
+            if purged.kept > 0 || is_creditor || purged.dropped > 0 {
                 // New owners may have copied stale values that this node has evicted since.
                 store.peers().confirmations.request_repairs_if_gained(handover.debt.oldest(), clock);
             }
             tracing::info!(
                 purged.dropped,
-                purged.kept = purged.kept.len(),
+                purged.kept,
                 "dropped keys whose latest writes a peer had evicted"
             );
         }

@@ -36,11 +36,11 @@ pub(crate) enum SlotContents {
 }
 
 /// The result of a purge.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Purged {
     pub(crate) dropped: u64,
-    /// The key hashes of the possibly stale copies that this node is not allowed to evict.
-    pub(crate) kept: Vec<u64>,
+    /// Number of possibly stale copies that this node is not allowed to evict.
+    pub(crate) kept: u64,
 }
 
 impl Store {
@@ -115,13 +115,23 @@ impl Store {
         writers.into_iter().filter(|(.., waits)| *waits).map(|(writer, ..)| writer).collect()
     }
 
-    /// Drops the copies in one slot that `debt` marks as possibly stale and whose epoch is at most `until`.
-    pub(crate) fn purge_slot(&self, slot: u16, debt: &Debt, until: Hlc, purged: &mut Purged) {
-        let (slot, index) = (usize::from(slot), usize::from(slot) % SLOTS_PER_SHARD);
-        let is_stale = |hash, epoch: Hlc, version| {
+    /// Drops the copies in one slot that `debt` marks as possibly stale and whose epoch is at most `until`. Spares
+    /// those that the `applied` part of the debt covers.
+    pub(crate) fn purge_slot(
+        &self,
+        slot: u16,
+        (debt, applied): (&Debt, Option<&Debt>),
+        until: Hlc,
+        purged: &mut Purged,
+    ) {
+        let is_stale = move |hash, epoch: Hlc, version| {
             epoch <= until
-                && debt.keys.get(hash).is_some_and(|write| write.may_be_missing_from(epoch, version))
+                && debt.keys.get(hash).is_some_and(|write| {
+                    write.may_be_missing_from(epoch, version)
+                        && !applied.is_some_and(|applied| applied.covers((slot, hash), epoch, write))
+                })
         };
+        let (slot, index) = (usize::from(slot), usize::from(slot) % SLOTS_PER_SHARD);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if self.is_eviction_enabled() {
             shard.recent.raise_horizon(slot, debt.until());
@@ -136,7 +146,7 @@ impl Store {
         for hash in stale {
             let may_go = |record: &Record, _: &_| self.may_drop(slot, record);
             let has_gone = self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, may_go);
-            if has_gone { purged.dropped += 1 } else { purged.kept.push(hash) }
+            *if has_gone { &mut purged.dropped } else { &mut purged.kept } += 1;
         }
         if !shard.slot(index).on_disk.all().is_empty() {
             let mut open = shard.slot_mut(&self.digest_key, index);

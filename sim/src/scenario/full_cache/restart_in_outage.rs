@@ -3,23 +3,27 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use rand::Rng;
 use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
-use super::{EVICTED, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require, write_filler};
-use crate::cluster::{Cluster, node_name};
+use super::{EVICTED, LARGE, SMALL, Setback, cache_of, cluster_of, found, play, require, write_filler};
+use crate::cluster::{Cluster, Count, node_name};
 use crate::scenario::Scenario;
 use crate::scenario::common::start;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "restart-in-outage",
-    summary: "a node without a limit restarts while a member is absent and another evicts: its repairs end",
+    summary: "a node restarts while a member is absent and another evicts: the repairs and purges end",
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: EVICTED,
     script: |world, _| {
         let tuning = Tuning { rebalance_after: Duration::from_secs(3_600), ..Tuning::default() };
-        play(cluster_of(&world, &[SMALL, None, None, None, None], tuning), restart_in_outage)
+        let is_limited: bool = world.rng("limit").random();
+        world.parameter("restarted_node_is_limited", is_limited);
+        let limits = [SMALL, None, LARGE.filter(|_| is_limited), None, None];
+        play(cluster_of(&world, &limits, tuning), restart_in_outage)
     },
 };
 
@@ -39,8 +43,7 @@ const RULE: &str = "a restarted node's repairs end during an outage";
 
 async fn restart_in_outage(cluster: &Cluster) -> Result<(), Setback> {
     found(cluster, NODES).await;
-    // The founders would otherwise count as filled after the first writes, and apply the debt too.
-    sleep(2 * SPREAD).await;
+    // The outage begins so soon that the founders count as just filled, and inherit the debt too.
     cluster.isolate(ABSENT);
     let is_over = Cell::new(false);
     let watch = async {
@@ -62,14 +65,13 @@ async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
     while cache.engine().check_ready().is_err() && Instant::now() < deadline {
         sleep(Duration::from_millis(100)).await;
     }
-    let (readiness, before) = (cache.engine().check_ready(), cache.engine().eviction().repairs);
+    let (readiness, meter) = (cache.engine().check_ready(), cluster.meter());
     sleep(WATCHED).await;
-    let repairs = cache.engine().eviction().repairs - before;
-    require(cluster, readiness.is_ok() && repairs < NODES as u64, RULE, || {
-        format!(
-            "{} reported {readiness:?} after {before} repairs, and made {repairs} more",
-            node_name(RESTARTED)
-        )
+    let [repairs, purged] = [Count::Repairs, Count::Purged].map(|count| meter.read().get(count));
+    let is_calm = repairs <= 2 * NODES as u64 && purged <= COUNTERS as u64;
+    require(cluster, readiness.is_ok() && is_calm, RULE, || {
+        let name = node_name(RESTARTED);
+        format!("{name} reported {readiness:?}, then came {repairs} repairs, and {purged} keys were purged")
     });
     Ok(())
 }

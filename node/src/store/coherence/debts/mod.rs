@@ -5,7 +5,7 @@
 //! nodes, so that they survive the debtor and no node copies the older value in the meantime. Paid debts are
 //! kept until the watermark passes them, for owners that have copied from the creditor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rumour_crdt::{ActorId, Hlc};
@@ -18,8 +18,6 @@ use crate::cluster::slot_set::SlotSet;
 
 /// Maximum number of creditors for which peers can hand over debts.
 const CREDITORS_LIMIT: usize = 256;
-/// Maximum number of kept keys that are remembered. Further ones cause a repair at each purge.
-const KEPT_LIMIT: usize = 65_536;
 
 /// Keys of which one owner, the creditor, may hold stale copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +53,8 @@ struct Account {
     changed: Hlc,
     /// The origins of the creditor's debts that this node has applied to its own store.
     applied: BTreeMap<ActorId, Hlc>,
+    /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
+    inherited: Option<(Arc<Debt>, Hlc)>,
 }
 
 /// All debts that one node knows, by creditor.
@@ -65,8 +65,6 @@ pub(crate) struct Debts {
     /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
     /// copied from may have been stale, or may have copied from a stale owner in turn.
     filled: Option<(SlotSet, Hlc)>,
-    /// The hashes of the keys that purges have kept since that fill ended. Repairs were requested for them.
-    kept: BTreeSet<u64>,
     /// A time that increases with every addition, even while the clock stands still.
     added: Hlc,
 }
@@ -89,6 +87,16 @@ impl Debt {
 
     pub(crate) fn is_well_formed(&self) -> bool {
         self.keys.is_well_formed()
+    }
+
+    /// Returns whether this debt doubts every copy of a key and epoch that `write` doubts, whatever its version.
+    ///
+    /// Once the debt is applied, this node has such a copy only if it may not drop it, if the copy contained the write,
+    /// or if an owner that is not doubted has sent it since. The copy does not stem from the creditor's stale one then,
+    /// so the creditor's further missed writes say nothing about it.
+    pub(in crate::store) fn covers(&self, (slot, hash): (u16, u64), epoch: Hlc, write: EvictedWrite) -> bool {
+        let covers = |own: EvictedWrite| epoch <= own.time && [0, write.version].contains(&own.version);
+        self.slots.contains(slot) && self.keys.get(hash).is_some_and(covers)
     }
 
     fn is_within(&self, origins: &BTreeMap<ActorId, Hlc>) -> bool {
@@ -130,7 +138,7 @@ impl Account {
 
 impl Debts {
     pub(in crate::store) fn new(me: ActorId) -> Self {
-        Self { me, accounts: BTreeMap::new(), filled: None, kept: BTreeSet::new(), added: Hlc::ZERO }
+        Self { me, accounts: BTreeMap::new(), filled: None, added: Hlc::ZERO }
     }
 
     /// Records that this node has evicted a write that the creditor may lack.
@@ -158,14 +166,13 @@ impl Debts {
     /// Cancels debts whose writes have been confirmed meanwhile, and forgets those that the watermark has passed.
     pub(in crate::store) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
         let floor = confirmations.floor();
-        if self.filled.take_if(|(_, until)| *until < floor).is_some() {
-            self.kept.clear();
-        }
+        self.filled.take_if(|(_, until)| *until < floor);
         // A peer may still know a debt, which this node would apply again if it forgot that it has.
         let was_filled = self.filled.is_some();
         self.accounts
             .retain(|_, account| account.changed >= floor || was_filled && !account.applied.is_empty());
         for (creditor, account) in &mut self.accounts {
+            account.inherited.take_if(|_| !was_filled);
             let is_confirmed = |debt: &Arc<Debt>| {
                 !confirmations.may_have_copied(*creditor, debt.oldest)
                     && debt
@@ -242,35 +249,38 @@ impl Debts {
         Some((slots & &debt.slots, *until))
     }
 
-    /// Records that this node has dropped its outdated copies of the keys that a debt names. A debt lists
-    /// writes that were evicted before an owner received them.
-    pub(crate) fn note_applied(&mut self, Handover { creditor, debt, .. }: &Handover, clock: Hlc) {
-        let applied = &mut self.accounts.entry(*creditor).or_default().applied;
-        debt.origins.iter().for_each(|(origin, added)| raise(applied, *origin, *added));
+    /// Returns an earlier form of an inherited debt, whose [copies](Debt::covers) need no second purge up to the epoch
+    /// `until`. The debt to an absent owner keeps growing, so each repair would otherwise drop the same counters, and
+    /// request the next repair.
+    pub(crate) fn applied_part(&self, handover: &Handover, until: Hlc) -> Option<Arc<Debt>> {
+        let account = self.accounts.get(&handover.creditor)?;
+        let (earlier, _) = account.inherited.as_ref().filter(|(_, applied_until)| *applied_until == until)?;
+        // A node that evicted before the fill's end may not have known this node, and so owes it nothing directly.
+        let has_only_later_additions = |(origin, added): (&ActorId, &Hlc)| {
+            account.applied.get(origin).is_some_and(|applied| applied >= added || *applied > until)
+        };
+        handover.debt.origins.iter().all(has_only_later_additions).then(|| Arc::clone(earlier))
+    }
+
+    /// Records that this node has dropped its outdated copies of the keys that a debt names, up to the epoch `until`. A
+    /// debt lists writes that were evicted before an owner received them.
+    pub(crate) fn note_applied(
+        &mut self,
+        Handover { creditor, debt, .. }: &Handover,
+        until: Hlc,
+        clock: Hlc,
+    ) {
+        let account = self.accounts.entry(*creditor).or_default();
+        debt.origins.iter().for_each(|(origin, added)| raise(&mut account.applied, *origin, *added));
+        account.inherited = (*creditor != self.me).then(|| (Arc::clone(debt), until));
         // Nodes that are filled from this one inherit the debt in turn.
         let own = self.accounts.entry(self.me).or_default();
         own.changed = clock;
         own.pay(debt, clock);
     }
 
-    /// Records the keys that a purge up to the epoch `until` could not drop. Returns whether they need repairs.
-    ///
-    /// A debt to an absent owner names the same keys again whenever it has grown, and each repair hands it over. It
-    /// concerns this node only for writes before the end of its fill, so one later repair with each owner is enough.
-    /// For the writes that it misses afterwards, this node is a creditor itself, and `until` is `Hlc::MAX`.
-    pub(crate) fn note_kept(&mut self, hashes: &[u64], until: Hlc, clock: Hlc) -> bool {
-        if until >= clock || hashes.len() > KEPT_LIMIT {
-            return !hashes.is_empty();
-        }
-        let new = Vec::from_iter(hashes.iter().copied().filter(|hash| !self.kept.contains(hash)));
-        let room = KEPT_LIMIT - self.kept.len();
-        self.kept.extend(new.iter().copied().take(room));
-        !new.is_empty()
-    }
-
     /// Records that this node is filling these slots, and may receive stale copies until the given time.
     pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
-        self.kept.clear();
         let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
         *ended = until.max(*ended);
         if !(slots & &!&*filled).is_empty() {

@@ -54,7 +54,7 @@ fn handed_over_debt_is_applied_once_and_does_not_circulate() {
     assert_eq!(third.take_over(&handover, at(11)), None);
     let passed_on = third.handovers(CREDITOR, false, &of_third).remove(0);
     assert_eq!(creditor.take_over(&passed_on, at(12)).map(|(_, until)| until), Some(Hlc::MAX));
-    creditor.note_applied(&passed_on, at(12));
+    creditor.note_applied(&passed_on, Hlc::MAX, at(12));
     third.note_paid(CREDITOR, &passed_on.debt, at(13));
     assert_eq!(creditor.take_over(&handover, at(14)), None);
     third.take_over(&handover, at(15));
@@ -106,14 +106,38 @@ fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
 }
 
 #[test]
-fn key_that_the_debts_of_others_name_again_needs_one_repair_after_each_fill() {
-    let mut debts = Debts::new(THIRD);
-    for end in [30, 60] {
-        debts.note_filling(&SlotSet::all(), at(end));
-        let mut needs_repair = |hashes: &[u64], clock| debts.note_kept(hashes, at(end), at(clock));
-        assert!(needs_repair(&[7], end) && needs_repair(&[7], end + 1));
-        assert!(!needs_repair(&[7], end + 2) && !needs_repair(&[], end + 2));
-        assert!(needs_repair(&[7, 8], end + 3) && !needs_repair(&[7, 8], end + 4));
+fn inherited_debt_counts_as_partly_applied_only_for_additions_after_the_same_fill() {
+    let ((mut debtor, confirmations), mut third) = (node(DEBTOR), Debts::new(THIRD));
+    let mut is_partly_applied = |added, until| {
+        owe(&mut debtor, 7, added);
+        let handover = debtor.handovers(THIRD, true, &confirmations).remove(0);
+        let applied = third.applied_part(&handover, until);
+        third.note_applied(&handover, until, at(added));
+        applied.is_some()
+    };
+    let results = [10, 30, 31, 32].map(|added| is_partly_applied(added, at(30)));
+    assert_eq!(results, [false, false, false, true]);
+    assert!(!is_partly_applied(33, at(31)), "another fill has ended");
+    assert!(is_partly_applied(34, at(31)));
+    assert!(!is_partly_applied(35, Hlc::MAX) && !is_partly_applied(36, Hlc::MAX));
+}
+
+#[test]
+fn debt_covers_a_write_only_if_it_doubts_the_same_copies() {
+    let (mut debts, confirmations) = node(DEBTOR);
+    let write = |version| EvictedWrite { time: at(10), version };
+    debts.add(CREDITOR, (0, 7), (THIRD, write(0)), at(10));
+    debts.add(CREDITOR, (0, 8), (THIRD, write(5)), at(10));
+    let debt = debts.handovers(CREDITOR, false, &confirmations).remove(0).debt;
+    for (key, epoch, version, covers) in [
+        ((0, 7), 10, 6, true),
+        ((0, 7), 11, 6, false),
+        ((1, 7), 10, 6, false),
+        ((0, 8), 10, 5, true),
+        ((0, 8), 10, 6, false),
+        ((0, 8), 10, 0, false),
+        ((0, 9), 10, 0, false),
+    ] {
+        assert_eq!(debt.covers(key, at(epoch), write(version)), covers, "{key:?}, {epoch}, {version}");
     }
-    assert!(debts.note_kept(&[7], Hlc::MAX, at(70)), "a debt to this node itself names a new write");
 }

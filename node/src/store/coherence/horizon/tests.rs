@@ -207,7 +207,10 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
     ] {
         let creditor = store_of(OTHER, policy);
         send(&creditor, held, WRITER, 200);
-        creditor.purge_slot(slot_of(KEY), &handover.debt, Hlc::MAX, &mut Purged::default());
+        let (debt, mut purged) = (&*handover.debt, Purged::default());
+        creditor.purge_slot(slot_of(KEY), (debt, Some(debt)), Hlc::MAX, &mut purged);
+        assert_eq!(purged, Purged::default(), "an applied debt drops and keeps nothing again");
+        creditor.purge_slot(slot_of(KEY), (debt, None), Hlc::MAX, &mut purged);
         assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");
     }
 }
