@@ -161,9 +161,11 @@ impl SyncService {
         self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
-            let (mut purged, applied) =
-                (Purged::default(), store.peers().debts.applied_part(&handover, until));
-            let debt = (&*handover.debt, applied.as_deref());
+            let applied = {
+                let peers = store.peers();
+                peers.debts.applied_part(&handover, until, &peers.confirmations)
+            };
+            let (debt, mut purged) = ((&*handover.debt, applied.as_deref()), Purged::default());
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {
                 slots.iter().for_each(|slot| store.purge_slot(*slot, debt, until, &mut purged));

@@ -104,6 +104,7 @@ impl Confirmations {
             own.0.entry(view.actor).or_insert(inherited);
             let owner = self.owners.entry(view.actor).or_insert_with(|| Owner::new(clock, self.floor));
             owner.is_connected = view.is_connected;
+            owner.first_connected = owner.first_connected.or(view.is_connected.then_some(clock));
         }
     }
 

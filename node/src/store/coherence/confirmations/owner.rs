@@ -24,6 +24,8 @@ pub(crate) struct OwnerSlots {
 #[derive(Debug)]
 pub(super) struct Owner {
     pub(super) is_connected: bool,
+    /// The local time at which it was first seen connected.
+    pub(super) first_connected: Option<Hlc>,
     pub(super) slots: Option<OwnerSlots>,
     pub(super) progress: OwnerProgress,
     /// `None` until the first session.
@@ -73,6 +75,7 @@ impl Owner {
     pub(super) fn new(clock: Hlc, floor: Hlc) -> Self {
         Self {
             is_connected: false,
+            first_connected: None,
             slots: None,
             progress: OwnerProgress::default(),
             capacity: None,

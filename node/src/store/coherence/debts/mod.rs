@@ -252,12 +252,19 @@ impl Debts {
     /// Returns an earlier form of an inherited debt, whose [copies](Debt::covers) need no second purge up to the epoch
     /// `until`. The debt to an absent owner keeps growing, so each repair would otherwise drop the same counters, and
     /// request the next repair.
-    pub(crate) fn applied_part(&self, handover: &Handover, until: Hlc) -> Option<Arc<Debt>> {
+    pub(crate) fn applied_part(
+        &self,
+        handover: &Handover,
+        until: Hlc,
+        confirmations: &Confirmations,
+    ) -> Option<Arc<Debt>> {
         let account = self.accounts.get(&handover.creditor)?;
         let (earlier, _) = account.inherited.as_ref().filter(|(_, applied_until)| *applied_until == until)?;
-        // A node that evicted before the fill's end may not have known this node, and so owes it nothing directly.
+        // An origin that did not know this node as an owner owes it nothing directly for the writes that it missed.
         let has_only_later_additions = |(origin, added): (&ActorId, &Hlc)| {
-            account.applied.get(origin).is_some_and(|applied| applied >= added || *applied > until)
+            account.applied.get(origin).is_some_and(|applied| {
+                applied >= added || *applied > until && confirmations.was_tracked_by(*origin, *applied)
+            })
         };
         handover.debt.origins.iter().all(has_only_later_additions).then(|| Arc::clone(earlier))
     }

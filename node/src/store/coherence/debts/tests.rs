@@ -106,20 +106,29 @@ fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
 }
 
 #[test]
-fn inherited_debt_counts_as_partly_applied_only_for_additions_after_the_same_fill() {
-    let ((mut debtor, confirmations), mut third) = (node(DEBTOR), Debts::new(THIRD));
-    let mut is_partly_applied = |added, until| {
-        owe(&mut debtor, 7, added);
-        let handover = debtor.handovers(THIRD, true, &confirmations).remove(0);
-        let applied = third.applied_part(&handover, until);
-        third.note_applied(&handover, until, at(added));
-        applied.is_some()
-    };
-    let results = [10, 30, 31, 32].map(|added| is_partly_applied(added, at(30)));
-    assert_eq!(results, [false, false, false, true]);
-    assert!(!is_partly_applied(33, at(31)), "another fill has ended");
-    assert!(is_partly_applied(34, at(31)));
-    assert!(!is_partly_applied(35, Hlc::MAX) && !is_partly_applied(36, Hlc::MAX));
+fn inherited_debt_counts_as_partly_applied_only_for_additions_after_the_fill_and_a_connection() {
+    let second = |count: u64| Hlc::from_parts(count * 1_000, 0);
+    for (connected, expected) in [
+        (Some(1), [false, false, false, true, true]),
+        (Some(29), [false, false, false, false, true]),
+        (None, [false; 5]),
+    ] {
+        let ((mut debtor, of_debtor), mut third) = (node(DEBTOR), Debts::new(THIRD));
+        let mut of_third = Confirmations::new(THIRD);
+        let view = |is_connected| [OwnerView { actor: DEBTOR, is_connected }];
+        of_third.track(&view(false), second(1));
+        of_third.track(&view(connected.is_some()), second(connected.unwrap_or(1)));
+        let mut is_partly_applied = |added: u64, until: Hlc| {
+            owe(&mut debtor, 7, second(added).bits());
+            let handover = debtor.handovers(THIRD, true, &of_debtor).remove(0);
+            let applied = third.applied_part(&handover, until, &of_third);
+            third.note_applied(&handover, until, second(added));
+            applied.is_some()
+        };
+        assert_eq!([10, 30, 31, 32, 33].map(|added| is_partly_applied(added, second(30))), expected);
+        assert!(!is_partly_applied(34, second(31)), "another fill has ended");
+        assert!(!is_partly_applied(35, Hlc::MAX) && !is_partly_applied(36, Hlc::MAX));
+    }
 }
 
 #[test]
