@@ -33,8 +33,8 @@ pub(crate) struct Injector(Mutex<State>);
 #[derive(Default)]
 struct State {
     faults: Option<(PointFaults, SmallRng)>,
-    /// The delay of the next node that reaches a point.
-    once: Option<(FaultPoint, Duration)>,
+    /// A point, how many more times it is delayed, and by how much.
+    directed: Option<(FaultPoint, u32, Duration)>,
     limits: BTreeMap<Limit, usize>,
     /// The number of requests that nodes have received, by the kind in the wire protocol.
     requests: BTreeMap<u8, u64>,
@@ -73,8 +73,12 @@ impl Injector {
         if let FaultPoint::Request(kind) = point {
             *self.0.lock().requests.entry(kind).or_default() += 1;
         }
-        if let Some((_, delay)) = self.0.lock().once.take_if(|(at, _)| *at == point) {
-            return delay;
+        if let Some((at, left, delay)) = &mut self.0.lock().directed
+            && *at == point
+            && *left > 0
+        {
+            *left -= 1;
+            return *delay;
         }
         self.draw_at(point, |odds, rng| match rng.random_ratio(odds.delay_permille, 1_000) {
             true => Duration::from_millis(rng.random_range(1..=odds.delay_ms_max)),
@@ -125,9 +129,9 @@ impl Cluster {
         self.shared.injector.0.lock().faults = Some((faults, rng));
     }
 
-    /// Delays the next node that reaches `point`.
-    pub(crate) fn delay_once(&self, point: FaultPoint, delay: Duration) {
-        self.shared.injector.0.lock().once = Some((point, delay));
+    /// Delays the next `count` times that any node reaches `point`. It replaces an earlier call.
+    pub(crate) fn delay_next(&self, count: u32, point: FaultPoint, delay: Duration) {
+        self.shared.injector.0.lock().directed = Some((point, count, delay));
     }
 
     pub(crate) fn stop_point_faults(&self) {

@@ -75,7 +75,7 @@ async fn stalled_leave(world: World) -> Figures {
 
 async fn restarts(world: World) -> Figures {
     let mut rng = world.rng("events");
-    let cluster = draw_cluster(&world.with_replicas(THREE), 3);
+    let cluster = draw_cluster(&world.clone().with_replicas(THREE), 3);
     let asks_for_all = Arc::new(AtomicBool::new(false));
     let asks = asks_for_all.clone();
     cluster.configure(move |_, builder| match asks.load(Ordering::Relaxed) {
@@ -100,6 +100,10 @@ async fn restarts(world: World) -> Figures {
             pass(&cluster, Duration::from_millis(rng.random_range(0..4_000))).await;
             start(&cluster, node).await;
             await_ready(&cluster, node, RESTART_BOUND, async || ()).await;
+            if !is_adopted && node == 0 && world.seed().is_multiple_of(2) {
+                // The only node that asks has time to make a premature change.
+                pass(&cluster, RESTART_BOUND).await;
+            }
         }
         let amiss = async || (0..3).find(|node| !is_full(*node)).map(node_name);
         eventually(&cluster, "the cluster adopts `replicas = all`", RESTART_BOUND, amiss).await;

@@ -1,5 +1,5 @@
-//! A node is slow to merge a batch whose writer has crashed, so no report ever covers its write. The key is deleted
-//! meanwhile, and its tombstone is removed.
+//! A node is slow to merge a batch, and its key is deleted meanwhile. With even seeds the writer crashes, so no report
+//! ever covers its write, and the tombstone is removed before the batch is merged.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rumour::Tuning;
 use rumour::internals::FaultPoint;
 use tokio::time::sleep;
 
-use super::common::{pass, require, start, start_settled};
+use super::common::{crash_for, pass, require, start_settled};
 use super::evidence::COLLECTED_TOMBSTONE;
 use super::late::delete_once_there;
 use super::{Figures, Scenario, Script};
@@ -17,7 +17,7 @@ use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "held-batch",
-    summary: "a crashed writer's batch waits in its receiver until the key's tombstone has gone: the key does not return",
+    summary: "a batch waits in its receiver while its key is deleted, and perhaps its writer crashes: the key does not return",
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: &[COLLECTED_TOMBSTONE],
@@ -31,7 +31,9 @@ const KEY: &str = "held";
 /// Time after which the members' agreed time advances steadily.
 const STEADY: Duration = Duration::from_secs(40);
 /// Longer than a tombstone stays, and shorter than the age at which every message is refused.
-const DELAY: Duration = Duration::from_secs(18);
+const CRASHED_DELAY: Duration = Duration::from_secs(18);
+/// Shorter than the time after which a running writer sends the batch again.
+const RUNNING_DELAY: Duration = Duration::from_secs(9);
 
 async fn script(world: World) -> Figures {
     // With these settings, the members agree through sync sessions before their reports let the tombstone go.
@@ -40,20 +42,23 @@ async fn script(world: World) -> Figures {
         max_clock_skew: Duration::from_secs(2),
         ..Tuning::default()
     };
+    let crashes = world.seed().is_multiple_of(2);
+    let delay = if crashes { CRASHED_DELAY } else { RUNNING_DELAY };
     let cluster = Cluster::new(world, NODES, tuning, Writers::Anyone);
     start_settled(&cluster).await;
     pass(&cluster, STEADY).await;
     // The other node's batch arrives first.
     cluster.slow_down(WRITER, DELETER, Some(LinkFaults { latency_ms: 10, ..LinkFaults::NONE }));
-    cluster.delay_once(FaultPoint::Batch, DELAY);
+    cluster.delay_next(1, FaultPoint::Batch, delay);
     let Some(cache) = cluster.cache(WRITER) else { return Figures::default() };
     let is_written = cache.set(KEY, "value").await.is_ok();
     drop(cache);
     sleep(Duration::from_millis(15)).await;
-    cluster.crash(WRITER);
+    if crashes {
+        crash_for(&cluster, WRITER, Duration::ZERO).await;
+    }
     let is_deleted = is_written && delete_once_there(&cluster, DELETER, KEY).await;
-    start(&cluster, WRITER).await;
-    pass(&cluster, DELAY + Duration::from_secs(1)).await;
+    pass(&cluster, delay + Duration::from_secs(1)).await;
     for node in cluster.running() {
         let is_shown = cluster.engine(node).is_some_and(|engine| engine.exists(KEY.as_bytes()));
         require(&cluster, !(is_deleted && is_shown), "deleted keys do not return", || node_name(node));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::{join, join_all};
 use rand::Rng;
+use rumour::internals::FaultPoint;
 use tokio::time::sleep;
 
 use super::faults::{Fault, await_one_primary};
@@ -147,7 +148,12 @@ pub(super) async fn check_returning_primary(cluster: &Cluster) -> Result<(), Fai
         join(clients, settle).await.0
     };
     cluster.stop(primary).await.map_err(|error| Failed::Other(error.to_string()))?;
+    // The messages of the election overtake the writes.
+    cluster.delay_next(u32::MAX, FaultPoint::Batch, SECOND / 6);
     let outcomes = with_links(cluster, &links, LinkFaults { latency_ms: 40, ..SHUFFLING }, restart).await;
+    cluster.delay_next(0, FaultPoint::Batch, SECOND);
+    // The members count as lagging until their outboxes have drained.
+    sleep(3 * SECOND).await;
     outcomes.into_iter().collect::<Result<(), Failed>>()?;
     let mut totals = totals.take();
     totals.sort_unstable();
