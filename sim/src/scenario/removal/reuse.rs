@@ -87,6 +87,8 @@ async fn outlast_tombstone(
     let delay = if is_stopped {
         let stopped = cluster.stop(owners[2]).await;
         require(cluster, stopped.is_ok(), "a healthy node stops cleanly", || format!("{stopped:?}"));
+        // The writer drops its queue for a stopped owner, and makes a new one when it next applies its configuration.
+        pass(cluster, DETECTION / 2).await;
         PAUSE
     } else {
         cluster.cut(Cut::BothWays, &[writer], &owners[2..]);
