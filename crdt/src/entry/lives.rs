@@ -94,7 +94,10 @@ impl Entry {
     /// [version vector](Self::seen) shows. An actor may appear more than once.
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
         let contributed = self.contents.iter().flat_map(|contents| contents.tops());
-        let dots = self.seen.iter().chain(contributed).chain(self.expiry_stamps().map(Stamp::dot));
+        // A damaged entry can bring a dot of the marker's actor, which no receiver of this state would see.
+        let marked = self.marker().map(|marker| marker.actor);
+        let seen = self.seen.iter().filter(move |dot| Some(dot.actor) != marked);
+        let dots = seen.chain(contributed).chain(self.expiry_stamps().map(Stamp::dot));
         dots.filter(|dot| dot.seq > 0 && !Stamp::is_derived_seq(dot.seq))
     }
 

@@ -477,6 +477,14 @@ fn expired_number() -> Entry {
 }
 
 #[test]
+fn dot_that_the_marker_of_an_expired_value_replaces_counts_as_no_write() {
+    // A damaged byte has cleared the flags of a derived dot.
+    let mut damaged = expired_number();
+    damaged.seen.insert(Dot { actor: ActorId::new(!1), seq: 1 });
+    assert_eq!(Vec::from_iter(damaged.dots()), Vec::from_iter(transmitted(&damaged).dots()));
+}
+
+#[test]
 fn expiry_of_an_expired_value_ends_with_it_in_every_form() {
     let expired = expired_number();
     let received = transmitted(&expired);

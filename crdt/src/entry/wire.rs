@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::compression::expanded_len;
 use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryRegister, Marks, NEVER, Tags};
-use crate::{Contents, Kind, Stamp, VersionVector};
+use crate::{Contents, Dot, Kind, Stamp, VersionVector};
 
 #[derive(Deserialize)]
 pub(super) struct WireEntry<B = AnyBody<Bytes, Body>> {
@@ -138,10 +138,17 @@ impl Serialize for Entry {
 }
 
 impl Entry {
+    /// Returns the dot that marks increments of an expired value. It replaces any other dot of its actor, which is the
+    /// inverse of a real one and makes no writes.
+    pub(super) fn marker(&self) -> Option<Dot> {
+        let is_marked =
+            matches!(self.body, Body::Expired) && self.contents().is_some_and(Contents::is_on_value);
+        is_marked.then(|| self.stamp.successor().dot())
+    }
+
     fn view<B>(&self, body: B) -> WireView<'_, B> {
         let mut others = self.seen.without(self.stamp.dot());
-        if matches!(self.body, Body::Expired) && self.contents().is_some_and(Contents::is_on_value) {
-            let marker = self.stamp.successor().dot();
+        if let Some(marker) = self.marker() {
             others = VersionVector::from_list(
                 others.iter().filter(|dot| dot.actor != marker.actor).chain([marker]).collect(),
             );
