@@ -158,7 +158,7 @@ mod tests {
         let round = || {
             ready(match now() {
                 now if now >= seconds => Round::Calm,
-                now if now < SETTLE_TIMEOUT.as_secs() => Round::Busy,
+                now if now <= SETTLE_TIMEOUT.as_secs() => Round::Busy,
                 _ => late,
             })
         };
