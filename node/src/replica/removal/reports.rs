@@ -16,8 +16,8 @@ use crate::replica::watermarks::later;
 
 /// Maximum number of members in a request or a report.
 const MEMBERS_LIMIT: usize = 1024;
-/// How long after a change of its slots a node asks once more. The move may still overflow a writer's queues, and the
-/// repairs for that would otherwise wait for the writer's next write.
+/// How long after a change of its slots or of the owners a node asks once more. The change may still break a writer's
+/// queues, and the repairs for that would otherwise wait for the writer's next write.
 const FOLLOW_UP_AFTER: Duration = Duration::from_secs(2);
 
 /// What this node knows from a writer's latest report.
@@ -66,11 +66,16 @@ impl Replica {
             (state.unawaited.clone(), state.coverage.changes, state.reports.get(&writer));
         let received = self.store.peers().confirmations.received_at(writer);
         let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
-        let (follow_up, latest) = (later(state.coverage.changed, FOLLOW_UP_AFTER), self.clock.latest());
+        let (assigned, latest) = (self.store.peers().confirmations.assigned_at(), self.clock.latest());
+        let has_followed_up = |report: &Report, changed: Hlc| {
+            let follow_up = later(changed, FOLLOW_UP_AFTER);
+            latest < follow_up || follow_up <= report.arrived
+        };
         let is_current = |report: &Report| {
             report.knows == left_behind
                 && report.changes == changes
-                && (latest < follow_up || follow_up <= report.arrived)
+                && has_followed_up(report, state.coverage.changed)
+                && (self.store.holds_all() || has_followed_up(report, assigned))
                 && received <= report.delivered.at
                 && framed <= report.runs.0
         };

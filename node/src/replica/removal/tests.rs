@@ -1,4 +1,4 @@
-//! Foreign copies that wait for absent owners while tombstones need their room.
+//! Delivery reports, and the foreign copies that wait for absent owners while tombstones need their room.
 
 use std::sync::Arc;
 
@@ -100,4 +100,22 @@ fn copy_is_sent_again_to_an_owner_that_has_left_its_writer_behind() {
         queued
     });
     assert_eq!(resent, [1, 0]);
+}
+
+#[test]
+fn idle_writer_is_asked_once_more_after_the_owners_have_changed() {
+    let ([node, writer, _], _) = written();
+    let (actor, at) = (ActorId::new(writer.incarnation), |ms| Hlc::from_parts(ms, 0));
+    let ask_at = |ms| {
+        let asked = node.delivery_request(actor, true).expect("a waiting node always asks");
+        let report = writer.delivery_report((&node.node, ActorId::new(node.incarnation)), asked.0.clone());
+        node.handle_delivery_report(actor, asked, report, at(ms));
+    };
+    let is_due = || node.delivery_request(actor, false).is_some();
+    ask_at(998_999);
+    assert!(!is_due());
+    node.store.peers().confirmations.assign(|_| None, at(997_000));
+    assert!(is_due());
+    ask_at(999_000);
+    assert!(!is_due());
 }

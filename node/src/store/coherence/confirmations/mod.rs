@@ -146,6 +146,11 @@ impl Confirmations {
         }
     }
 
+    /// Returns the local time at which the owners or their slots last changed.
+    pub(crate) fn assigned_at(&self) -> Hlc {
+        self.assigned
+    }
+
     pub(crate) fn is_joining(&self) -> bool {
         self.is_joining
     }
