@@ -318,7 +318,8 @@ impl Client {
             shown.iter().flat_map(|member| ledger.origins_of_element(name, member)).collect();
         let is_excused = |member: &Bytes, since: Instant| {
             let is_from_other_life = !ledger.origins_of_element(name, member).is_subset(&lives);
-            is_from_other_life && ledger.last_loss(name) >= Some(since)
+            ledger.last_loss(name) >= Some(since)
+                && (is_from_other_life || ledger.has_epoch_between(name, member, &shown))
                 || ledger.slot_lost(name) >= Some(since)
                 || ledger.outlived_eviction(name, since, |copy| !shown_of(copy, 0).contains_key(member))
         };

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use rumour_crdt::{Body, Contents, Data, Dot, Entry, Fields, Payload, Stamp};
 
 use super::Ledger;
@@ -39,6 +40,19 @@ impl Ledger {
         let puts = self.histories.get(key).into_iter().flat_map(|history| history.puts(name));
         let writes = puts.filter_map(|dot| self.minted.get(&dot));
         writes.flat_map(|write| write.origins.iter().copied()).collect()
+    }
+
+    /// Whether an epoch began after the element `ended` was put, and before each of the elements that are `shown`. It has
+    /// then ended all that was put before it, and those were put later, with or without knowing it.
+    pub(crate) fn has_epoch_between(&self, key: &[u8], ended: &[u8], shown: &BTreeSet<Bytes>) -> bool {
+        let last_put = |name: &[u8]| {
+            let puts = self.histories.get(key).into_iter().flat_map(|history| history.puts(name));
+            puts.filter_map(|dot| self.minted.get(&dot)).map(|write| write.entry.newest()).max()
+        };
+        let Some(ended) = last_put(ended) else { return false };
+        let mut epochs =
+            self.minted.values().filter(|write| write.key == key).map(|write| write.entry.stamp());
+        epochs.any(|epoch| ended < epoch && shown.iter().all(|name| last_put(name) > Some(epoch)))
     }
 
     /// Whether the epoch of `later` has ended a contribution that `state` holds.
