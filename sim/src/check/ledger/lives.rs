@@ -42,17 +42,19 @@ impl Ledger {
         writes.flat_map(|write| write.origins.iter().copied()).collect()
     }
 
-    /// Whether an epoch began after the element `ended` was put, and before each of the elements that are `shown`. It has
-    /// then ended all that was put before it, and those were put later, with or without knowing it.
+    /// Whether one of the `shown` elements was put under an epoch that began after the element `ended` was put, and before
+    /// each of them. That epoch has ended all that was put before it, and they were put later, with or without knowing it.
     pub(crate) fn has_epoch_between(&self, key: &[u8], ended: &[u8], shown: &BTreeSet<Bytes>) -> bool {
         let last_put = |name: &[u8]| {
             let puts = self.histories.get(key).into_iter().flat_map(|history| history.puts(name));
-            puts.filter_map(|dot| self.minted.get(&dot)).map(|write| write.entry.newest()).max()
+            let writes = puts.filter_map(|dot| self.minted.get(&dot));
+            writes.map(|write| (write.entry.newest(), write.entry.stamp())).max()
         };
-        let Some(ended) = last_put(ended) else { return false };
-        let mut epochs =
-            self.minted.values().filter(|write| write.key == key).map(|write| write.entry.stamp());
-        epochs.any(|epoch| ended < epoch && shown.iter().all(|name| last_put(name) > Some(epoch)))
+        let Some((ended, _)) = last_put(ended) else { return false };
+        let shown: Option<Vec<(Stamp, Stamp)>> = shown.iter().map(|name| last_put(name)).collect();
+        let shown = shown.unwrap_or_default();
+        let epoch = shown.iter().map(|(_, epoch)| *epoch).max();
+        epoch.is_some_and(|epoch| ended < epoch && shown.iter().all(|(put, _)| *put > epoch))
     }
 
     /// Whether the epoch of `later` has ended a contribution that `state` holds.
