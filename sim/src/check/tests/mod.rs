@@ -265,3 +265,38 @@ fn removed_entries_must_be_dead_and_reported() {
     let checked = replica.remove(KEY, &deleted, Removal::Collected);
     assert_breaks(checked, "every change is reported to the observer");
 }
+
+#[test]
+fn only_an_epoch_that_a_read_shows_ends_the_elements_before_it() {
+    const SET: &[u8] = b"+set";
+    let first = set(None, b"first", stamp(5, 1, 1));
+    let second = set(Some(&first), b"second", stamp(6, 1, 2));
+    let restart = Entry::tombstone(stamp(7, 2, 1), None);
+    let fresh = set(Some(&restart), b"fresh", stamp(8, 2, 2));
+    let concurrent = set(Some(&second), b"concurrent", stamp(9, 1, 3));
+    let mut ledger = Ledger::new(Writers::Anyone);
+    for (node, before, after) in [
+        ("writer", None, &first),
+        ("writer", Some(&first), &second),
+        ("other", None, &restart),
+        ("other", Some(&restart), &fresh),
+        ("writer", Some(&second), &concurrent),
+    ] {
+        assert_eq!(ledger.mint(SET, before, after), Ok(()));
+        assert_eq!(ledger.history_mut(SET).mint(at(node), before, after), Ok(()));
+    }
+    for (missing, shown, is_ended) in [
+        ("second", &["fresh", "concurrent"][..], true),
+        ("second", &["concurrent"], false),
+        ("second", &["first", "fresh"], false),
+        ("second", &[], false),
+        ("concurrent", &["fresh"], false),
+    ] {
+        let shown = shown.iter().map(|name| Bytes::from(*name)).collect();
+        assert_eq!(
+            ledger.has_epoch_between(SET, missing.as_bytes(), &shown),
+            is_ended,
+            "{missing}, {shown:?}"
+        );
+    }
+}
