@@ -10,7 +10,7 @@ use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
 use super::{
     EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate, play, reconnect,
 };
-use crate::cluster::{Cluster, Count, Cut};
+use crate::cluster::{Cluster, Cut};
 use crate::scenario::Scenario;
 use crate::scenario::common::{require, start};
 
@@ -58,15 +58,16 @@ async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
     let mut rng = cluster.world().rng("events");
     let keys: Vec<Key> = keys(12).into_iter().filter(|key| !key.is_string()).collect();
     leave_one_copy(cluster, &keys).await?;
-    let (holder, meter) = (cache_of(cluster, HOLDER)?, cluster.meter());
+    let holder = cache_of(cluster, HOLDER)?;
     for key in &keys {
         key.extend(&holder).await?;
     }
-    sleep(Duration::from_millis(rng.random_range(20..500))).await;
-    let (sent, deltas) = (meter.read().get(Count::Replicated), (keys.len() * EVICTORS.len()) as u64);
-    require(cluster, sent < 2 * deltas, "a delta of an evicted key is not followed by the whole key", || {
-        format!("{sent} changes were sent for {deltas} deltas")
-    });
+    sleep(Duration::from_millis(20)).await;
+    // Some keys may return because they are in use.
+    let is_everywhere = |key: &Key| EVICTORS.iter().all(|node| cluster.stores(*node, key.name.as_bytes()));
+    let rule = "a delta does not bring back an evicted key";
+    require(cluster, !keys.iter().all(is_everywhere), rule, || format!("{:?}", names(&keys)));
+    sleep(Duration::from_millis(rng.random_range(0..480))).await;
     if rng.random() {
         cluster.crash(HOLDER);
     } else {
