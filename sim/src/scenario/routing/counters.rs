@@ -10,10 +10,10 @@ use tokio::time::sleep;
 
 use super::faults::{Fault, await_one_primary};
 use super::interleavings::links_from_primary;
-use super::{SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::cluster::Cluster;
+use super::{CONVERGENCE_BOUND, SECOND, SHUFFLING, SLOW, key_named, with_links};
+use crate::cluster::{Cluster, node_name};
 use crate::net::LinkFaults;
-use crate::scenario::common::{all_settled, require, start};
+use crate::scenario::common::{all_settled, eventually, require, start};
 use crate::workload::routed::{RoutedClient, call_once, read_everywhere};
 use crate::workload::{Failed, Reply};
 
@@ -142,6 +142,16 @@ pub(super) async fn check_returning_primary(cluster: &Cluster) -> Result<(), Fai
         let clients = join_all((0..cluster.len() * CLIENTS_PER_NODE).map(increment));
         let settle = async {
             all_settled(cluster, &Vec::from_iter(0..cluster.len())).await;
+            let leads = || {
+                cluster
+                    .engine(primary)
+                    .and_then(|engine| engine.status().routing)
+                    .is_some_and(|it| it.slots > 0)
+            };
+            let waits = async || (!leads()).then(|| node_name(primary));
+            eventually(cluster, "a returning primary takes over", CONVERGENCE_BOUND, waits).await;
+            // The members would otherwise lag for as long as the clients write.
+            cluster.delay_next(0, FaultPoint::Batch, SECOND);
             await_one_primary(cluster).await;
             is_done.set(true);
         };
@@ -149,11 +159,8 @@ pub(super) async fn check_returning_primary(cluster: &Cluster) -> Result<(), Fai
     };
     cluster.stop(primary).await.map_err(|error| Failed::Other(error.to_string()))?;
     // The messages of the election overtake the writes.
-    cluster.delay_next(u32::MAX, FaultPoint::Batch, SECOND / 6);
+    cluster.delay_next(u32::MAX, FaultPoint::Batch, SECOND / 10);
     let outcomes = with_links(cluster, &links, LinkFaults { latency_ms: 40, ..SHUFFLING }, restart).await;
-    cluster.delay_next(0, FaultPoint::Batch, SECOND);
-    // The members count as lagging until their outboxes have drained.
-    sleep(3 * SECOND).await;
     outcomes.into_iter().collect::<Result<(), Failed>>()?;
     let mut totals = totals.take();
     totals.sort_unstable();
