@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use super::common::{all_settled, eventually, require, skew_clocks, start, start_settled};
 use super::history::{History, name};
+use super::locks::await_ready;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::disk::{SimDisk, WriteFault};
@@ -181,6 +182,8 @@ async fn cold_after_restart(cluster: &Cluster, history: &History) -> Option<Stri
     cluster.crash(0);
     start(cluster, 0).await;
     all_settled(cluster, &cluster.running()).await;
+    // A node loads the hot keys once it is ready, which in a full cluster is later than it has caught up.
+    await_ready(cluster, 0).await;
     sleep(Duration::from_secs(2)).await;
     let engine = cluster.engine(0)?;
     // Eviction uses sampling, so one cold key is tolerated.
