@@ -50,7 +50,8 @@ pub(crate) enum Applied {
     /// The entry was merged without the parts that had been removed here. The other owners need the result.
     Fenced(Merged),
     /// Contributions have outlived their epoch. Each owner's record of the ended ones depends on the order of its
-    /// merges, and sync does not compare them once keys are evicted. So the other owners need the result.
+    /// merges, and sync does not compare them once keys are evicted, which may have begun without this node's knowledge,
+    /// or begin before the next session. So the other owners need the result.
     Rebased(Merged),
     /// The entry may be older than an evicted entry, or only part of one. It counts as merged and immediately
     /// evicted.
@@ -445,7 +446,7 @@ impl Store {
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            match is_rebased && merged.changed && self.has_evicted_keys() && self.held.contains(at.0) {
+            match is_rebased && merged.changed && self.held.contains(at.0) && self.may_any_evict() {
                 true => Applied::Rebased(merged),
                 false => applied(merged),
             }

@@ -81,6 +81,11 @@ impl Store {
             || self.peers().confirmations.capacity(peer).is_limited
     }
 
+    /// Returns whether this node or any other owner may evict, or any node has evicted.
+    pub(in crate::store) fn may_any_evict(&self) -> bool {
+        self.has_evicted_keys() || self.is_eviction_enabled() || self.peers().confirmations.is_any_limited()
+    }
+
     /// Returns whether local reads should produce access hints: some node evicts, or this node soon will.
     pub(crate) fn is_near_eviction(&self) -> bool {
         self.has_evicted_keys() || self.memory_use().used_bytes > self.memory.bytes_limit() as u64 / 2

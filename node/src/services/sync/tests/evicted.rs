@@ -75,3 +75,25 @@ fn collection_that_sync_extends_is_passed_on_where_keys_are_evicted() {
         assert_eq!(here.fanout.holds(b"set"), evicts && is_held && is_filled, "case {case}");
     }
 }
+
+/// No session may compare the versions again, because an eviction can come first.
+#[test]
+fn merge_across_epochs_is_passed_on_before_the_first_eviction() {
+    for (is_limited, is_peer_limited) in [(false, false), (true, false), (false, true)] {
+        let here =
+            if is_limited { engine_within(1, WRITTEN_MS, 10_000_000) } else { engine_at(1, WRITTEN_MS) };
+        let there = engine_at(2, WRITTEN_MS + 100);
+        set(&here, "set", "value");
+        there.engine().add_members("set", 0..1);
+        {
+            let (clock, confirmations) = (here.clock.send_time(), &mut here.store.peers().confirmations);
+            confirmations.track(&[OwnerView { actor: actor(&there), is_connected: true }], clock);
+            let capacity = Capacity { is_limited: is_peer_limited, ..Capacity::default() };
+            confirmations.set_capacity(actor(&there), capacity);
+        }
+        here.fanout.queue(&there.node);
+        let sender = Sender { actor: actor(&there), read: Hlc::MAX };
+        assert_eq!(merge(&here, sender, there.export().into_iter()).changed, 1);
+        assert_eq!(here.fanout.holds(b"set"), is_limited || is_peer_limited);
+    }
+}

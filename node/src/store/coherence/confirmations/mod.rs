@@ -410,6 +410,10 @@ impl Confirmations {
         self.owners.get(&owner).and_then(|owner| owner.capacity).unwrap_or_default()
     }
 
+    pub(in crate::store) fn is_any_limited(&self) -> bool {
+        self.owners.values().filter_map(|owner| owner.capacity).any(|capacity| capacity.is_limited)
+    }
+
     /// Whether an owner is known to drop nothing in a purge.
     pub(crate) fn cannot_be_purged(&self, owner: ActorId) -> bool {
         let is_unlimited = |owner: &Owner| owner.capacity.is_some_and(|capacity| !capacity.is_limited);
