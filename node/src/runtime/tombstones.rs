@@ -71,6 +71,7 @@ impl Runtime {
                 .map(|peer| (actor_of(peer), self.services.invalidation.acked_by(peer)))
                 .collect(),
             has_version_3: !peers.iter().all(DeliveryRequest::is_supported_by),
+            has_seeds: !self.seeds.is_empty(),
         }
     }
 

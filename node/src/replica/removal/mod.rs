@@ -69,6 +69,8 @@ struct State {
     unawaited: Vec<ActorId>,
     floor: Floor,
     former: Option<FormerSlots>,
+    /// The local time of the latest round in which this node had seeds, but knew neither a cluster nor a member.
+    unjoined_at: Hlc,
     reports: BTreeMap<ActorId, Report>,
     /// The copied slots in this node's latest report, and those in the reports of the awaited members.
     own_copied: Option<SlotSet>,

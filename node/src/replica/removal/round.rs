@@ -38,6 +38,8 @@ pub(crate) struct Members {
     pub(crate) connected: Vec<(ActorId, u64)>,
     /// Whether one of them has wire version 3, and so gives no reports.
     pub(crate) has_version_3: bool,
+    /// Whether this node has seeds, and so may have a cluster that it has not reached.
+    pub(crate) has_seeds: bool,
 }
 
 /// The decisions of a round.
@@ -52,6 +54,14 @@ pub(crate) struct Round {
     pub(crate) pressure: Pressure,
     /// The time through which the awaited members have this node's dead records.
     pub(crate) floor: Hlc,
+}
+
+impl State {
+    /// Returns the time before which invalidations may go, if the known members have those before `until`. What a node
+    /// agreed with itself before it reached its cluster does not count, unless the invalidations need their room.
+    pub(super) fn shared_until(&self, until: Hlc, lacks_room: bool) -> Hlc {
+        if until > self.unjoined_at || lacks_room { until } else { Hlc::ZERO }
+    }
 }
 
 impl Replica {
@@ -84,11 +94,15 @@ impl Replica {
         };
         state.complete = if leaves { agreed } else { agreed.max(ripe.floor) };
         state.removable = if has_waited { state.complete.max(ripe.floor) } else { state.complete };
-        let until = |is_urgent| if is_urgent { state.removable.max(floor) } else { state.removable };
+        let removable = state.removable;
+        let until = |is_urgent| if is_urgent { removable.max(floor) } else { removable };
+        if members.has_seeds && owners.is_empty() && self.cluster.lock().configuration().is_none() {
+            state.unjoined_at = clock;
+        }
         // An invalidation that is not acknowledged may be missing on a member, unless all have agreed.
         let acknowledged = members.connected.iter().map(|(_, number)| *number).min().unwrap_or(u64::MAX);
-        invalidations.retire(agreed, u64::MAX, false, clock);
-        invalidations.retire(until(lacks_room), acknowledged, leaves, clock);
+        invalidations.retire(state.shared_until(agreed, lacks_room), u64::MAX, false, clock);
+        invalidations.retire(state.shared_until(until(lacks_room), lacks_room), acknowledged, leaves, clock);
         invalidations.forget_floors(state.removable, clock);
         state.overfull = (pressure == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
         // A member of version 3 cannot report in time, so it is not awaited under pressure.
