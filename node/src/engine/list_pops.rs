@@ -46,7 +46,7 @@ impl Drop for PopGuard<'_> {
         let (engine, key, undo) = (self.engine.clone(), self.key.clone(), self.undo);
         self.withdrawal.cancel();
         let _entered = runtime.enter();
-        self.engine.spawn(async move {
+        self.engine.services().peers.spawn(async move {
             let Ok(Some(element)) = pop.await else { return };
             let push = ListOperation::new(key, undo(element));
             if let Err(error) = engine.change_list(&push).await {
