@@ -28,7 +28,7 @@ const NODES: usize = 3;
 const WRITER: usize = 0;
 const DELETER: usize = 1;
 const KEY: &str = "held";
-/// Time after which the members' agreed time advances steadily.
+/// How long a new cluster runs before the episode, so that it already removes tombstones at its usual pace.
 const STEADY: Duration = Duration::from_secs(40);
 /// Longer than a tombstone stays, and shorter than the age at which every message is refused.
 const CRASHED_DELAY: Duration = Duration::from_secs(18);

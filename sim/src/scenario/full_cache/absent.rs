@@ -63,7 +63,7 @@ async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
         key.extend(&holder).await?;
     }
     sleep(Duration::from_millis(20)).await;
-    // Some keys may return because they are in use.
+    // An owner may fetch an evicted key that is in use again, so the check fails only if all keys are back.
     let is_everywhere = |key: &Key| EVICTORS.iter().all(|node| cluster.stores(*node, key.name.as_bytes()));
     let rule = "a delta does not bring back an evicted key";
     require(cluster, !keys.iter().all(is_everywhere), rule, || format!("{:?}", names(&keys)));
