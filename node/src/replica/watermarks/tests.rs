@@ -277,3 +277,68 @@ fn old_incarnation_is_retired_when_its_name_is_reused() {
     nodes.sync_all(&[0, 1]);
     assert!(nodes.agreed(0) > clock && nodes.agreed(1) > clock);
 }
+
+#[test]
+fn progress_is_passed_on_only_while_all_nodes_hold_all_data() {
+    let mut nodes = Nodes::new(3);
+    let (clock, one) = (nodes.clock(), &mut nodes.all[0]);
+    one.completed(actor(1), clock, &[(actor(0), clock), (actor(2), Hlc::ZERO)]);
+    one.set_pairwise(true);
+    one.completed(actor(1), clock, &[(actor(2), clock)]);
+    assert!(one.held().is_empty());
+    one.set_pairwise(false);
+    assert_eq!(one.held(), [(actor(1), clock)]);
+    one.reset_progress();
+    assert!(one.held().is_empty());
+    one.completed(actor(1), clock, &[]);
+    one.stop_sharing_progress();
+    assert!(one.held().is_empty());
+}
+
+#[test]
+fn table_is_due_regularly_and_leaves_out_what_its_receiver_knows() {
+    let mut nodes = Nodes::new(3);
+    let (now, clock) = (nodes.now, nodes.clock());
+    assert!(nodes.all[0].is_due(now));
+    nodes.sync(0, 1);
+    assert_eq!([1, 2].map(|halves| nodes.all[0].is_due(now + PUBLISH_INTERVAL / 2 * halves)), [false, true]);
+    assert_eq!([1, 2].map(|node| nodes.all[0].reported_at(actor(node))), [clock, Hlc::ZERO]);
+    nodes.pass(Duration::from_secs(1));
+    nodes.sync(1, 2);
+    let (now, clock) = (nodes.now, nodes.clock());
+    let (heard, mut table) = (nodes.all[0].tell(now, clock), nodes.all[1].tell(now, clock));
+    table.leave_out(&heard);
+    assert_eq!(Vec::from_iter(table.rows.iter().map(|row| row.actor)), [1, 2].map(actor));
+    assert_eq!(Vec::from_iter(table.held.iter().map(|(actor, _)| *actor)), [0, 2].map(actor));
+    table.leave_out(&table.clone());
+    assert_eq!(table, OwnerTable::default());
+}
+
+#[test]
+fn retired_owner_counts_as_ended_only_after_its_messages_have_expired() {
+    let mut nodes = Nodes::new(3);
+    let (clock, one) = (nodes.clock(), &mut nodes.all[0]);
+    [1, 2, 9].into_iter().for_each(|node| one.asked(actor(node), clock));
+    one.retire(actor(1), clock);
+    assert_eq!(one.pulled_until(), BTreeMap::from([(actor(2), clock)]));
+    assert_eq!(one.owners_with([1, 2, 9].map(actor)), [2, 9].map(actor));
+    assert_eq!(one.names_of(&[0, 1, 2].map(actor)), [name(0), name(2)]);
+    for (waited, has_ended) in [(PUBLISH_DELAY, false), (PUBLISH_DELAY * 2, true)] {
+        let ended = [0, 1, 2, 9].map(|node| one.had_ended(actor(node), later(clock, waited)));
+        assert_eq!(ended, [false, has_ended, false, true]);
+    }
+}
+
+#[test]
+fn dead_incarnation_is_retired_once_its_successor_is_reachable() {
+    let mut nodes = Nodes::new(3);
+    let (now, clock, one) = (nodes.now, nodes.clock(), &mut nodes.all[0]);
+    for node in 0..3 {
+        one.hear(&Watermarks::new(name(node), actor(10 + node)).tell(now, clock), clock);
+    }
+    one.away(&name(2));
+    one.retire_dead(|_| false, clock);
+    assert_eq!(one.owners_with([]).len(), 5);
+    one.retire_dead(|_| true, clock);
+    assert_eq!(one.owners_with([]), [1, 2, 12].map(actor));
+}

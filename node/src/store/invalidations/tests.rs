@@ -184,6 +184,99 @@ fn only_values_with_an_unswept_tag_need_the_table() {
     assert_eq!(suspects(), [true; 3]);
 }
 
+#[test]
+fn stored_key_may_be_hidden_until_a_pass_has_covered_its_invalidation() {
+    let all = Invalidations::default();
+    let state =
+        || (all.pending(), all.has_unswept_keys(), [b"p1", b"q1"].map(|key| all.may_hide_stored(key)));
+    assert_eq!(state(), (None, false, [false; 2]));
+    all.note([prefix("p", 5)], at(1));
+    assert_eq!(state(), (Some(1), true, [true, false]));
+    assert!(all.is_unswept() && all.hides_hard(b"p1", stamp(4), Tags::none()));
+    assert!(!all.hides_hard(b"p1", stamp(5), Tags::none()));
+    all.note([tag("a", 6), pattern("x*", 7)], at(1));
+    assert_eq!(state(), (Some(3), true, [true; 2]));
+    let scopes = [Scope::Prefix("p".into()), Scope::Pattern("x*".into())];
+    assert_eq!(all.unswept_keys_after(0), (scopes.to_vec(), 3));
+    assert_eq!(all.unswept_keys_after(1).0, scopes[1..]);
+    all.swept(1, at(2));
+    assert_eq!(all.unswept_keys_after(0).0, scopes[1..]);
+    all.swept(3, at(2));
+    assert_eq!(state(), (None, false, [false; 2]));
+}
+
+fn holding(scopes: impl Iterator<Item = Scope>) -> Invalidations {
+    let all = Invalidations::default();
+    all.note(Vec::from_iter(scopes.map(|scope| Invalidation::new(scope, stamp(1)))), at(1));
+    all
+}
+
+#[test]
+fn sweep_is_urgent_well_before_the_table_is_full() {
+    let check = |scope: fn(Bytes) -> Scope, urgent: usize, full: usize| {
+        for count in [urgent - 1, urgent, full - 1, full] {
+            let all = holding((0..count).map(|number| scope(number.to_string().into())));
+            assert_eq!((all.is_sweep_urgent(), all.is_full()), (count >= urgent, count == full), "{count}");
+            assert_eq!(all.check_room(&scope("new".into())).is_err(), count == full);
+            all.swept(all.last(), at(2));
+            assert!(!all.is_sweep_urgent());
+        }
+    };
+    check(Scope::Prefix, PREFIXES_LIMIT / 8, PREFIXES_LIMIT);
+    check(Scope::Pattern, PATTERNS_LIMIT / 4, PATTERNS_LIMIT);
+}
+
+#[test]
+fn sweep_is_urgent_for_a_soft_invalidation_and_for_the_flush_of_a_database() {
+    for (rest, is_flush) in [(&b""[..], true), (&b"1"[..], true), (&b"1a"[..], false)] {
+        let all = holding([Scope::Prefix([RESERVED, rest].concat().into())].into_iter());
+        assert_eq!(all.is_sweep_urgent(), is_flush);
+        all.note([Invalidation::soft(Scope::Prefix("p".into()), stamp(1))], at(1));
+        assert!(all.is_sweep_urgent());
+    }
+}
+
+#[test]
+fn invalidation_that_was_retired_without_some_members_is_owed_to_them() {
+    let all = Invalidations::default();
+    all.note([prefix("p", 5), prefix("q", 5)], at(1));
+    all.note_folded(vec![(7, stamp(3))], at(2));
+    all.note_floors(vec![prefix("of peer", 5)], at(2));
+    assert_eq!([2, 3].map(|ms| all.folded_since(at(ms))), [vec![(7, stamp(3))], vec![]]);
+    all.swept(all.last(), at(2));
+    all.retire(at(3), 1, true, at(3));
+    let asked = [prefix("p", 5), prefix("p", 6), prefix("q", 5), prefix("of peer", 5)];
+    assert_eq!(asked.map(|one| all.has_retired(&one)), [true, false, false, false]);
+    assert_eq!([all.take_owed(), all.take_owed()], [vec![prefix("p", 5)], vec![]]);
+    assert_eq!(all.len(), 2);
+    for (until_ms, left) in [(2, 1), (3, 0)] {
+        all.retire(at(until_ms), 2, false, at(3));
+        assert_eq!((all.len(), all.take_owed()), (left, vec![]));
+    }
+}
+
+#[test]
+fn backlog_has_the_last_local_and_the_last_awaited_invalidation() {
+    let all = holding((1..=3).map(Scope::Tag));
+    all.mark_local();
+    all.note([tag("of peer", 1)], at(1));
+    [2, 1].into_iter().for_each(|number| all.mark_awaited(number));
+    let Backlog { last, last_local, last_awaited } = all.backlog();
+    assert_eq!([last, last_local, last_awaited], [4, 3, 2]);
+}
+
+#[test]
+fn scope_covers_only_keys_that_begin_with_its_literal_prefix() {
+    for (scope, literal, covered) in [
+        (Scope::Tag(1), "", [false; 3]),
+        (Scope::Prefix("ab".into()), "ab", [true, true, false]),
+        (Scope::Pattern("a*c".into()), "a", [false, true, true]),
+    ] {
+        assert_eq!(scope.literal_prefix(), literal.as_bytes());
+        assert_eq!(["ab", "abc", "ac"].map(|key| scope.covers(key.as_bytes())), covered);
+    }
+}
+
 fn forget(all: &Invalidations, agreed: Hlc, now: Hlc) {
     all.retire(agreed, u64::MAX, false, now);
     all.forget_floors(agreed, now);

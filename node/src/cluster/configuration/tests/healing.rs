@@ -7,12 +7,12 @@ use crate::cluster::agreement::{Ask, Proposal};
 use crate::cluster::placement::Suspension;
 use crate::cluster::placement::testing::copies;
 
-fn configuration(count: u64) -> Configuration {
+pub(super) fn configuration(count: u64) -> Configuration {
     founded(Replicas::All, members(0..count))
 }
 
 /// Returns the first member of `known`, connected to all other members and caught up.
-fn first_member_of(known: &Configuration) -> ClusterConfig {
+pub(super) fn first_member_of(known: &Configuration) -> ClusterConfig {
     let settings = ClusterConfigSettings { accept_loss_after: Some(Duration::from_secs(120)), ..settings() };
     let mut cluster = ClusterConfig::new(member(0, 0), settings.clone());
     cluster.found_with_config(known, 1);

@@ -1,4 +1,6 @@
+mod decisions;
 mod healing;
+mod moves;
 mod quorum;
 mod replacement;
 mod world;

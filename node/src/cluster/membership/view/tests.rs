@@ -121,3 +121,40 @@ async fn only_unconnected_peers_are_dialed() {
     view.observe(&[seen("b", 2, true), seen("c", 3, true)], t0);
     assert_eq!(view.unconnected().collect::<Vec<_>>(), [info("c", 3).addr]);
 }
+
+#[test]
+fn forgotten_incarnation_stays_unlisted_until_it_is_readmitted() {
+    let (mut view, t0, b) = (view(), Instant::now(), info("b", 2));
+    view.connected(&b, t0);
+    assert!(view.readmit(&b, t0).is_empty() && view.dismiss(&info("b", 3)).is_empty());
+    assert_eq!(view.forget(&b.node, &BTreeSet::from([3])), []);
+    assert_eq!((view.incarnation(&b.node), view.state(&b.node)), (Some(2), Some(MemberState::Joining)));
+    let dismissed = ViewEvent::Dismissed { node: b.node.clone(), incarnation: 2 };
+    assert_eq!(view.forget(&b.node, &BTreeSet::from([2])), [dismissed]);
+    assert!(view.connected(&b, t0).is_empty() && view.peers().next().is_none());
+    assert_eq!(view.readmit(&b, t0), [ViewEvent::Joined { node: b.node.clone(), replaces: None }]);
+    assert!(view.connected(&info("b", 3), t0).is_empty() && view.peers().count() == 1);
+}
+
+#[test]
+fn gossip_replaces_only_a_silent_and_disconnected_incarnation_by_a_live_one() {
+    for (is_connected, is_alive, is_next_alive, expected) in
+        [(false, false, true, 5), (true, false, true, 2), (false, true, true, 2), (false, false, false, 2)]
+    {
+        let (mut view, t0, b) = (view(), Instant::now(), info("b", 2));
+        view.connected(&b, t0);
+        view.disconnected(&info("b", if is_connected { 1 } else { 2 }), t0);
+        view.observe(&[seen("b", 2, is_alive), seen("b", 5, is_next_alive)], t0);
+        assert_eq!(view.incarnation(&b.node), Some(expected));
+    }
+}
+
+#[test]
+fn connected_peer_that_gossip_has_dropped_is_suspect_after_a_second_and_never_down() {
+    let (mut view, t0, b) = (view(), Instant::now(), info("b", 2));
+    view.connected(&b, t0);
+    view.observe(&[seen("b", 2, true)], t0);
+    let changed = ViewEvent::Changed { node: b.node, from: MemberState::Healthy, to: MemberState::Suspect };
+    let events = [0, 1, 60].map(|seconds| view.observe(&[], t0 + SECOND * seconds));
+    assert_eq!(events, [vec![], vec![changed], vec![]]);
+}

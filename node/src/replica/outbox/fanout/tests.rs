@@ -1,8 +1,10 @@
+use rumour_crdt::{ActorId, Hlc};
+
 use super::*;
 use crate::base::consistency::Consistency;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
-use crate::replica::outbox::{Change, HandoffStatus};
+use crate::replica::outbox::{Change, HandoffStatus, Mark};
 
 /// Returns a fanout of node 3 with room for one key per peer, and its queues for nodes 1 and 2.
 fn routed(routes: Routes) -> (Fanout, [Arc<PeerQueue>; 2]) {
@@ -139,4 +141,99 @@ fn backlog_is_known_after_a_repair_and_until_the_log_is_cleared() {
     queue.change(|outbox| outbox.clear(|_| false));
     assert_eq!(queue.change(Outbox::take_handoff_status), HandoffStatus::Done);
     assert!(!fanout.is_all_queued(&peer));
+}
+
+#[test]
+fn overflow_is_reported_for_its_peer_until_a_repair_has_finished() {
+    let (fanout, peers) = (Fanout::new(1, 1_000, Arc::default()), [name(1), name(2)]);
+    let [a, _] = peers.each_ref().map(|peer| fanout.queue(peer));
+    a.change(|outbox| outbox.connected(1));
+    [b"k", b"l"].into_iter().for_each(|key| _ = a.change(|outbox| outbox.push_key(key, Priority::Normal)));
+    let state =
+        |peer: &NodeId| (fanout.overflowed(peer), fanout.lacks_unlogged(peer), fanout.queued_for(peer));
+    assert_eq!(peers.each_ref().map(state), [(true, true, 1), (false, false, 0)]);
+    assert!(!fanout.has_drained(&peers[0]) && !fanout.has_backlog(&peers[0]));
+    let selections = [&peers[..0], &peers[1..], &peers[..]];
+    assert_eq!(selections.map(|peers| fanout.max_missing_keys(peers)), [2, 0, 2]);
+    assert_eq!(selections.map(|peers| fanout.stranded(peers)), [2, 0, 0]);
+    assert_eq!((fanout.linked(b"k"), fanout.link_states()), (vec![1], vec![(1, false), (0, false)]));
+
+    let now = Hlc::from_bits(5);
+    assert!(fanout.overflows().is_empty());
+    fanout.advance_marks(Mark::default(), || (0, now));
+    assert_eq!(fanout.overflows(), [(ActorId::new(1), now)]);
+    fanout.begin_repair(&peers[0]);
+    fanout.finish_repair(&peers[0]);
+    assert_eq!(
+        (state(&peers[0]), fanout.confirmed(now)),
+        ((false, false, 1), vec![(ActorId::new(1), Hlc::ZERO)])
+    );
+    for peer in &peers {
+        assert!(fanout.has_peers() && !fanout.is_alone());
+        fanout.forget(peer);
+    }
+    assert!(!fanout.has_peers() && fanout.is_alone());
+}
+
+#[test]
+fn foreign_key_waits_for_its_owners_whether_or_not_they_stay_connected() {
+    let owners = Arc::new(Owners::of(&founded(copies(2), members(1..=3))));
+    let key = Bytes::from(key_where(|slot| owners.now(slot) == [0, 1]));
+    let (slot, (fanout, queues)) = (slot_of(&key), routed(Routes { owners, former: vec![false; 3] }));
+    for (node, queue) in (1..).zip(&queues) {
+        assert_eq!((fanout.reaches_majority(slot), fanout.missed_after(slot)), (false, Some(Hlc::ZERO)));
+        queue.change(|outbox| outbox.connected(node));
+        queue.change(Outbox::mark_all_waiting);
+        queue.change(Outbox::finish_repair);
+    }
+    fanout.give_up_on_absent(&key);
+    fanout.give_up_on(9);
+    assert_eq!((fanout.reaches_majority(slot), fanout.missed_after(slot)), (true, None));
+
+    let released = || [false, true].map(|counts_absent| fanout.released_until(counts_absent));
+    assert_eq!(released(), [Hlc::MAX; 2]);
+    assert!(fanout.enqueue(&key, &Change::Whole, Priority::Normal, None));
+    assert_eq!((released(), fanout.stranded(&[])), ([Hlc::ZERO; 2], 1));
+    let waiting = [0, 1].map(|limit| fanout.waiting_for_owners(limit, |_| true));
+    assert_eq!(waiting, [None, Some(BTreeSet::from([key.clone()]))]);
+
+    fanout.give_up_on(2);
+    assert!(fanout.is_all_queued(&name(1)) && !fanout.is_all_queued(&name(2)));
+    queues.iter().for_each(|queue| queue.change(|outbox| outbox.disconnected(1)));
+    fanout.give_up_on_absent(&key);
+    assert_eq!((released(), fanout.is_all_queued(&name(1))), ([Hlc::MAX, Hlc::ZERO], false));
+}
+
+#[test]
+fn key_is_in_transit_while_it_is_buffered_or_logged_for_a_connected_peer() {
+    let fanout = Fanout::new(16, 1_000, Arc::default());
+    let in_transit = || [b"a", b"b", b"c"].map(|key| fanout.is_in_transit(key, Hlc::ZERO, 10));
+    let mark = fanout.mark_buffered(b"c");
+    assert_eq!(in_transit(), [false, false, true]);
+    fanout.unmark_buffered(mark);
+    [b"a", b"b", b"c"].into_iter().for_each(|key| fanout.offer_to(&name(1), key));
+    assert_eq!(in_transit(), [false; 3]);
+    fanout.queue(&name(1)).change(|outbox| outbox.connected(1));
+    assert_eq!(in_transit(), [true, true, false], "offers leave most of the room to clients");
+    assert_eq!([b"a", b"b", b"a"].map(|key| fanout.is_rewritten(key)), [false, false, true]);
+}
+
+#[test]
+fn unit_that_no_peer_has_is_awaited_at_the_asker() {
+    for (asker, holders, expected) in [(1, 2, [true, false]), (2, 2, [false, true]), (1, 1, [false; 2])] {
+        let fanout = Fanout::new(10, 1_000, Arc::default());
+        let queues = [1, 2].map(|node| fanout.queue(&name(node)));
+        queues.iter().for_each(|queue| _ = queue.change(|outbox| outbox.connected(1)));
+        for queue in &queues[..holders] {
+            queue.change(|outbox| outbox.push_key(b"k", Priority::Normal));
+            queue.change(Outbox::end_unit);
+        }
+        assert!(fanout.track_units_of(&[b"other"], &name(asker)).is_empty());
+        let _trackers = fanout.track_units_of(&[b"k"], &name(asker));
+        let is_awaited = |outbox: &mut Outbox| {
+            outbox.begin_frame(1);
+            outbox.finish_frame(1).is_some_and(|frame| frame.is_awaited)
+        };
+        assert_eq!(queues.map(|queue| queue.change(is_awaited)), expected);
+    }
 }

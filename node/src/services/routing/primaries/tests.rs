@@ -5,8 +5,8 @@ use super::grants::GRANT_MS;
 use super::syncing::ISOLATION_MS;
 use super::tenure::{LEASE_MS, PAUSE_MS};
 use super::*;
-use crate::cluster::placement::RingEpoch;
-use crate::cluster::placement::testing::name;
+use crate::cluster::placement::testing::{copies, founded, members, name};
+use crate::cluster::placement::{Replicas, RingEpoch};
 use crate::services::routing::Capability::{Commands, Lists, Scripts};
 
 const TICK_MS: u64 = 100;
@@ -17,6 +17,8 @@ struct Net {
     began: Instant,
     nodes: Vec<Primaries>,
     voters: Vec<Voters>,
+    owners: Option<Arc<Owners>>,
+    evicts: bool,
     /// The time at which each link was established, for both directions.
     links: BTreeMap<(usize, usize), Instant>,
     paused: BTreeSet<usize>,
@@ -44,6 +46,8 @@ impl Net {
             began: Instant::now(),
             nodes: (0..count).map(node).collect(),
             voters: vec![voters(1, &Vec::from_iter(0..count as u64)); count],
+            owners: None,
+            evicts: false,
             links: BTreeMap::new(),
             paused: BTreeSet::new(),
             resigned: BTreeSet::new(),
@@ -116,11 +120,11 @@ impl Net {
                 .into_iter()
                 .map(|other| (name(other), self.connection(me, other)))
                 .collect(),
-            owners: None,
+            owners: self.owners.clone(),
             voters: self.voters[me].clone(),
             servable: if self.resigned.contains(&me) { SlotSet::none() } else { SlotSet::all() },
             is_serving: true,
-            evicts: false,
+            evicts: self.evicts,
             writes: 0,
         };
         self.nodes[me].handle_time(self.now_ms);
@@ -395,4 +399,47 @@ fn successor_syncs_once_if_a_running_primary_cannot_deliver_its_writes() {
     (net.resigned, net.is_undrained) = (BTreeSet::from([0]), true);
     net.run(1_000);
     assert_eq!((net.leaders(), &net.sessions[..]), (vec![1], &[(1, 0), (1, 2)][..]));
+}
+
+#[test]
+fn successor_stops_waiting_for_a_slow_session_sooner_in_a_cache_that_evicts() {
+    for (evicts, patience_ms) in [(false, 5_000), (true, 1_000)] {
+        let mut net = Net::three(Partition::Continue);
+        (net.evicts, net.syncs_stall) = (evicts, true);
+        net.isolate(0);
+        net.run(patience_ms);
+        assert_eq!(net.leaders(), [0]);
+        net.run(500);
+        assert_eq!(net.leaders(), [0, 1]);
+    }
+}
+
+#[test]
+fn primary_that_returns_from_the_smaller_side_syncs_before_it_leads_again() {
+    let mut net = Net::three(Partition::Continue);
+    net.owners = Some(Arc::new(Owners::of(&founded(Replicas::All, members(0..3)))));
+    net.isolate(0);
+    net.run(1_000);
+    net.syncs_stall = true;
+    (1..3).for_each(|other| net.link(0, other));
+    net.run(10_000);
+    assert_eq!(net.leaders(), [1]);
+    net.syncs_stall = false;
+    net.run(1_000);
+    assert_eq!(net.leaders(), [0]);
+}
+
+#[test]
+fn each_owner_leads_its_slots_once_the_cluster_has_outgrown_one_primary() {
+    let mut net = Net::three(Partition::Continue);
+    let owners = Arc::new(Owners::of(&founded(copies(1), members(0..3))));
+    net.owners = Some(owners.clone());
+    net.run(1_000);
+    let slot = owners.slots_of(2).iter().next().expect("it has a third of them");
+    assert_eq!(net.nodes[0].choose(slot), Choice::Other(&name(2)));
+    for node in &net.nodes {
+        assert_eq!(*node.leads(), owners.slots_of(node.incarnation));
+        assert_eq!((node.primary_of_all(), node.outgrown_ms()), (None, Some(1_000 - TICK_MS)));
+        assert!(node.is_needed() && !node.needs_majority() && !node.needs_relay(slot));
+    }
 }

@@ -211,3 +211,98 @@ fn repair_does_not_confirm_a_merged_state_whose_writer_can_be_asked() {
     confirmations.note_repaired(OWNER, at(80));
     assert_eq!(confirmations.until(ANY_WRITER, OWNER), at(50));
 }
+
+#[test]
+fn report_of_an_absent_writer_is_relayed_until_the_floor_has_passed_it() {
+    let mut confirmations = of_three();
+    let times =
+        [confirmations.received_until(WRITER), confirmations.own_until(OWNER), confirmations.updated()];
+    assert_eq!((times, confirmations.met_at(OWNER)), ([90, 100, 100].map(at), at(1)));
+    assert!(confirmations.reports_of_absent().is_empty() && confirmations.is_owner(WRITER));
+    confirmations.track(&connected(&[OWNER]), at(101));
+    confirmations.raise_floor(at(89));
+    assert_eq!(confirmations.reports_of_absent(), [(WRITER, confirmed(&[(ME, 90), (OWNER, 50)]))]);
+    confirmations.raise_floor(at(90));
+    assert!(confirmations.reports_of_absent().is_empty() && !confirmations.is_owner(WRITER));
+    confirmations.raise_floor(at(200));
+    assert_eq!(confirmations.own_report(), confirmed(&[(OWNER, 100)]));
+    for (floor, adopted) in [(199, 0), (200, 0), (201, 300)] {
+        confirmations.note_floor_of_peer(at(floor), at(300));
+        assert_eq!(confirmations.floor_adopted(), at(adopted));
+    }
+}
+
+#[test]
+fn owner_that_may_lack_a_received_batch_needs_a_report_or_after_a_lost_link_a_repair() {
+    for (received, may_lack) in [(49, false), (50, false), (51, true)] {
+        let mut confirmations = of_three();
+        let awaits =
+            [WRITER, ANY_WRITER, OWNER].map(|awaited| confirmations.awaits_report(WRITER, &[awaited]));
+        assert_eq!(awaits, [true, true, false]);
+        [WRITER, OWNER].into_iter().for_each(|owner| confirmations.note_repaired(owner, at(10)));
+        confirmations.note_received(WRITER, at(received));
+        assert_eq!(confirmations.awaits_report(WRITER, &[]), may_lack);
+        confirmations.note_lost_link(WRITER, at(120));
+        assert_eq!([WRITER, OWNER].map(|owner| confirmations.needs_repair(owner)), [true, may_lack]);
+        confirmations.raise_floor(at(50));
+        assert_eq!(confirmations.received_at(WRITER), at(if may_lack { received } else { 0 }));
+    }
+}
+
+#[test]
+fn write_that_sync_has_relayed_needs_a_repair_with_the_owners_that_lack_it_but_not_its_sender() {
+    for (from, time, delivered) in [(WRITER, 60, 59), (OWNER, 60, 80), (WRITER, 50, 80)] {
+        let mut confirmations = of_three();
+        assert_eq!(confirmations.delivered_until(OWNER), Hlc::ZERO);
+        confirmations.note_repaired(OWNER, at(80));
+        confirmations.note_relayed(from, 0, Stamp { time: at(time), actor: WRITER, seq: 1 }, at(90));
+        assert_eq!(confirmations.delivered_until(OWNER), at(delivered));
+        assert_eq!(confirmations.needs_repair(OWNER), delivered < 80);
+    }
+}
+
+#[test]
+fn owner_that_gains_a_slot_is_suspected_until_it_has_the_debts() {
+    let slots = |owned: &[u16], former: &[u16]| OwnerSlots {
+        owned: owned.iter().copied().collect(),
+        former: former.iter().copied().collect(),
+    };
+    for (before, now, has_gained) in [
+        (slots(&[1], &[]), slots(&[1, 2], &[1]), true),
+        (slots(&[1], &[]), slots(&[1], &[2]), true),
+        (slots(&[1], &[]), slots(&[1], &[1]), false),
+        (slots(&[1, 2], &[]), slots(&[1], &[1, 2]), false),
+        (slots(&[1], &[2]), slots(&[1], &[2]), false),
+    ] {
+        let mut confirmations = of_three();
+        confirmations.assign(|_| Some(before.clone()), at(5));
+        confirmations.note_repaired(OWNER, at(10));
+        confirmations.assign(|_| Some(now.clone()), at(20));
+        let signs = [
+            confirmations.has_gained_since(OWNER, at(20)),
+            confirmations.awaits_debts(OWNER),
+            confirmations.needs_paid_debts(OWNER),
+        ];
+        assert_eq!((signs, confirmations.assigned_at()), ([has_gained; 3], at(20)));
+        assert!(confirmations.owns(OWNER, 1) && !confirmations.owns(OWNER, 3));
+        assert!(confirmations.covers(OWNER, 1, at(20)) && !confirmations.covers(OWNER, 3, at(20)));
+        for (began, awaits) in [(20, has_gained), (21, false)] {
+            confirmations.note_checked(OWNER, at(began), at(30));
+            assert_eq!(confirmations.awaits_debts(OWNER), awaits);
+        }
+    }
+}
+
+#[test]
+fn owner_is_assumed_to_apply_purges_until_it_reports_that_it_has_no_limit() {
+    let mut confirmations = of_three();
+    assert!(!confirmations.cannot_be_purged(OWNER));
+    for is_limited in [false, true] {
+        confirmations.set_capacity(OWNER, Capacity { is_limited, ..Capacity::default() });
+        assert_eq!(
+            [confirmations.capacity(OWNER).is_limited, confirmations.is_any_limited()],
+            [is_limited; 2]
+        );
+        assert_eq!(confirmations.cannot_be_purged(OWNER), !is_limited);
+    }
+}

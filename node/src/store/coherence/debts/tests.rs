@@ -150,3 +150,41 @@ fn debt_covers_a_write_only_if_it_doubts_the_same_copies() {
         assert_eq!(debt.covers(key, at(epoch), write(version)), covers, "{key:?}, {epoch}, {version}");
     }
 }
+
+#[test]
+fn debt_is_handed_to_third_nodes_while_its_creditor_is_an_owner_and_forgotten_behind_the_floor() {
+    let ((mut debtor, mut confirmations), mut third) = (node(DEBTOR), Debts::new(THIRD));
+    [(7, 10), (8, 20)].into_iter().for_each(|(hash, time)| owe(&mut debtor, hash, time));
+    assert!(debtor.handovers(THIRD, false, &confirmations).is_empty());
+    let first = debtor.handovers(THIRD, true, &confirmations).remove(0);
+    assert_eq!((first.debt.oldest(), first.debt.until(), third.knows(&first)), (at(10), at(20), false));
+    third.take_over(&first, at(21));
+    owe(&mut debtor, 9, 30);
+    let second = debtor.handovers(THIRD, true, &confirmations).remove(0);
+    assert!(third.knows(&first) && !third.knows(&second) && second.debt.is_well_formed());
+    assert_eq!(debtor.creditors(&confirmations), 1);
+    confirmations.track(&[OwnerView { actor: THIRD, is_connected: true }], at(30));
+    assert!(
+        debtor.creditors(&confirmations) == 0 && debtor.handovers(THIRD, true, &confirmations).is_empty()
+    );
+    for floor in [30, 31] {
+        confirmations.raise_floor(at(floor));
+        debtor.review(&confirmations, at(40));
+        assert_eq!(debtor.has_any(), floor == 30);
+    }
+}
+
+#[test]
+fn inherited_debt_is_applied_again_only_if_more_slots_are_filled() {
+    let ((mut debtor, of_debtor), (mut third, mut of_third)) = (node(DEBTOR), node(THIRD));
+    owe(&mut debtor, 7, 10);
+    let handover = debtor.handovers(THIRD, true, &of_debtor).remove(0);
+    let (none, own) = (SlotSet::none(), SlotSet::from_iter([0]));
+    for (filled, floor, purged) in [(1, 5, Some(none)), (1, 5, None), (0, 30, Some(own)), (2, 31, None)] {
+        third.note_filling(&SlotSet::from_iter([filled]), at(30));
+        of_third.raise_floor(at(floor));
+        third.review(&of_third, at(40));
+        assert_eq!(third.take_over(&handover, at(40)), purged.map(|slots| (slots, at(30))));
+        third.note_applied(&handover, at(30), at(40));
+    }
+}

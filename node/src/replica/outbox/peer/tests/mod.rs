@@ -1,3 +1,5 @@
+mod backlog;
+
 use std::collections::BTreeSet;
 
 use super::*;
