@@ -47,7 +47,8 @@ impl Db {
     }
 
     fn open(&self, table: &str) -> SqlTable {
-        SqlTable::new(self.url(), table).unwrap()
+        // A busy machine can exceed the default. Tests of the limit set their own.
+        SqlTable::new(self.url(), table).unwrap().time_limit(Duration::from_mins(1))
     }
 
     /// Recreates the table `t` with these columns.
