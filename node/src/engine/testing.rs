@@ -55,8 +55,18 @@ pub(crate) fn engine_in(actor: u64, now_ms: u64, namespaces: &[NamespaceSettings
 
 /// Like `engine_at`, with LRU eviction above a memory limit of `bytes`.
 pub(crate) fn engine_within(actor: u64, now_ms: u64, bytes: u64) -> Arc<Replica> {
+    engine_sharing(actor, now_ms, bytes, &[])
+}
+
+/// Like `engine_within`, with namespaces.
+pub(crate) fn engine_sharing(
+    actor: u64,
+    now_ms: u64,
+    bytes: u64,
+    namespaces: &[NamespaceSettings],
+) -> Arc<Replica> {
     let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru };
-    engine_of(actor, now_ms, OfflineSettings { limit, ..OfflineSettings::default() })
+    engine_of(actor, now_ms, OfflineSettings { limit, namespaces, ..OfflineSettings::default() })
 }
 
 /// Like `engine_at`, with messages that carry no entry larger than `whole_entry_bytes`.

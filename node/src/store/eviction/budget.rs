@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::growth::Growth;
@@ -27,6 +28,8 @@ pub(crate) struct Hooks {
     pub(crate) is_in_transit: TransitHook,
     /// Whether the namespace of a key has had a memory limit of its own.
     pub(crate) has_share: KeyHook<bool>,
+    /// The number and the current memory limit of a key's namespace.
+    pub(crate) share: KeyHook<Option<(u64, u64)>>,
     /// The latest time that this node has stamped, sent or received.
     pub(crate) clock: Box<dyn Fn() -> Hlc + Send + Sync>,
     pub(crate) evicted: KeyHook<()>,
@@ -56,6 +59,8 @@ pub(in crate::store) struct Memory {
     pub(in crate::store) version_bytes: AtomicUsize,
     /// Whether any namespace has its own memory limit.
     pub(in crate::store) has_shares: AtomicBool,
+    /// The evictions for room that are left before the namespaces are measured again. Locked while they are.
+    pub(in crate::store) evictions_until_weighing: Mutex<usize>,
     /// Whether the store has ever held a key of a database other than 0.
     pub(in crate::store) has_databases: AtomicBool,
     /// Whether this node or a peer has evicted anything.

@@ -1,5 +1,5 @@
 //! Enforces the memory limits of namespaces. All values are measured periodically, and the least used values
-//! of a namespace over its limit are evicted.
+//! of a namespace over its limit are evicted. A small store also does that when it needs room.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use rumour_crdt::Cell;
 
 use super::access::KeyUse;
+use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::store::layout::record::Record;
 use crate::store::layout::shard::{Candidate, Shard};
@@ -14,6 +15,10 @@ use crate::store::{SLOTS_PER_SHARD, Store};
 
 /// Maximum number of ranks sampled per namespace to choose the eviction threshold.
 const RANKS_LIMIT: usize = 1024;
+/// Maximum number of records that a writer measures to make room.
+const WEIGHED_RECORDS_LIMIT: usize = 8192;
+/// Before writers measure again, they fill one part in this many of the store. That bounds the cost per write.
+const WEIGHING_SHARE: usize = 8;
 
 /// Memory usage by namespace number.
 #[derive(Debug, Default)]
@@ -124,6 +129,43 @@ impl Store {
         Some(slot + 1)
     }
 
+    /// Makes room by trimming the namespaces that are over their limit. Returns whether that freed memory.
+    ///
+    /// A namespace can fill a small store between two periodic measurements, and would then push out other keys.
+    pub(super) fn trim_for_room(&self) -> bool {
+        let memory = &self.memory;
+        let Some(hooks) = memory.hooks.get().filter(|_| memory.has_shares.load(Relaxed)) else {
+            return false;
+        };
+        let records = memory.live.load(Relaxed) + memory.dead.load(Relaxed);
+        if records > WEIGHED_RECORDS_LIMIT {
+            return false;
+        }
+        let mut evictions_left = worker::lock(&memory.evictions_until_weighing);
+        // Another writer may have made room while this one waited.
+        if !memory.exceeded() {
+            return true;
+        }
+        if *evictions_left > 0 {
+            *evictions_left -= 1;
+            return false;
+        }
+        let (mut shares, before, now_ms) = (Shares::default(), memory.used(), (hooks.clock)().millis());
+        let mut from = Some(0);
+        while let Some(slot) = from {
+            from = self.weigh(slot, &mut shares, now_ms, &hooks.share);
+        }
+        from = shares.choose().then_some(0);
+        while let Some(slot) = from {
+            from = self.trim(slot, &mut shares, now_ms, &hooks.share);
+        }
+        let freed = before.saturating_sub(memory.used());
+        if freed < memory.bytes_limit() / WEIGHING_SHARE {
+            *evictions_left = records / WEIGHING_SHARE;
+        }
+        freed > 0
+    }
+
     /// Trims the disk index if no store-wide memory limit bounds it. Returns whether anything was trimmed.
     pub(crate) fn trim_versions(&self, shares: &Shares) -> bool {
         let limits = shares.0.values().map(|share| share.limit).fold(0, u64::saturating_add);
@@ -163,7 +205,7 @@ pub(in crate::store) fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64
 #[cfg(test)]
 mod tests {
     use crate::caching::namespace::NamespaceSettings;
-    use crate::engine::testing::engine_in;
+    use crate::engine::testing::{engine_in, engine_sharing};
     use crate::store::Shares;
 
     #[test]
@@ -195,5 +237,15 @@ mod tests {
         assert_eq!(left("other", 0..300), 300);
         assert!(!trim(now_ms));
         assert_eq!(engine.namespace(b"small:").1.evictions, 1000 - left("small", 0..1000) as u64);
+    }
+
+    #[test]
+    fn a_namespace_over_its_limit_makes_room_before_the_periodic_check() {
+        let pages = NamespaceSettings::new("pages", "page:").max_memory(1 << 20);
+        let engine = engine_sharing(1, 1_000_000, 4 << 20, &[pages]).engine();
+        (0..100).for_each(|number| engine.set_plain(format!("session:{number}"), [b'v'; 200]));
+        (0..1000).for_each(|number| engine.set_plain(format!("page:{number}"), [b'v'; 16_000]));
+        assert!((0..100).all(|number| engine.exists(format!("session:{number}").as_bytes())));
+        assert!(engine.memory().evicted > 700);
     }
 }
