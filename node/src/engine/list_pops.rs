@@ -32,6 +32,7 @@ impl Engine {
             ListChange::PopBack => ListChange::PushBack,
             _ => return attempt.await,
         };
+        self.services().dropped_pops.await_room().await;
         let runtime = Handle::try_current().ok();
         let mut guard = PopGuard { engine: self, key: &operation.key, pop: None, withdrawal, undo, runtime };
         let result = guard.pop.insert(attempt).await;
@@ -46,12 +47,37 @@ impl Drop for PopGuard<'_> {
         let (engine, key, undo) = (self.engine.clone(), self.key.clone(), self.undo);
         self.withdrawal.cancel();
         let _entered = runtime.enter();
+        let returning = self.engine.services().dropped_pops.begin_return();
         self.engine.services().peers.spawn(async move {
+            let _returning = returning;
             let Ok(Some(element)) = pop.await else { return };
-            let push = ListOperation::new(key, undo(element));
+            let push = ListOperation { is_return: true, ..ListOperation::new(key, undo(element)) };
             if let Err(error) = engine.change_list(&push).await {
                 tracing::warn!(%error, "the element of a cancelled pop may be lost: use `move_to` to keep it");
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::engine::testing::engine_at;
+    use crate::services::dropped_pops::TASKS_LIMIT;
+
+    #[tokio::test(start_paused = true)]
+    async fn pops_wait_while_too_many_elements_are_being_returned() {
+        let engine = engine_at(1, 1_000_000).engine();
+        let operation = ListOperation::new("jobs".into(), ListChange::PopFront);
+        let dropped_pops = &engine.services().dropped_pops;
+        let mut returning = Vec::from_iter((0..TASKS_LIMIT).map(|_| dropped_pops.begin_return()));
+        let mut pop = pin!(engine.take_element(&operation));
+        assert_eq!(pop.as_mut().now_or_never(), None);
+        drop(returning.pop());
+        assert_eq!(pop.await, Ok(None));
     }
 }

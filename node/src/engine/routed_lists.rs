@@ -30,6 +30,9 @@ pub(crate) struct ListOperation {
     /// The caller, if it waits. It travels in the job.
     #[serde(skip)]
     pub(crate) waiter: Option<Ticket>,
+    /// Whether this push returns a popped element, which needs no free memory. It travels in the job.
+    #[serde(skip)]
+    pub(super) is_return: bool,
     /// Once this is cancelled, the operation fails unless it has been sent or applied.
     #[serde(skip)]
     pub(super) withdrawal: Option<CancellationToken>,
@@ -64,7 +67,7 @@ type ListResult = Result<ListReply, CacheError>;
 
 impl ListOperation {
     pub(crate) fn new(key: Bytes, change: ListChange) -> Self {
-        Self { key, change, is_blocking: false, waiter: None, withdrawal: None }
+        Self { key, change, is_blocking: false, waiter: None, is_return: false, withdrawal: None }
     }
 
     fn check_wanted(&self) -> Result<(), CacheError> {
@@ -112,7 +115,7 @@ impl Engine {
         };
         let engine = self.at(Levels { read: job.read, write: job.write });
         let deadline = Instant::now() + CLAIM_PATIENCE;
-        operation.waiter = job.extension.waiter;
+        (operation.waiter, operation.is_return) = (job.extension.waiter, job.extension.is_return);
         // A node that refuses all writes resigns, so the sender should wait for the next primary.
         while self.check_accepts_writes().is_ok() {
             let Some(visit) = self.visit_keys(&operation).await else { break };
@@ -175,7 +178,7 @@ impl Engine {
         match &operation.change {
             ListChange::PushFront(value) | ListChange::PushBack(value) => {
                 check_value(value.len())?;
-                self.check_memory()
+                if operation.is_return { Ok(()) } else { self.check_memory() }
             }
             ListChange::MoveTo(_) => self.check_memory(),
             ListChange::Remove { value, .. } => check_value(value.len()),
@@ -191,6 +194,7 @@ impl Engine {
             (self.routing(), Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() });
         let sent = routing.take_lane();
         (job.extension.id, job.extension.waiter) = (Some(sent.id), operation.waiter);
+        job.extension.is_return = operation.is_return;
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
         let replies = match outcome {

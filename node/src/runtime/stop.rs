@@ -90,6 +90,7 @@ impl Runtime {
 
     /// Ends this node's part in queues and routing. It must still be serving, or other nodes' clients get its refusals.
     async fn hand_over_commands(&self) {
+        self.services.dropped_pops.drain().await;
         let peers = if self.services.routing.is_active() { self.peers.met() } else { Vec::new() };
         let pause_peers = async {
             let replies = join_all(peers.iter().map(|peer| PausePops.send(peer, PAUSE_TIMEOUT))).await;
@@ -320,13 +321,29 @@ mod tests {
     use crate::cluster::slot_set::SlotSet;
     use crate::{ClusterKey, Node};
 
-    /// The node has no peer, so the comparison makes no progress.
-    #[tokio::test]
-    async fn stop_reports_former_slots_that_were_not_compared() {
+    async fn launch() -> Arc<Runtime> {
         let key = ClusterKey::generate().expect("the system has random numbers");
         let node = Node::builder().name("a").cluster_key(key).listen("127.0.0.1:0");
         let (config, environment) = node.finish().expect("the settings are valid");
-        let runtime = Runtime::launch(config, environment).await.expect("it starts");
+        Runtime::launch(config, environment).await.expect("it starts")
+    }
+
+    #[tokio::test]
+    async fn stop_waits_for_the_elements_of_dropped_pops() {
+        let runtime = launch().await;
+        tokio::time::pause();
+        let returning = runtime.services.dropped_pops.begin_return();
+        let mut stop = runtime.stop(None);
+        assert!(timeout(Duration::from_secs(4), &mut stop).await.is_err());
+        assert!(!runtime.peers.stop.is_cancelled());
+        drop(returning);
+        stop.await.expect("it stops");
+    }
+
+    /// The node has no peer, so the comparison makes no progress.
+    #[tokio::test]
+    async fn stop_reports_former_slots_that_were_not_compared() {
+        let runtime = launch().await;
         runtime.replica.store.set_former(&SlotSet::from_iter([1, 70]));
         let stopped = runtime.stop(None).await;
         assert!(matches!(stopped, Err(NodeError::IncompleteHandover { slots: 2 })), "{stopped:?}");

@@ -3,6 +3,7 @@
 
 #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only answers its peers"))]
 pub(crate) mod clients;
+pub(crate) mod dropped_pops;
 pub(crate) mod eviction;
 pub(crate) mod invalidation;
 pub(crate) mod libraries;
@@ -35,6 +36,7 @@ use crate::base::execution_lock::ExecutionLock;
 use crate::config::Tuning;
 use crate::peers::Peers;
 use crate::services::clients::ClientService;
+use crate::services::dropped_pops::DroppedPops;
 use crate::services::invalidation::InvalidationService;
 use crate::services::libraries::LibraryService;
 use crate::services::loading::LoadingService;
@@ -66,6 +68,7 @@ pub(crate) struct Services {
     pub(crate) routing: Arc<RoutingService>,
     pub(crate) pubsub: Arc<PubSubService>,
     pub(crate) waiting: Arc<WaitingService>,
+    pub(crate) dropped_pops: DroppedPops,
     pub(crate) scripts: Arc<ScriptService>,
     pub(crate) libraries: Arc<LibraryService>,
     #[cfg(feature = "scripts")]
@@ -94,6 +97,7 @@ impl Services {
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
+            dropped_pops: DroppedPops::default(),
             scripts: Arc::new(ScriptService::new(&peers)),
             libraries: Arc::new(LibraryService::new(&peers)),
             #[cfg(feature = "scripts")]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{FutureExt, join_all};
 use rumour::values::{VALUE_BYTES_LIMIT, ValueType};
-use rumour::{Cache, CacheError, Consistency, Node};
+use rumour::{Cache, CacheError, Consistency, EvictionPolicy, Node};
 use tokio::time::{sleep, timeout};
 
 use super::{PATIENCE, cluster, eventually};
@@ -86,8 +86,28 @@ async fn every_job_is_popped_once_although_timeouts_fire_during_pops() {
 #[tokio::test]
 async fn a_dropped_pop_puts_its_element_back() {
     let (nodes, jobs) = (cluster(2, 2, |node| node).await, jobs(3));
-    let primary = nodes[0].cache();
+    produce(&nodes[0].cache(), &jobs, 0).await;
+    drop_pops(&nodes, &jobs).await;
+}
+
+#[tokio::test]
+async fn full_nodes_take_back_the_element_of_a_dropped_pop() {
+    let nodes = cluster(2, 2, |node| node.max_memory(1 << 20).eviction(EvictionPolicy::NoEviction)).await;
+    let (primary, jobs) = (nodes[0].cache(), jobs(3));
     produce(&primary, &jobs, 0).await;
+    for key in ["a", "b"] {
+        primary.set(key, vec![0; 700_000]).await.unwrap();
+    }
+    eventually(async || nodes[1].status().memory.used_bytes > 1 << 20).await;
+    drop_pops(&nodes, &jobs).await;
+    for cache in nodes.iter().map(Node::cache) {
+        assert_eq!(cache.list("jobs").push_back("new").await, Err(CacheError::OutOfMemory));
+    }
+}
+
+/// Drops pops at each node once they have taken one of the `jobs`, and waits for it to return.
+async fn drop_pops(nodes: &[Node], jobs: &[Bytes]) {
+    let primary = nodes[0].cache();
     for cache in nodes.iter().map(Node::cache) {
         let list = cache.list("jobs");
         for mut pop in [list.pop_front().boxed(), list.pop_back_timeout(PATIENCE).boxed()] {

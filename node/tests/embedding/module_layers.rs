@@ -21,6 +21,7 @@ const LAYERS: &[&str] = &[
     "config report",
     "door replica",
     "codec peers",
+    "services::dropped_pops",
     "services::eviction services::invalidation services::locks services::rate_limits services::replication",
     "services::clients services::libraries services::long_scripts services::removal",
     "services::loading services::reads",

@@ -93,6 +93,8 @@ pub(crate) struct JobExtension {
     pub(crate) id: Option<JobId>,
     /// If the job is an attempt of a blocked request, that request's place among the waiters.
     pub(crate) waiter: Option<Ticket>,
+    /// Whether the job returns the element of a dropped list pop.
+    pub(crate) is_return: bool,
 }
 
 /// The result of a job. A primary that hands over executes only some of the commands, or none.
