@@ -33,6 +33,9 @@
 //! - [`scenario`]: the built-in scenarios. [`sweep`] runs many seeds of a scenario, [`explain`]
 //!   finds out why a seed violates a rule, and [`workload`] provides the clients
 
+// Scenarios nest many futures of their own around those of the node.
+#![recursion_limit = "256"]
+
 #[expect(unexpected_cfgs, reason = "tokio's flag, unknown to the compiler")]
 const _: () = {
     #[cfg(not(any(tokio_unstable, doc, doctest)))]

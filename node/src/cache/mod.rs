@@ -6,6 +6,8 @@ mod access;
 mod batch;
 mod changes;
 mod counter;
+#[cfg(doctest)]
+mod future_depth;
 mod hyperloglog;
 mod invalidation;
 mod key;

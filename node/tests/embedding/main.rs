@@ -1,7 +1,5 @@
 //! Tests the Rust API as a service that embeds a node uses it, and the layers of the crate's modules.
 
-// The futures of the cache are deep, and helpers nest them further.
-#![recursion_limit = "256"]
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod caching;

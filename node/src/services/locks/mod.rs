@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -194,22 +195,34 @@ impl LockService {
     }
 
     /// Sends a request to a node, which may be this one.
-    async fn call(self: &Arc<Self>, to: Target, ask: Ask, within: Duration) -> Result<Reply, Failure> {
-        let reply = if to.node == self.me() {
-            timeout(within, self.answer(&self.peers.me, to.group, ask)).await.map_err(|_| Failure::Unknown)?
-        } else {
-            let peer = self.peers.by_incarnation(to.node).ok_or(Failure::NotExecuted)?;
-            let reply = GroupRequest { group: to.group, to: to.node, ask }.send(&peer, within).await;
-            reply.map_err(|error| match error {
-                PeerError::Request(error) if !error.may_have_run() => Failure::NotExecuted,
-                _ => Failure::Unknown,
-            })?
-        };
-        match reply {
-            Reply::Refused => Err(Failure::NotExecuted),
-            Reply::Unknown => Err(Failure::Unknown),
-            reply => Ok(reply),
-        }
+    ///
+    /// The future is boxed because Raft's futures are deeply nested, and would otherwise use up most of the
+    /// recursion limit of a crate that awaits a register or a leader.
+    fn call(
+        self: &Arc<Self>,
+        to: Target,
+        ask: Ask,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<Reply, Failure>> {
+        Box::pin(async move {
+            let reply = if to.node == self.me() {
+                timeout(within, self.answer(&self.peers.me, to.group, ask))
+                    .await
+                    .map_err(|_| Failure::Unknown)?
+            } else {
+                let peer = self.peers.by_incarnation(to.node).ok_or(Failure::NotExecuted)?;
+                let reply = GroupRequest { group: to.group, to: to.node, ask }.send(&peer, within).await;
+                reply.map_err(|error| match error {
+                    PeerError::Request(error) if !error.may_have_run() => Failure::NotExecuted,
+                    _ => Failure::Unknown,
+                })?
+            };
+            match reply {
+                Reply::Refused => Err(Failure::NotExecuted),
+                Reply::Unknown => Err(Failure::Unknown),
+                reply => Ok(reply),
+            }
+        })
     }
 }
 
