@@ -186,7 +186,7 @@ impl Engine {
         let (differing, mut fetched) = self.read_quorum(located, level, intent).await?;
         if !self.serves_all() {
             let others = || keys.iter().filter(|key| !self.inner.store.serves(key));
-            // Owners that differed are being sent the local copy, which is dropped once they have it.
+            // Owners that differed may be sent the local copy, which is dropped once they have it.
             let same = others().filter(|key| !differing.contains(*key));
             fetched.copies =
                 same.filter_map(|key| Some((key.clone(), self.inner.store.version(key)?))).collect();

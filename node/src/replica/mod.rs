@@ -4,6 +4,7 @@ mod acknowledgements;
 pub(crate) mod clock;
 mod disk_reads;
 mod eviction;
+mod fetched_copies;
 pub(crate) mod handed_keys;
 mod invalidation;
 mod journal;

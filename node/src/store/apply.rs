@@ -183,7 +183,14 @@ impl Store {
             if is_state && shard.slot(index).find(hash, key).is_none() {
                 self.compared.forget(hash);
             }
+            let version =
+                |shard: &Shard| shard.slot(index).find(hash, key).map(|held| held.version(shard.actors()));
+            let before_fetch = (!is_held && brought == Delivery::AsHeld).then(|| version(&shard));
             let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, checks, is_collected);
+            if let Some(before) = before_fetch {
+                let after = version(&shard);
+                self.pins.with(hash, |pin| pin.note_fetched(before, after));
+            }
             // Under the shard's lock, because another thread may acknowledge this state as soon as it sees it.
             if is_state && !matches!(&applied, Applied::Merged(merged) if !merged.changed) {
                 self.compared.renew_baseline(hash);

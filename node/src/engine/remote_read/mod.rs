@@ -302,12 +302,7 @@ impl fmt::Debug for PinGuard {
 impl Drop for PinGuard {
     fn drop(&mut self) {
         let Some((engine, keys)) = &self.keys else { return };
-        // A copy that stayed would be sent again whole, when the owners may have evicted later changes to it.
-        for (index, acknowledged) in engine.store.unpin(keys) {
-            if engine.store.version(&keys[index]) == Some(acknowledged) {
-                engine.release(&keys[index], None);
-            }
-        }
+        engine.unpin(keys);
         self.copies.iter().for_each(|(key, version)| engine.release(key, Some(*version)));
     }
 }

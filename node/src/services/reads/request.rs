@@ -14,7 +14,7 @@ use super::{
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{PeerError, Rpc, actor_of};
 use crate::store::compared_keys::Comparison;
-use crate::store::{Delivery, Doubt, PREFETCH_LIMIT};
+use crate::store::{Doubt, PREFETCH_LIMIT};
 
 /// No more keys are added to a request once its keys take this many bytes.
 const REQUEST_BYTES_LIMIT: usize = 1024 * 1024;
@@ -146,7 +146,7 @@ impl ReadService {
         let (mut values, omitted) = (BTreeSet::new(), BTreeSet::from_iter(reply.large));
         for (key, entry) in reply.entries {
             values.extend(entry.contents().is_none().then(|| key.clone()));
-            self.replica.apply(&key, entry, Delivery::AsHeld).ok_or(PeerError::ClockAhead)?;
+            self.replica.apply_reply(&key, entry).ok_or(PeerError::ClockAhead)?;
         }
         // Keep the progress that holds for all replies: `caught_up` from the first reply, and the rest from the
         // last.

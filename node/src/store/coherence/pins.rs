@@ -39,6 +39,16 @@ pub(in crate::store) struct Pin {
     pub(in crate::store) removed: Vec<u64>,
     /// The version of the foreign copy when an owner acknowledged it, and the pin kept it from being released.
     pub(in crate::store) acknowledged: Option<u64>,
+    /// The version of the foreign copy when it last consisted only of replies to reads.
+    fetched: Option<u64>,
+}
+
+/// A key whose last pin has ended, with the versions at which its foreign copy may be released.
+pub(crate) struct EndedPin {
+    /// The key's index among those that were unpinned.
+    pub(crate) index: usize,
+    pub(crate) acknowledged: Option<u64>,
+    pub(crate) fetched: Option<u64>,
 }
 
 /// Keeps keys pinned until it is dropped.
@@ -70,14 +80,14 @@ impl Pins {
         self.len.store(pins.len(), Relaxed);
     }
 
-    /// Returns the index and the acknowledged version of each hash whose last pin has ended.
-    fn remove(&self, hashes: impl Iterator<Item = u64>) -> Vec<(usize, u64)> {
-        let (mut pins, mut acknowledged) = (self.pins.lock(), Vec::new());
+    fn remove(&self, hashes: impl Iterator<Item = u64>) -> Vec<EndedPin> {
+        let (mut pins, mut ended) = (self.pins.lock(), Vec::new());
         for (index, hash) in hashes.enumerate() {
             if let Ok(mut pin) = pins.find_entry(hash, |pin| pin.hash == hash) {
                 pin.get_mut().users -= 1;
                 if pin.get().users == 0 {
-                    acknowledged.extend(pin.remove().0.acknowledged.map(|version| (index, version)));
+                    let Pin { acknowledged, fetched, .. } = pin.remove().0;
+                    ended.extend(acknowledged.or(fetched).map(|_| EndedPin { index, acknowledged, fetched }));
                 }
             }
         }
@@ -85,11 +95,18 @@ impl Pins {
             pins.shrink_to(KEPT_CAPACITY, |pin| pin.hash);
         }
         self.len.store(pins.len(), Relaxed);
-        acknowledged
+        ended
     }
 }
 
 impl Pin {
+    /// Records the versions of a foreign copy before and after a reply to a read was merged into it.
+    pub(in crate::store) fn note_fetched(&mut self, before: Option<u64>, after: Option<u64>) {
+        if before.is_none() || before == self.fetched {
+            self.fetched = after;
+        }
+    }
+
     pub(in crate::store) fn note_removed(&mut self, version: u64) {
         if self.removed.len() == REMOVED_LIMIT {
             self.removed.remove(0);
@@ -128,8 +145,8 @@ impl Store {
         self.pins.add(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
     }
 
-    /// Returns the index and the version of each key whose [release](Self::release) the pin has prevented.
-    pub(crate) fn unpin<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Vec<(usize, u64)> {
+    /// Returns the keys whose [release](Self::release) the pin may have prevented.
+    pub(crate) fn unpin<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Vec<EndedPin> {
         self.pins.remove(keys.into_iter().map(|key| self.digest_key.key_hash(key)))
     }
 
