@@ -148,7 +148,7 @@ impl Fanout {
 
     /// Returns whether writes have left the queue of `peer` without reaching it: they overflowed, or it refused them.
     pub(crate) fn lacks_unlogged(&self, peer: &NodeId) -> bool {
-        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().lacks_unlogged())
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().lacks_dropped())
     }
 
     /// Returns whether most peers [lack writes](Self::lacks_unlogged) that are not in their queues.

@@ -140,3 +140,22 @@ fn backlog_is_known_after_a_repair_and_until_the_log_is_cleared() {
     assert_eq!(queue.change(Outbox::take_handoff_status), HandoffStatus::Done);
     assert!(!fanout.is_all_queued(&peer));
 }
+
+#[test]
+fn peer_lacks_an_overflowed_write_while_its_repair_is_still_queued() {
+    let (fanout, peer) = (Fanout::new(1, 1_000, Arc::default()), name(1));
+    let queue = fanout.queue(&peer);
+    let repair = || {
+        fanout.begin_repair(&peer);
+        let is_queued = fanout.enqueue_for(&peer, &Bytes::from_static(b"large"), None);
+        queue.change(|outbox| outbox.record_handoff(is_queued));
+        fanout.finish_repair(&peer);
+    };
+    repair();
+    assert!(!fanout.lacks_unlogged(&peer), "nothing has overflowed");
+    assert_eq!(queue.change(|outbox| outbox.push_key(b"other", Priority::Normal)), None);
+    repair();
+    assert!(!fanout.overflowed(&peer) && fanout.lacks_unlogged(&peer));
+    queue.change(|outbox| outbox.clear(|_| false));
+    assert!(!fanout.lacks_unlogged(&peer));
+}

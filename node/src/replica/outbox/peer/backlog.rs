@@ -60,6 +60,12 @@ impl Outbox {
         self.overflowed() || !self.refused.is_empty()
     }
 
+    /// Like [`lacks_unlogged`](Self::lacks_unlogged), and also while the large entries of a repair are under way. They
+    /// are logged late, so an acknowledgement that was already awaited does not cover them.
+    pub(in crate::replica::outbox) fn lacks_dropped(&self) -> bool {
+        self.lacks_unlogged() || self.delivered() < self.made_up_until
+    }
+
     /// Returns the timestamp after which the peer may lack writes that are not queued, or `None` if it lacks
     /// no such write.
     pub(crate) fn missed_after(&self) -> Option<Hlc> {
@@ -191,6 +197,9 @@ impl Outbox {
 
     /// Records that the sync session succeeded. Keys left to sync since it started wait for the next session.
     pub(crate) fn finish_repair(&mut self) {
+        if self.making_up {
+            self.made_up_until = self.handed_until;
+        }
         (self.acquainted, self.making_up) = (true, false);
     }
 }

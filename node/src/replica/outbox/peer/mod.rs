@@ -83,6 +83,8 @@ pub(crate) struct Outbox {
     pub(super) delivery: Delivery,
     /// The offset at which the peer has every key that sync handed to this log.
     handed_until: u64,
+    /// Like `handed_until`, at the end of the latest session that repaired an overflow.
+    made_up_until: u64,
     /// Whether a key handed over by sync was dropped because the log was full.
     has_dropped_handed: bool,
 }

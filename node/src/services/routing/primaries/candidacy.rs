@@ -120,7 +120,10 @@ impl Primaries {
             _ => self.continuing.insert(from.clone(), on.0).is_none(),
         };
         let is_needed = theirs.details.as_ref().is_some_and(|details| details.is_needed);
-        member.candidacy = Some(theirs);
+        let keeps = member.candidacy.insert(theirs).keeps.clone();
+        if !self.ignores(from) {
+            self.note_led(&keeps);
+        }
         if is_needed {
             self.handle_need();
         }

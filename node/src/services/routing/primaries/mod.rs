@@ -106,9 +106,10 @@ pub(super) struct Primaries {
     /// The slots that this node must not lead before it has caught up.
     behind: SlotSet,
     catch_up: Option<CatchUp>,
-    /// Whether a member could not deliver all its writes for this claim, and whether this claim follows a catch-up.
+    /// The slots that no node can have led since this node began to catch up with them.
+    idle_since_catch_up: SlotSet,
+    /// Whether a member could not deliver all its writes for this claim.
     is_undrained: bool,
-    has_caught_up: bool,
     /// When this node withdrew its offers in order to sync.
     syncs_since_ms: Option<u64>,
     /// Increases whenever the running sync sessions cease to count.
@@ -159,8 +160,8 @@ impl Primaries {
             releasing: SlotSet::none(),
             behind: SlotSet::none(),
             catch_up: None,
+            idle_since_catch_up: SlotSet::none(),
             is_undrained: false,
-            has_caught_up: false,
             syncs_since_ms: None,
             sync_round: 0,
             was_paused: false,
@@ -267,6 +268,7 @@ impl Primaries {
                 self.releasing = &self.releasing | &without(self.first.clone(), &first);
             }
             (self.leads, self.claiming) = (&self.leads & &first, &self.claiming & &first);
+            self.idle_since_catch_up = &self.idle_since_catch_up & &first;
             self.first = first;
         }
         if self.awaits_lease() {
@@ -318,6 +320,7 @@ impl Primaries {
         self.note_drain(&won);
         let taken = without(won.clone(), &self.behind);
         self.leads = &self.leads | &taken;
+        self.note_led(&taken);
         self.begin_catch_up(&won & &self.behind);
         self.decide(false);
         taken

@@ -97,13 +97,17 @@ impl Primaries {
         }
     }
 
-    /// Requires a catch-up for the slots that a claim has `won` if a member could not deliver its writes. One is enough,
-    /// although the member goes on reporting an overflow until it has synced itself.
+    /// Requires a catch-up for the slots that a claim has `won` if a member could not deliver its writes. The member
+    /// reports an overflow until it has synced itself, so a slot that was idle since a catch-up needs no further one.
     pub(super) fn note_drain(&mut self, won: &SlotSet) {
-        let is_undrained = std::mem::take(&mut self.is_undrained);
-        if !won.is_empty() && !std::mem::take(&mut self.has_caught_up) && is_undrained {
-            self.fall_behind(won);
+        if std::mem::take(&mut self.is_undrained) {
+            self.fall_behind(&without(won.clone(), &self.idle_since_catch_up));
         }
+    }
+
+    /// Records that a node may execute commands in these slots, whose writes no earlier catch-up covers.
+    pub(super) fn note_led(&mut self, slots: &SlotSet) {
+        self.idle_since_catch_up = &self.idle_since_catch_up & &!slots;
     }
 
     /// Starts to catch up with slots that no member keeps, so that no further writes of them can appear.
@@ -117,6 +121,7 @@ impl Primaries {
         };
         let unsynced = self.members.keys().filter(has_data).cloned().collect();
         let (voters, synced) = (self.voters.clone(), BTreeSet::from([self.incarnation]));
+        self.idle_since_catch_up = &self.idle_since_catch_up | &slots;
         self.catch_up = Some(CatchUp { slots, since_ms: self.now_ms, voters, unsynced, synced });
         self.sync_round += 1;
     }
@@ -132,7 +137,7 @@ impl Primaries {
             !self.needs_majority || catch_up.voters.have_all_writes(|voter| catch_up.synced.contains(&voter));
         if suffices && (is_finished || is_overdue) {
             self.behind = &self.behind & &!&(&catch_up.slots & &self.first);
-            (self.catch_up, self.has_caught_up) = (None, true);
+            self.catch_up = None;
         } else if is_finished {
             // The next claim starts again.
             self.catch_up = None;

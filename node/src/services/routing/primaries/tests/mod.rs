@@ -1,3 +1,5 @@
+mod undrained;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,6 +23,8 @@ struct Net {
     links: BTreeMap<(usize, usize), Instant>,
     paused: BTreeSet<usize>,
     resigned: BTreeSet<usize>,
+    /// The slots that the resigned nodes still offer.
+    retained: SlotSet,
     /// Whether sync sessions and releases make no progress.
     syncs_stall: bool,
     releases_stall: bool,
@@ -47,6 +51,7 @@ impl Net {
             links: BTreeMap::new(),
             paused: BTreeSet::new(),
             resigned: BTreeSet::new(),
+            retained: SlotSet::none(),
             syncs_stall: false,
             releases_stall: false,
             is_undrained: false,
@@ -118,7 +123,7 @@ impl Net {
                 .collect(),
             owners: None,
             voters: self.voters[me].clone(),
-            servable: if self.resigned.contains(&me) { SlotSet::none() } else { SlotSet::all() },
+            servable: if self.resigned.contains(&me) { self.retained.clone() } else { SlotSet::all() },
             is_serving: true,
             evicts: false,
             writes: 0,
@@ -387,12 +392,4 @@ fn node_without_the_setting_neither_leads_nor_ends_the_mode_before_it_is_a_membe
     [1, 2].into_iter().for_each(|other| [0, 3].into_iter().for_each(|one| net.cut(one, other)));
     assert_eq!(net.run(10_000), 1);
     assert_eq!(net.nodes[3].choose(0), Choice::Undecided);
-}
-
-#[test]
-fn successor_syncs_once_if_a_running_primary_cannot_deliver_its_writes() {
-    let mut net = Net::three(Partition::Continue);
-    (net.resigned, net.is_undrained) = (BTreeSet::from([0]), true);
-    net.run(1_000);
-    assert_eq!((net.leaders(), &net.sessions[..]), (vec![1], &[(1, 0), (1, 2)][..]));
 }

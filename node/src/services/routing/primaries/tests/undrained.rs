@@ -1,0 +1,58 @@
+//! Handovers from a running primary whose log cannot deliver all its writes.
+
+use super::*;
+
+/// Returns a net in which n1 has caught up with the slots that n0 has not `retained`, and has yet to claim them again.
+fn caught_up(retained: SlotSet) -> Net {
+    let mut net = Net::three(Partition::Continue);
+    (net.resigned, net.retained) = (BTreeSet::from([0]), retained);
+    (net.is_undrained, net.syncs_stall) = (true, true);
+    net.run(500);
+    let due = net.nodes[1].due_sessions();
+    assert_eq!(due.len(), 2);
+    for session in &due {
+        net.nodes[1].handle_synced(session);
+    }
+    net.syncs_stall = false;
+    net
+}
+
+#[track_caller]
+fn assert_n1_leads_after_one_catch_up(net: &mut Net) {
+    net.sessions.clear();
+    net.run(1_000);
+    assert_eq!((net.leaders(), &net.sessions[..]), (vec![1], &[(1, 0), (1, 2)][..]));
+}
+
+#[test]
+fn successor_syncs_once_if_a_running_primary_cannot_deliver_its_writes() {
+    let mut net = Net::three(Partition::Continue);
+    (net.resigned, net.is_undrained) = (BTreeSet::from([0]), true);
+    assert_n1_leads_after_one_catch_up(&mut net);
+}
+
+#[test]
+fn catch_up_does_not_count_for_a_later_handover() {
+    let mut net = caught_up(SlotSet::none());
+    net.resigned.clear();
+    net.run(1_000);
+    assert_eq!(net.leaders(), [0]);
+    net.resigned.insert(0);
+    assert_n1_leads_after_one_catch_up(&mut net);
+}
+
+#[test]
+fn catch_up_does_not_count_for_slots_that_were_led_meanwhile() {
+    let mut net = caught_up(!&SlotSet::from_iter([1]));
+    net.retained = SlotSet::none();
+    assert_n1_leads_after_one_catch_up(&mut net);
+}
+
+#[test]
+fn catch_up_does_not_count_after_the_claim_of_a_member_with_another_configuration() {
+    let mut net = caught_up(SlotSet::none());
+    let (mut claim, on) = (net.nodes[2].candidacy_for(&name(1)), net.connection(1, 2));
+    claim.keeps = SlotSet::all();
+    net.nodes[1].handle_candidacy(&name(2), on, claim);
+    assert_n1_leads_after_one_catch_up(&mut net);
+}
