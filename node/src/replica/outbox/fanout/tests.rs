@@ -237,3 +237,22 @@ fn unit_that_no_peer_has_is_awaited_at_the_asker() {
         assert_eq!(queues.map(|queue| queue.change(is_awaited)), expected);
     }
 }
+
+#[test]
+fn peer_lacks_an_overflowed_write_while_its_repair_is_still_queued() {
+    let (fanout, peer) = (Fanout::new(1, 1_000, Arc::default()), name(1));
+    let queue = fanout.queue(&peer);
+    let repair = || {
+        fanout.begin_repair(&peer);
+        let is_queued = fanout.enqueue_for(&peer, &Bytes::from_static(b"large"), None);
+        queue.change(|outbox| outbox.record_handoff(is_queued));
+        fanout.finish_repair(&peer);
+    };
+    repair();
+    assert!(!fanout.lacks_unlogged(&peer), "nothing has overflowed");
+    assert_eq!(queue.change(|outbox| outbox.push_key(b"other", Priority::Normal)), None);
+    repair();
+    assert!(!fanout.overflowed(&peer) && fanout.lacks_unlogged(&peer));
+    queue.change(|outbox| outbox.clear(|_| false));
+    assert!(!fanout.lacks_unlogged(&peer));
+}
