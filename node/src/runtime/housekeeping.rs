@@ -43,19 +43,23 @@ impl Runtime {
     }
 
     /// Keeps each namespace within its memory limit, checking at most once a second. Measuring uses at most
-    /// 1% of one core, or 10% while a limit is exceeded, and nothing while no key or setting changes.
+    /// 1% of one core, or 10% while a limit is exceeded or the store fills quickly, and nothing while no key or
+    /// setting changes.
     pub(super) async fn namespace_limits_loop(self: Arc<Self>) {
         let (mut pause, mut within_limits) = (NAMESPACE_LIMITS_TICK, None);
+        let (mut due, mut measured) = (Instant::now(), self.replica.store.memory_use());
         loop {
             sleep(pause).await;
             pause = NAMESPACE_LIMITS_TICK;
-            if !self.replica.namespaces.now().have_limits() {
+            let is_due = Instant::now() >= due || self.replica.store.has_turned_over(&measured);
+            if !is_due || !self.replica.namespaces.now().have_limits() {
                 continue;
             }
             let state = Some((self.replica.store.usage_mark(), self.replica.namespaces.changes()));
             if within_limits == state {
                 continue;
             }
+            measured = self.replica.store.memory_use();
             let limit = |key: &[u8]| self.replica.namespaces.now().limit(key);
             let (mut shares, mut weighing) = (Shares::default(), Duration::ZERO);
             for trims in [false, true] {
@@ -77,8 +81,9 @@ impl Runtime {
                 worker::yield_between_steps().await;
             }
             within_limits = state.filter(|_| !shares.were_exceeded());
+            pause = pause.max(weighing * 10);
             // Under steady writes, a longer pause would leave more to trim each time.
-            pause = pause.max(weighing * if shares.were_exceeded() { 10 } else { 100 });
+            due = Instant::now() + if shares.were_exceeded() { Duration::ZERO } else { weighing * 100 };
         }
     }
 

@@ -11,13 +11,13 @@ use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::store::layout::record::Record;
 use crate::store::layout::shard::{Candidate, Shard};
-use crate::store::{SLOTS_PER_SHARD, Store};
+use crate::store::{MemoryStatus, SLOTS_PER_SHARD, Store};
 
 /// Maximum number of ranks sampled per namespace to choose the eviction threshold.
 const RANKS_LIMIT: usize = 1024;
 /// Maximum number of records that a writer measures to make room.
 const WEIGHED_RECORDS_LIMIT: usize = 8192;
-/// Before writers measure again, they fill one part in this many of the store. That bounds the cost per write.
+/// Writes cause another measurement once they fill one part in this many of the store. That bounds their cost.
 const WEIGHING_SHARE: usize = 8;
 
 /// Memory usage by namespace number.
@@ -73,6 +73,14 @@ impl Store {
     /// same when a value is read back from disk.
     pub(crate) fn usage_mark(&self) -> (Cell, usize) {
         (self.root_cell(), self.memory.used())
+    }
+
+    /// Returns whether so much was added or evicted since `earlier` that a namespace may be far over its limit.
+    pub(crate) fn has_turned_over(&self, earlier: &MemoryStatus) -> bool {
+        let (now, keys) = (self.memory_use(), self.memory.live.load(Relaxed));
+        now.used_bytes.saturating_sub(earlier.used_bytes)
+            > (self.memory.bytes_limit() / WEIGHING_SHARE) as u64
+            || now.evicted.saturating_sub(earlier.evicted) > (keys / WEIGHING_SHARE) as u64
     }
 
     /// Measures the values in the next occupied slot. `limit` returns the number and memory limit of a key's
@@ -205,7 +213,7 @@ pub(in crate::store) fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64
 #[cfg(test)]
 mod tests {
     use crate::caching::namespace::NamespaceSettings;
-    use crate::engine::testing::{engine_in, engine_sharing};
+    use crate::engine::testing::{engine_in, engine_sharing, engine_within};
     use crate::store::Shares;
 
     #[test]
@@ -247,5 +255,21 @@ mod tests {
         (0..1000).for_each(|number| engine.set_plain(format!("page:{number}"), [b'v'; 16_000]));
         assert!((0..100).all(|number| engine.exists(format!("session:{number}").as_bytes())));
         assert!(engine.memory().evicted > 700);
+    }
+
+    #[test]
+    fn both_growth_and_evictions_turn_the_store_over() {
+        let state = engine_within(1, 1_000_000, 4 << 20);
+        let (engine, mut numbers) = (state.engine(), 0..);
+        let turns_over = |writes: usize| {
+            let earlier = state.store.memory_use();
+            numbers
+                .by_ref()
+                .take(writes)
+                .for_each(|number: u32| engine.set_plain(number.to_string(), [b'v'; 16_000]));
+            state.store.has_turned_over(&earlier)
+        };
+        // The store is full after about 260 writes.
+        assert_eq!([10, 50, 300, 10, 50].map(turns_over), [false, true, true, false, true]);
     }
 }
