@@ -19,20 +19,25 @@ impl Replica {
         }
         self.store.pin([key]);
         let applied = self.apply(key, entry, Delivery::AsHeld);
-        self.unpin(slice::from_ref(key));
+        self.unpin(slice::from_ref(key), &mut []);
         applied
     }
 
-    /// Unpins keys, and releases the foreign copies that only their pins have kept.
-    pub(crate) fn unpin(&self, keys: &[Bytes]) {
+    /// Unpins keys, and releases the foreign copies that only their pins have kept. Also releases the `known` copies,
+    /// each at the version that its owners have.
+    pub(crate) fn unpin(&self, keys: &[Bytes], known: &mut [(Bytes, u64)]) {
+        known.sort_unstable();
         for ended in self.store.unpin(keys) {
             let key = &keys[ended.index];
             if ended.acknowledged.is_some() && self.store.version(key) == ended.acknowledged {
                 self.release(key, None);
-            } else if ended.fetched.is_some() {
-                self.release(key, ended.fetched);
+            } else if let Some(fetched) = ended.fetched
+                && known.binary_search_by(|(name, version)| (name, *version).cmp(&(key, fetched))).is_err()
+            {
+                self.release(key, Some(fetched));
             }
         }
+        known.iter().for_each(|(key, version)| self.release(key, Some(*version)));
     }
 
     /// Returns whether a read may queue this node's state of a key for an owner that is behind. A foreign copy would
@@ -82,6 +87,18 @@ mod tests {
             here.apply_reply(&key(), state).expect("not in the future");
             assert_eq!(here.store.version(&key()), Some(version));
         }
+        drop(pinned);
+        assert_eq!(here.store.version(&key()), None);
+    }
+
+    #[test]
+    fn release_that_a_new_pin_prevents_follows_that_pin() {
+        let (here, [state, _]) = non_owner();
+        let version = state.version();
+        here.apply(&key(), state, Delivery::AsHeld).expect("not in the future");
+        let pinned = PinGuard::new(&here, vec![key()]);
+        here.release(&key(), Some(version));
+        assert_eq!(here.store.version(&key()), Some(version));
         drop(pinned);
         assert_eq!(here.store.version(&key()), None);
     }

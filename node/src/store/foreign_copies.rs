@@ -200,10 +200,15 @@ impl Store {
     ) -> bool {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        if version.is_none() {
-            let record = || shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
-            self.pins.with(hash, |pin| pin.acknowledged = record().map(|held| held.version(shard.actors())));
-        }
+        self.pins.with(hash, |pin| {
+            let record = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
+            let held = record.map(|record| record.version(shard.actors()));
+            if version.is_none() {
+                pin.acknowledged = held;
+            } else if version == held {
+                pin.fetched = held;
+            }
+        });
         if self.held.contains(slot) || self.is_in_use(slot, hash, key, is_queued) {
             return false;
         }

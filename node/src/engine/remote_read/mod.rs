@@ -302,8 +302,7 @@ impl fmt::Debug for PinGuard {
 impl Drop for PinGuard {
     fn drop(&mut self) {
         let Some((engine, keys)) = &self.keys else { return };
-        engine.unpin(keys);
-        self.copies.iter().for_each(|(key, version)| engine.release(key, Some(*version)));
+        engine.unpin(keys, &mut self.copies);
     }
 }
 

@@ -39,8 +39,8 @@ pub(in crate::store) struct Pin {
     pub(in crate::store) removed: Vec<u64>,
     /// The version of the foreign copy when an owner acknowledged it, and the pin kept it from being released.
     pub(in crate::store) acknowledged: Option<u64>,
-    /// The version of the foreign copy when it last consisted only of replies to reads.
-    fetched: Option<u64>,
+    /// The version of the foreign copy when it last consisted only of its owners' replies to reads.
+    pub(in crate::store) fetched: Option<u64>,
 }
 
 /// A key whose last pin has ended, with the versions at which its foreign copy may be released.
