@@ -9,6 +9,7 @@ use bytes::Bytes;
 use rumour_crdt::Entry;
 
 use super::Replica;
+use crate::cluster::slot::slot_of;
 use crate::store::{Applied, Delivery};
 
 impl Replica {
@@ -38,6 +39,15 @@ impl Replica {
             }
         }
         known.iter().for_each(|(key, version)| self.release(key, Some(*version)));
+    }
+
+    /// Releases a foreign copy at the `version` that the node `sender` has replicated, if that node owns the key. A key
+    /// that is too large for a reply arrives that way, possibly after its read has ended.
+    pub(crate) fn release_replicated(&self, key: &[u8], version: u64, sender: u64) {
+        let is_from_owner = self.cluster.lock().owns(sender, slot_of(key));
+        if is_from_owner {
+            self.release(key, Some(version));
+        }
     }
 
     /// Returns whether a read may queue this node's state of a key for an owner that is behind. A foreign copy would

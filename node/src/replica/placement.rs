@@ -482,6 +482,21 @@ mod tests {
     }
 
     #[test]
+    fn copy_that_an_owner_replicates_after_its_read_is_released_if_the_cluster_evicts() {
+        for has_evicted in [true, false] {
+            let (here, owner, key) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), key_of_others());
+            learn_configuration(&here, &owner);
+            if has_evicted {
+                here.store.note_evictions();
+            }
+            owner.engine().write(key.as_bytes(), |key| key.add(2)).expect("it serves").expect("a number");
+            owner.fanout.enqueue_for(&here.node, &key.clone().into(), None);
+            carry(&owner, &here);
+            assert_eq!(here.store.version(key.as_bytes()).is_none(), has_evicted);
+        }
+    }
+
+    #[test]
     fn foreign_key_stays_queued_for_a_restarted_owner() {
         let (here, owner, key) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), key_of_others());
         learn_configuration(&here, &owner);

@@ -306,6 +306,8 @@ impl<'a> Merger<'a> {
         let evicts = replica.store.has_evicted_keys();
         let is_start = evicts && whole && entry.contents().is_some() && is_written_only_by(&entry, from);
         let started = is_start.then(|| entry.version());
+        let is_copy = evicts && whole && entry.contents().is_some() && replica.store.is_foreign(key);
+        let foreign = is_copy.then(|| entry.version());
         let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(self.sender));
         if applied == Applied::NeedsWhole {
             self.wanted.insert(Bytes::copy_from_slice(key));
@@ -325,6 +327,9 @@ impl<'a> Merger<'a> {
         }
         if whole {
             replica.record_arrival(key, from, self.sender.read);
+        }
+        if let Some(version) = foreign {
+            replica.release_replicated(key, version, from.get());
         }
     }
 
