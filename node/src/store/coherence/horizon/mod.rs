@@ -294,6 +294,7 @@ impl Store {
         open.record_ghost(hash, &record);
         drop(open);
         self.note_lost(shard, (slot, hash), &record, cause);
+        self.note_lost_replacement(shard, (slot, hash), &record);
         if self.is_former(slot) && !self.may_evict(record.key(), || record.has_expiry()) {
             // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
             self.merged.retain(&!&SlotSet::from_iter([slot as u16]));
@@ -346,6 +347,29 @@ impl Store {
             remember((self.actor, stamp.time.max((hooks.clock)())));
         }
         self.memory.note_recent();
+    }
+
+    /// Remembers the writers whose writes the epoch of a lost tombstone, counter or collection had replaced. Such a
+    /// write may still be on its way to a slow owner, where it would join a fresh start of the key.
+    fn note_lost_replacement(&self, shard: &mut Shard, at: (usize, u64), record: &Record) {
+        // The replaced writes are older than the epoch, so a purge for them spares every copy of that epoch.
+        let stamp = record.stamp(shard.actors());
+        let time = Hlc::from_bits(stamp.time.bits().saturating_sub(1));
+        if time <= self.floor_time() || record.is_live_register() || self.memory.is_alone.load(Relaxed) {
+            return;
+        }
+        let (version, mut writers) = record.read(shard.actors(), |entry| {
+            (entry.version(), entry.seen().iter().map(|dot| dot.actor).collect::<SmallVec<[_; 4]>>())
+        });
+        writers.retain(|writer| {
+            // A writer that has gone would never confirm that time.
+            *writer != stamp.actor
+                && (*writer == self.actor || self.peers().confirmations.is_connected(*writer))
+        });
+        for writer in writers {
+            shard.recent.push(at, writer, EvictedWrite { time, version }, false);
+            self.memory.note_recent();
+        }
     }
 
     /// Records this node's contributions to a lost entry, so that its later contributions do not continue

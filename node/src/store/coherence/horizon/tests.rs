@@ -72,6 +72,22 @@ fn copy_that_was_read_before_the_write_is_discarded_after_an_early_review() {
     assert_eq!(send(&store, value("old", 100), OTHER, 180), Applied::Discarded);
 }
 
+/// Both owners have the delete, but one of them has not acknowledged the write that it replaced.
+#[test]
+fn key_does_not_start_afresh_while_a_deleted_write_may_be_in_flight() {
+    for (until_ms, verdict) in [(50, Verdict::StaleElsewhere), (250, Verdict::Absent)] {
+        let store = store_of(ME, EvictionPolicy::AllKeysLru);
+        let stamp = Stamp { time: at(200), actor: OTHER, seq: 1 };
+        send(&store, Entry::tombstone(stamp, Some(&value("old", 100))), OTHER, 200);
+        let delete = Confirmed([(ME, at(250)), (WRITER, at(250))].into());
+        store.peers().confirmations.report(OTHER, &delete, at(300));
+        confirm(&store, until_ms, 300);
+        store.drop_stale(KEY);
+        let evidence = Evidence { answered: vec![WRITER, OTHER], until: at(5_000), ..Evidence::default() };
+        assert_eq!(store.conclude(KEY, &evidence, 0), verdict);
+    }
+}
+
 /// One owner reports the version that this node holds, and so sends no entry. Another sends an older entry.
 #[test]
 fn entry_that_is_removed_during_a_recall_is_requested_again() {

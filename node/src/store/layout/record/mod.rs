@@ -231,6 +231,11 @@ impl Record {
         }
     }
 
+    /// Returns whether this is a plain value in its compact form.
+    pub(in crate::store) fn is_live_register(&self) -> bool {
+        matches!(self.form(), Form::Register(compact) if compact.is_live())
+    }
+
     /// Returns whether this is a counter or collection that was built from individual writes and never merged
     /// with a peer's full state.
     pub(in crate::store) fn may_be_fragment(&self, actors: &Actors) -> bool {
