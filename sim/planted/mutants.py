@@ -45,8 +45,6 @@ LIBRARIES = ["rumour_crdt", "rumour"]
 SWITCH = "RUMOUR_MUTANT"
 # A run that needs more than this has an endless loop: the longest seeds need less than half of it.
 HANG_CPU_S = 90
-# The CPU time for a library's unit tests without a mutant.
-TESTS_CPU_S_LIMIT = 900
 
 
 @dataclass(frozen=True)
@@ -75,6 +73,20 @@ class Programs:
 
     simulator: Path
     tests: dict[Path, Path]
+
+
+@dataclass(frozen=True)
+class Test:
+    """One unit test, with the folder of its crate."""
+
+    program: Path
+    folder: Path
+    name: str
+
+    def run(self, mutant: str, cpu_s_limit: float) -> Run:
+        # Cargo would set the last two. Without a fixed seed, a property test could find a mutant in one run and miss it in the next.
+        variables = {SWITCH: mutant, "CARGO_MANIFEST_DIR": str(self.folder), "PROPTEST_RNG_SEED": "1"}
+        return run([str(self.program), "--exact", self.name], variables, cpu_s_limit, self.folder)
 
 
 def parse_mutant(listed: dict[str, Any], copy: Path) -> Mutant:
@@ -178,34 +190,31 @@ def compile_sample(copy: Path, drawn: list[dict[str, Any]], size: int) -> tuple[
 
 
 class UnitTests:
-    """Runs the tests that need no other program. Those that fail without a mutant do not count."""
+    """Runs each test in its own process, so that one that never ends is stopped soon. Those that fail without a mutant do not count."""
 
     def __init__(self, programs: Programs) -> None:
-        self.folders = programs.tests
-        self.cpu_s_limits: dict[Path, float] = {}
-        self.skipped: list[str] = []
-        for program in self.folders:
-            control = self.run(program, "", TESTS_CPU_S_LIMIT)
-            if "\ntest result: " not in control.printed:
-                raise SystemExit(f"{control.printed}\n{program} does not finish without a mutant")
-            for test in re.findall(r"^    (\S+)$", control.printed.rpartition("\nfailures:\n")[2] if control.code else "", re.MULTILINE):
-                print(f"{test} fails without a mutant, and does not count", flush=True)
-                self.skipped.append(f"--skip={test}")
-            self.cpu_s_limits[program] = 3 * control.cpu_s + 10
-
-    def run(self, program: Path, mutant: str, cpu_s_limit: float) -> Run:
-        # RUSTC_BOOTSTRAP allows the unstable option.
-        variables = {SWITCH: mutant, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(self.folders[program])}
-        options = ["-Zunstable-options", "--fail-fast", "--exact", *self.skipped] if mutant else []
-        return run([str(program), "--test-threads=1", *options], variables, cpu_s_limit, self.folders[program])
+        tests = [
+            Test(program, folder, name)
+            for program, folder in programs.tests.items()
+            for name in re.findall(r"^(\S+): test$", output(str(program), "--list", cwd=folder), re.MULTILINE)
+        ]
+        self.cpu_s: dict[Test, float] = {}
+        with ThreadPoolExecutor(PROCESSORS) as pool:
+            for test, control in pool.map(lambda test: (test, test.run("", HANG_CPU_S)), tests):
+                if control.code == 0:
+                    self.cpu_s[test] = control.cpu_s
+                else:
+                    print(f"{test.name} fails without a mutant, and does not count", flush=True)
+        if not self.cpu_s:
+            raise SystemExit("no unit test passes without a mutant")
 
     def hunt(self, mutant: Mutant) -> str | None:
-        """Returns the test that fails, crashes or does not end."""
-        for program, cpu_s_limit in self.cpu_s_limits.items():
-            tested = self.run(program, mutant.name, cpu_s_limit)
-            if tested.code != 0:
-                started: list[str] = re.findall(r"^test (\S+) .*?\.\.\. ", tested.printed, re.MULTILINE)
-                return f"found by {started[-1]}" if started else f"found: {tested.describe()}"
+        """Returns the test that fails, crashes or does not end. The cheap tests beside the mutant run first."""
+        module = "::".join(Path(mutant.file).parts[2:-1])
+        for test, cpu_s in sorted(self.cpu_s.items(), key=lambda item: (not item[0].name.startswith(module), item[1])):
+            # A failure that does not repeat may be due to a busy machine.
+            if all(test.run(mutant.name, 3 * cpu_s + 5).code != 0 for _ in range(2)):
+                return f"found by {test.name}"
         return None
 
 
