@@ -239,6 +239,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::absent::MISSED_START,
         full_cache::absent::ABSENT_KEY,
         full_cache::quorum_race::SCENARIO,
+        full_cache::late_write::SCENARIO,
         full_cache::outage::BYSTANDER,
         full_cache::outage::NO_EVICTION,
         full_cache::outage::HOT_KEYS,

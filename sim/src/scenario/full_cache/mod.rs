@@ -2,6 +2,7 @@
 
 pub(super) mod absent;
 mod keys;
+pub(super) mod late_write;
 pub(super) mod notices;
 pub(super) mod outage;
 pub(super) mod quorum_race;

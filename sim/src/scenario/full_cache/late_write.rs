@@ -1,0 +1,68 @@
+//! A write through a node that does not own its key reaches one owner late. Meanwhile the key is deleted, evicted
+//! by both owners and started afresh. The deleted write must not join the new life.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rumour::Tuning;
+use tokio::time::sleep;
+
+use super::keys::{Key, Shown, expect_everywhere, keys};
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, write_filler};
+use crate::cluster::Cluster;
+use crate::net::LinkFaults;
+use crate::scenario::Scenario;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "late-write",
+    summary: "a deleted write reaches an owner after its key was evicted and started afresh: it stays deleted",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| {
+        // The slow link must stay connected.
+        let tuning = Tuning { suspicion: Duration::from_secs(40), ..Tuning::default() };
+        play(cluster_of(&world.with_replicas(OWNERS), &[SMALL, SMALL, LARGE], tuning), steps)
+    },
+};
+
+const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
+const PROMPT: usize = 0;
+const LATE: usize = 1;
+const WRITER: usize = 2;
+/// Enough to replace the contents of both owners three times, including their tombstones.
+const FILLERS: usize = 100;
+const LATENCY_MS: u64 = 5_000;
+/// Time in which a write crosses a healthy link.
+const HOP: Duration = Duration::from_millis(200);
+/// Longer than the time within which a fresh start counts as concurrent with an evicted write.
+const PAUSE: Duration = Duration::from_millis(1_300);
+
+async fn steps(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    sleep(SPREAD).await;
+    let (owner, writer) = (cache_of(cluster, PROMPT)?, cache_of(cluster, WRITER)?);
+    let is_wanted = |key: &Key| !key.is_string() && !writer.engine().holds(key.name.as_bytes());
+    let keys: Vec<Key> = keys(100).into_iter().filter(is_wanted).take(2).collect();
+    cluster.slow_down(WRITER, LATE, Some(LinkFaults { latency_ms: LATENCY_MS, ..LinkFaults::NONE }));
+    for key in &keys {
+        key.extend(&writer).await?;
+    }
+    sleep(HOP).await;
+    for key in &keys {
+        owner.delete(&key.name).await?;
+    }
+    sleep(PAUSE).await;
+    for _ in 0..FILLERS {
+        write_filler(&owner).await?;
+    }
+    for key in &keys {
+        key.write_old(&owner).await?;
+    }
+    sleep(HOP).await;
+    cluster.slow_down(WRITER, LATE, None);
+    sleep(Duration::from_millis(LATENCY_MS) + SPREAD).await;
+    let rule = "a deleted write does not join a later life of its key";
+    expect_everywhere(cluster, &keys, &[Shown::Old, Shown::Miss], rule).await;
+    Ok(())
+}
