@@ -227,4 +227,38 @@ mod tests {
             assert!(Reply::decode(&reply(sums).encode(3), 3, Wanted::Keys).is_err(), "{sums}");
         }
     }
+
+    #[test]
+    fn request_needs_between_one_part_and_one_for_each_slot() {
+        let domain = [4, 5, 6];
+        for wanted in [Wanted::Parts, Wanted::Sample, Wanted::Keys] {
+            for (slots, parts, is_valid) in
+                [(2, 2, true), (3, 1, true), (2, 3, false), (2, 0, false), (0, 1, false)]
+            {
+                let digests = Digests { bits: 8, all: vec![7; parts] };
+                let request = Request { salt: 1, slots: domain[..slots].to_vec(), whole: 2, digests, wanted };
+                let mut bytes = request.encode(&domain);
+                assert_eq!(Request::decode(&bytes, &domain).ok(), is_valid.then_some(request));
+                bytes.push(0);
+                assert!(Request::decode(&bytes, &domain).is_err());
+            }
+        }
+    }
+
+    #[test]
+    fn reply_must_have_the_wanted_detail_and_no_further_bytes() {
+        let differing = |detail| Reply::Differing { parts: vec![1], rest: 3, detail };
+        for (reply, expected) in [
+            (Reply::Equal, [true; 3]),
+            (differing(Detail::None), [true, false, false]),
+            (differing(Detail::Sample { keys: 9, bytes: vec![5; Sample::BYTES] }), [true, true, false]),
+            (differing(Detail::Sketch(vec![Sum::default(); 1 + SHARES])), [false, false, true]),
+        ] {
+            let (mut bytes, kinds) = (reply.encode(3), [Wanted::Parts, Wanted::Sample, Wanted::Keys]);
+            let is_decoded = |wanted| Reply::decode(&bytes, 3, wanted).is_ok_and(|decoded| decoded == reply);
+            assert_eq!(kinds.map(is_decoded), expected);
+            bytes.push(0);
+            assert!(kinds.into_iter().all(|wanted| Reply::decode(&bytes, 3, wanted).is_err()));
+        }
+    }
 }

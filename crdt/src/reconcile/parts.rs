@@ -86,3 +86,19 @@ pub(super) fn surplus(differing: usize, count: usize) -> f64 {
     let share = differing.min(count - 0.5) / count;
     (-libm::log1p(-share) * count - differing).max(0.0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chosen_parts_are_numbered_from_zero() {
+        assert_eq!([0, 1, 2].map(|index| part(10, 3, index)), [0..3, 3..6, 6..10]);
+        assert_eq!(locate(&[10, 11, 12, 13, 14], 3, |index| index != 1), [(10, 0), (13, 1), (14, 1)]);
+    }
+
+    #[test]
+    fn surplus_grows_with_the_share_of_differing_parts_and_stays_finite() {
+        assert_eq!([0, 10, 50, 100].map(|differing| surplus(differing, 100).round() as u32), [0, 1, 19, 430]);
+    }
+}

@@ -247,3 +247,34 @@ impl Replica {
         self.store.peers().confirmations.needs_repair(peer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::engine_within;
+
+    #[test]
+    fn node_may_lack_keys_only_while_it_copies_no_slots() {
+        let replica = engine_within(1, 1_000_000, 1_000_000);
+        let slots = |slots: &[u16]| slots.iter().copied().collect::<SlotSet>();
+        assert_eq!(replica.capacity(), Capacity { is_limited: true, may_lack: false, is_full: false });
+        replica.filling.lock().finish();
+        assert!(replica.capacity().may_lack);
+        replica.filling.lock().gain(&slots(&[1, 2]));
+        replica.filling.lock().record_filled(&slots(&[2, 3]));
+        assert!(!replica.capacity().may_lack);
+        assert_eq!(replica.filling.lock().unfilled, slots(&[1]));
+    }
+
+    #[test]
+    fn sessions_prove_only_what_is_confirmed_once_keys_are_evicted() {
+        let (replica, peer) = (engine_within(1, 1_000_000, 1_000_000), ActorId::new(2));
+        let [met, repaired] = [1, 2].map(Hlc::from_bits);
+        replica.store.peers().confirmations.track(&[OwnerView { actor: peer, is_connected: true }], met);
+        replica.store.peers().confirmations.note_repaired(peer, repaired);
+        assert_eq!((replica.needs_repair(peer), replica.confirmed_for(peer)), (false, Hlc::MAX));
+        replica.store.note_evictions();
+        replica.request_repairs();
+        assert_eq!((replica.needs_repair(peer), replica.confirmed_for(peer)), (true, repaired));
+    }
+}

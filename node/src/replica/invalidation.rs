@@ -84,3 +84,30 @@ impl Replica {
         self.apply_local_invalidations(&[Invalidation::new(Scope::Tag(tag_of_key(key)), newest)]);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::{ActorId, Hlc};
+
+    use super::*;
+    use crate::engine::testing::engine_at;
+
+    #[test]
+    fn invalidations_from_the_future_are_refused_and_only_local_ones_must_be_sent() {
+        let replica = engine_at(1, 1_000_000);
+        let of_peer = |tag: u64, ms: u64| {
+            let stamp = Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(2), seq: tag };
+            Invalidation::new(Scope::Tag(tag), stamp)
+        };
+        assert!(replica.begin_sweep().is_none());
+        assert!(replica.receive_invalidations(vec![of_peer(1, 1_000_000)]));
+        assert!(!replica.receive_invalidations(vec![of_peer(2, 1_000_000), of_peer(3, 900_000_000)]));
+        assert_eq!(replica.counters.refused_future.get(), 1);
+        replica.apply_local_invalidations(&[of_peer(1, 1_000_000)]);
+        assert_eq!(replica.store.invalidations().backlog().last_local, 0, "it was known");
+        replica.cascade(b"parent", replica.clock.mint(None));
+        assert_eq!(replica.store.invalidations().backlog().last_local, 3);
+        let sweeps = [(); 2].map(|()| replica.begin_sweep().map(|(last, hold)| (last, hold.is_some())));
+        assert_eq!(sweeps, [Some((3, true)), Some((3, false))]);
+    }
+}

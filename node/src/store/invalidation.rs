@@ -191,7 +191,8 @@ mod tests {
 
     use super::*;
     use crate::store::EvictionPolicy;
-    use crate::store::tests::{limited, write};
+    use crate::store::invalidations::{Invalidation, Scope};
+    use crate::store::tests::{get, limited, write};
 
     #[test]
     fn the_tag_index_forgets_keys_that_are_replaced_deleted_evicted_or_flushed() {
@@ -213,5 +214,46 @@ mod tests {
         assert_eq!(store.tags.len(), 2 * store.len());
         store.flush(minter.mint(2, None));
         assert_eq!(store.tags.len(), 0);
+    }
+
+    fn invalidate(store: &Store, scope: Scope, stamp: Stamp) {
+        store.invalidations().note([Invalidation::new(scope, stamp)], stamp.time);
+    }
+
+    #[test]
+    fn sweep_visits_every_slot_once_and_reclaims_only_hidden_values() {
+        let (store, mut minter) = limited(EvictionPolicy::NoEviction, 10_000_000);
+        [b"a1", b"a2", b"a3", b"a4", b"b1"]
+            .iter()
+            .for_each(|key| write(&store, &mut minter, *key, Some(b"v"), 1));
+        let (scope, stamp) = (Scope::Prefix("a".into()), minter.mint(2, None));
+        let (filter, mut work) = (KeyFilter::new(std::slice::from_ref(&scope)), SweepWork::default());
+        invalidate(&store, scope, stamp);
+        assert_eq!([b"a1", b"b1"].map(|key| store.floor(key)), [stamp, Stamp::ZERO]);
+        assert_eq!(get(&store, b"a1", 2), None);
+        store.sweep_slot(store.locate(b"a2").0, 2);
+        let mut next = Some(0);
+        while let Some(from) = next {
+            next = store.sweep(from, &filter, 2, &mut work);
+        }
+        assert_eq!((work, store.len()), (SweepWork { looked: SLOTS as u64 + 5, reclaimed: 2 }, 1));
+        for is_meant in [false, true] {
+            store.invalidate_if(b"b1", 2, |_| is_meant);
+            assert_eq!(get(&store, b"b1", 2).is_none(), is_meant);
+        }
+    }
+
+    #[test]
+    fn keys_of_a_tag_are_swept_in_bounded_steps() {
+        let ((store, mut minter), tag) = (limited(EvictionPolicy::NoEviction, 10_000_000), 1 << 40);
+        for key in 0..KEYS_PER_STEP + 3 {
+            let tags = Tags::new(vec![tag], Vec::new()).unwrap();
+            let entry = Entry::value("v".into(), None, minter.mint(1, None), None).tagged(tags);
+            store.modify(&key.to_le_bytes(), 1, |state, _| *state = Some(entry));
+        }
+        invalidate(&store, Scope::Tag(tag), minter.mint(2, None));
+        let after = store.sweep_tag(tag, None, 2);
+        assert_eq!((after.is_some(), store.len()), (true, 3));
+        assert_eq!((store.sweep_tag(tag, after, 2), store.len()), (None, 0));
     }
 }

@@ -181,4 +181,28 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn attachments_behind_a_gap_wait_for_a_header_and_take_bounded_memory() {
+        let header = LogHeader::new(frame(40, 30, 40), (Hlc::ZERO, Stamp::ZERO), (Hlc::ZERO, 40));
+        for (bytes, kept) in [(HELD_BYTES_LIMIT / 2, 3), (HELD_BYTES_LIMIT / 2 + 1, 2)] {
+            let mut progress = LogProgress::default();
+            let frames = [(10, true, None), (20, false, None), (30, true, None), (40, true, Some(&header))];
+            let released = frames.map(|(end, is_merged, header)| {
+                progress.handle_frame(end, is_merged, header);
+                progress.release(vec![Bytes::from(vec![0; bytes])]).count()
+            });
+            assert_eq!(released, [1, 0, 0, kept]);
+        }
+    }
+
+    #[test]
+    fn gaps_and_times_are_bounded_without_losing_a_gap() {
+        let progress = &mut LogProgress::default();
+        for end in 1..=100 {
+            assert_eq!(step(progress, frame(end, 0, end), end, false), None);
+        }
+        assert_eq!([progress.gaps.len(), progress.times.len()], [PENDING_LIMIT; 2]);
+        assert_eq!(step(progress, frame(101, 99, 101), 101, true), Some(PENDING_LIMIT as u64 - 1));
+    }
 }

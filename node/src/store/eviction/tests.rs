@@ -129,6 +129,18 @@ fn key_with_unqueued_change_is_not_evicted() {
 }
 
 #[test]
+fn store_that_keeps_everything_counts_unqueued_changes_only_on_request() {
+    let store = store();
+    let _uncounted = store.changing(b"k");
+    store.count_unqueued_changes();
+    assert!(!store.has_unqueued_change(b"k"));
+    let counted = store.changing(b"k");
+    assert!(store.has_unqueued_change(b"k") && !store.has_unqueued_change(b"other"));
+    drop(counted);
+    assert!(!store.has_unqueued_change(b"k"));
+}
+
+#[test]
 fn without_eviction_clients_are_refused_and_peers_are_not() {
     let (store, mut minter) = limited(EvictionPolicy::NoEviction, 10_000);
     let mut n = 0;
@@ -136,7 +148,7 @@ fn without_eviction_clients_are_refused_and_peers_are_not() {
         put(&store, &mut minter, format!("k{n}"));
         n += 1;
     }
-    assert!(n > 10 && store.len() == n);
+    assert!(n > 10 && store.len() == n && !store.admits_writes());
     let entry = Entry::value("v".into(), None, minter.mint(1000, None), None);
     store.apply(b"from a peer", entry, 1000, Delivery::AsHeld, |_, _| false);
     assert_eq!(store.len(), n + 1);

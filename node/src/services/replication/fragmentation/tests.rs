@@ -127,6 +127,20 @@ fn small_batch_is_sent_as_one_plain_frame() {
 }
 
 #[test]
+fn frame_is_as_old_as_its_first_entry_once_that_is_known() {
+    let sent = Batch { clock: later(), ..batch(&[vec![1], vec![2]]) };
+    let written = sent.entries[0].1.newest().time;
+    let body = outgoing(&sent).to_log_frame(PIECE_BYTES_LIMIT).unwrap();
+    assert_eq!(Incoming::of_log(body, ActorId::new(1)).unwrap().written(), written);
+    let mut incoming = Reassembler::default().last(codec::encode(&sent).unwrap()).unwrap();
+    assert_eq!(incoming.written(), later());
+    assert_eq!(incoming.peek().unwrap().len(), 2);
+    assert_eq!(incoming.written(), written);
+    incoming.take(2, &mut Vec::new()).unwrap();
+    assert_eq!(incoming.written(), Hlc::ZERO);
+}
+
+#[test]
 fn parts_beyond_the_limit_are_refused() {
     let mut joiner = Reassembler::default();
     // Cloning one buffer uses no additional memory.

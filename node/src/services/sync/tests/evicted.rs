@@ -1,6 +1,7 @@
 //! Tests of anti-entropy between nodes that evict.
 
 use super::*;
+use crate::cluster::slot::SLOTS;
 use crate::store::{Capacity, Confirmed, OwnerView};
 
 /// Returns a full node and a large node. The large node wrote all keys and knows that the full node has
@@ -50,6 +51,42 @@ fn routine_session_of_idle_nodes_lists_nothing() {
     assert!(report.round_trips <= 2 && !report.shown, "{report:?}");
     assert_eq!((report.listed, report.sent, report.received), (0, 0, 0));
     assert_eq!(run_scoped(&large, &full, Scope::Routine(Some(3))).listed, 64);
+}
+
+#[test]
+fn routine_sessions_list_the_groups_of_slots_in_turn() {
+    let own_turn = usize::from(slot_of(b"k")) / 64;
+    for (turn, sent) in [(own_turn, 1), (own_turn + 1, 0), (own_turn + SLOTS / 64, 1)] {
+        let [a, b] = engines();
+        set(&a, "k", "v");
+        assert_eq!(run_scoped(&a, &b, Scope::Routine(Some(turn))).sent, sent, "turn {turn}");
+    }
+}
+
+#[test]
+fn routine_session_neither_fills_a_node_nor_shows_its_data() {
+    for (scope, is_whole) in [(Scope::Compare, true), (Scope::List, true), (Scope::Routine(Some(0)), false)] {
+        let [a, b] = engines();
+        introduce(&a, &b);
+        let is_shown = run_scoped(&a, &b, scope).shown;
+        let has_pulled = !a.watermarks.lock().pulled_until().is_empty();
+        let is_filled = a.filling.lock().unfilled.is_empty();
+        assert_eq!([is_shown, has_pulled, is_filled], [is_whole; 3], "{scope:?}");
+    }
+}
+
+#[test]
+fn write_that_replication_should_have_delivered_causes_a_repair_with_the_other_owners() {
+    for (age_ms, needs_repair) in [(1_000, false), (3_000, true)] {
+        let (here, there, third) =
+            (engine_at(1, WRITTEN_MS + age_ms), engine_at(2, WRITTEN_MS), ActorId::new(3));
+        let [met, repaired] = [1, 2].map(Hlc::from_bits);
+        here.store.peers().confirmations.track(&[OwnerView { actor: third, is_connected: true }], met);
+        here.store.peers().confirmations.note_repaired(third, repaired);
+        set(&there, "k", "v");
+        merge(&here, Sender { actor: actor(&there), read: Hlc::MAX }, there.export().into_iter());
+        assert_eq!(here.needs_repair(third), needs_repair);
+    }
 }
 
 /// The held collection may have been rebuilt after an eviction, so that other owners have only a fragment.

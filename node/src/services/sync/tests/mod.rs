@@ -1,5 +1,6 @@
 mod costs;
 mod evicted;
+mod requests;
 mod terms;
 
 use std::sync::Arc;

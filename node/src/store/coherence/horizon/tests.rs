@@ -6,7 +6,9 @@ use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::store::tests::{at, get, store_with, write};
-use crate::store::{Applied, Confirmed, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents};
+use crate::store::{
+    Applied, Capacity, Confirmed, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents,
+};
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
@@ -226,8 +228,100 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         let (debt, mut purged) = (&*handover.debt, Purged::default());
         creditor.purge_slot(slot_of(KEY), (debt, Some(debt)), Hlc::MAX, &mut purged);
         assert_eq!(purged, Purged::default(), "an applied debt drops and keeps nothing again");
+        creditor.purge_slot(slot_of(KEY), (debt, None), at(99), &mut purged);
+        assert_eq!(purged, Purged::default(), "later epochs are spared");
         creditor.purge_slot(slot_of(KEY), (debt, None), Hlc::MAX, &mut purged);
+        assert_eq!(
+            purged,
+            Purged { dropped: u64::from(left.is_none()), kept: u64::from(left == Some("old")) }
+        );
         assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");
+    }
+}
+
+#[test]
+fn key_may_be_elsewhere_only_if_its_slot_has_lost_an_entry() {
+    let answers = |store: &Store, key: &[u8]| {
+        [
+            store.may_be_evicted(key),
+            store.needs_recall(key),
+            store.doubts_about(key).is_some(),
+            store.may_have_evicted_since(key, Hlc::ZERO),
+            store.may_have_evicted_after(key, at(199)),
+        ]
+    };
+    assert_eq!(answers(&store_of(ME, EvictionPolicy::AllKeysLru), KEY), [false; 5]);
+    let store = after_eviction();
+    assert_eq!((answers(&store, KEY), answers(&store, b"other")), ([true; 5], [false; 5]));
+    assert_eq!([200, 201].map(|ms| store.may_have_evicted_since(KEY, at(ms))), [true, false]);
+    assert!(!store.may_have_evicted_after(KEY, at(200)) && store.is_near_eviction());
+    assert_eq!(store.highest_horizon(), at(200));
+    store.set_alone(true);
+    assert!(!store.needs_recall(KEY), "no other owner can have it");
+}
+
+#[test]
+fn absence_is_noted_without_a_recall_only_if_the_key_cannot_be_elsewhere() {
+    let (store, keys) = (after_eviction(), [KEY, &b"other"[..]].map(Bytes::from_static));
+    assert!(!store.has_pins() && !store.is_pinned(KEY));
+    store.pin(&keys);
+    assert!(store.has_pins() && store.is_pinned(KEY));
+    keys.iter().for_each(|key| store.note_if_absent(key, at(300)));
+    store.gain_slots(&SlotSet::from_iter([slot_of(b"other")]), at(400));
+    assert_eq!(keys.each_ref().map(|key| store.may_be_evicted(key)), [true, false]);
+    store.note_absent(KEY, at(500), 0);
+    assert!(!store.may_be_evicted(KEY) && keys.iter().all(|key| store.needs_recall(key)));
+}
+
+#[test]
+fn policy_decides_which_keys_a_node_may_lack() {
+    for (policy, is_limited, may_lack) in [
+        (EvictionPolicy::NoEviction, false, false),
+        (EvictionPolicy::VolatileTtl, true, false),
+        (EvictionPolicy::AllKeysLru, true, true),
+    ] {
+        let store = store_of(ME, policy);
+        assert_eq!(store.capacity(), Capacity { is_limited, may_lack, is_full: false });
+        assert_eq!([true, false].map(|expires| store.may_evict(KEY, || expires)), [is_limited, may_lack]);
+        assert_eq!([store.may_any_evict(), store.counts_changes()], [is_limited; 2]);
+        store
+            .peers()
+            .confirmations
+            .set_capacity(WRITER, Capacity { is_limited: true, ..Capacity::default() });
+        assert_eq!([WRITER, OTHER].map(|peer| store.may_either_evict(peer)), [true, is_limited]);
+        assert!(store.may_any_evict() && !store.is_near_eviction());
+    }
+}
+
+#[test]
+fn inherited_horizon_spares_served_and_copied_values_and_a_node_that_evicts_nothing() {
+    for (policy, contents, horizon) in [
+        (EvictionPolicy::AllKeysLru, SlotContents::Served, at(200)),
+        (EvictionPolicy::AllKeysLru, SlotContents::PartlyCopied, at(200)),
+        (EvictionPolicy::NoEviction, SlotContents::Unchecked, Hlc::ZERO),
+    ] {
+        let store = store_of(ME, policy);
+        send(&store, value("old", 100), OTHER, 100);
+        store.inherit_horizon(slot_of(KEY), (at(200), at(300)), contents);
+        assert_eq!((get(&store, KEY, 0), store.highest_horizon()), (Some("old".into()), horizon));
+    }
+}
+
+#[test]
+fn evicted_write_is_awaited_from_its_writer_until_it_becomes_a_debt() {
+    let store = after_eviction();
+    let states = [300, 2_300].map(|ms| (store.review_evictions(at(ms), None), store.creditors()));
+    assert_eq!(states, [(vec![WRITER], 0), (vec![], 1)]);
+}
+
+#[test]
+fn held_value_is_confirmed_for_an_owner_once_its_writer_says_so() {
+    let store = store_of(ME, EvictionPolicy::AllKeysLru);
+    send(&store, value("new", 200), WRITER, 200);
+    store.peers().confirmations.note_repaired(OTHER, at(2));
+    for until_ms in [199, 200] {
+        confirm(&store, until_ms, 300);
+        assert_eq!(store.is_confirmed_for(OTHER, store.position(KEY)), until_ms == 200);
     }
 }
 

@@ -1,0 +1,57 @@
+//! Tests of the requests in which a session exchanges entries.
+
+use super::*;
+use crate::services::sync::exchange::Exchange;
+
+fn exchange_with(peer: &Replica) -> Exchange {
+    Exchange::new((peer.node.clone(), actor(peer)), 99, false)
+}
+
+#[test]
+fn two_requests_are_in_flight_only_while_all_replies_were_quick() {
+    for (delays_ms, limit) in [(&[][..], 1), (&[1_000][..], 2), (&[1_001][..], 1), (&[1_001, 0][..], 1)] {
+        let ([a, b], now) = (engines(), Instant::now());
+        let (mut exchange, at) = (exchange_with(&b), a.store.position(b"k"));
+        for delay_ms in delays_ms {
+            exchange.want(at);
+            let reply = answer(&b, &a, exchange.request(&a, 0, now)).expect("it makes sense");
+            assert_eq!(exchange.reply(&a, 0, reply, now + Duration::from_millis(*delay_ms)), Ok(()));
+            assert!(exchange.merge(&a) && !exchange.merge(&a) && !exchange.can_send_request());
+        }
+        for number in 0..limit {
+            exchange.want(at);
+            assert!(exchange.can_send_request());
+            exchange.request(&a, number, now);
+        }
+        exchange.want(at);
+        assert!(!exchange.can_send_request(), "{delays_ms:?}");
+    }
+}
+
+#[test]
+fn reply_must_answer_some_of_the_wanted_keys_and_the_others_are_requested_again() {
+    for (claimed, left) in [(0, None), (1, Some(1)), (2, Some(0)), (3, None)] {
+        let ([a, b], now) = (engines(), Instant::now());
+        let mut exchange = exchange_with(&b);
+        [b"k", b"l"].into_iter().for_each(|key| exchange.want(a.store.position(key)));
+        let mut reply = answer(&b, &a, exchange.request(&a, 0, now)).expect("it makes sense");
+        if let SyncReply::Exchange { answered, .. } = &mut reply {
+            *answered = claimed;
+        }
+        assert_eq!(exchange.reply(&a, 0, reply, now).ok().map(|()| exchange.waiting()), left);
+    }
+}
+
+#[test]
+fn request_sends_only_the_keys_that_were_loaded() {
+    let [a, b] = engines();
+    let (mut exchange, keys) = (exchange_with(&b), ["k", "l"]);
+    let positions = keys.map(|key| a.store.position(key.as_bytes()));
+    assert!(!exchange.give(&a, positions[0]));
+    keys.into_iter().for_each(|key| set(&a, key, "v"));
+    positions.into_iter().for_each(|at| exchange.differs(&a, at));
+    assert_eq!(exchange.positions_to_send(), positions);
+    exchange.give_limit = 1;
+    exchange.request(&a, 0, Instant::now());
+    assert_eq!((exchange.report.sent, exchange.positions_to_send()), (1, vec![positions[1]]));
+}
