@@ -1,14 +1,15 @@
-//! A write through a node that does not own its key reaches one owner late. Meanwhile the key is deleted, evicted
-//! by both owners and started afresh. The deleted write must not join the new life.
+//! A write through a node that does not own its key reaches one owner late. Meanwhile the key is replaced, evicted
+//! by both owners and started afresh. The deleted write must not join the new life, and neither must the copy that an
+//! abandoned read has fetched.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use rumour::Tuning;
-use tokio::time::sleep;
+use rumour::{Consistency, Tuning};
+use tokio::time::{sleep, timeout};
 
-use super::keys::{Key, Shown, expect_everywhere, keys};
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, write_filler};
+use super::keys::{Key, Shown, expect_everywhere, keys, names};
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
 use crate::cluster::Cluster;
 use crate::net::LinkFaults;
 use crate::scenario::Scenario;
@@ -30,8 +31,6 @@ const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
 const PROMPT: usize = 0;
 const LATE: usize = 1;
 const WRITER: usize = 2;
-/// Enough to replace the contents of both owners three times, including their tombstones.
-const FILLERS: usize = 100;
 const LATENCY_MS: u64 = 5_000;
 /// Time in which a write crosses a healthy link.
 const HOP: Duration = Duration::from_millis(200);
@@ -43,19 +42,25 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     sleep(SPREAD).await;
     let (owner, writer) = (cache_of(cluster, PROMPT)?, cache_of(cluster, WRITER)?);
     let is_wanted = |key: &Key| !key.is_string() && !writer.engine().holds(key.name.as_bytes());
-    let keys: Vec<Key> = keys(100).into_iter().filter(is_wanted).take(2).collect();
+    let keys: Vec<Key> = keys(100).into_iter().filter(is_wanted).take(4).collect();
+    let (written, read) = keys.split_at(2);
+    for key in read {
+        key.extend(&owner.with(Consistency::All)).await?;
+    }
     cluster.slow_down(WRITER, LATE, Some(LinkFaults { latency_ms: LATENCY_MS, ..LinkFaults::NONE }));
-    for key in &keys {
+    for key in written {
         key.extend(&writer).await?;
     }
-    sleep(HOP).await;
+    let reader = writer.with(Consistency::Quorum);
+    for key in read {
+        // Only one owner answers before the read is abandoned.
+        let _ = timeout(HOP, key.read(&reader)).await;
+    }
     for key in &keys {
-        owner.delete(&key.name).await?;
+        key.write_new(&owner).await?;
     }
     sleep(PAUSE).await;
-    for _ in 0..FILLERS {
-        write_filler(&owner).await?;
-    }
+    evict(cluster, PROMPT, &[PROMPT, LATE], &names(&keys)).await?;
     for key in &keys {
         key.write_old(&owner).await?;
     }
