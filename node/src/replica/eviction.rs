@@ -274,6 +274,7 @@ mod tests {
         replica.store.peers().confirmations.note_repaired(peer, repaired);
         assert_eq!((replica.needs_repair(peer), replica.confirmed_for(peer)), (false, Hlc::MAX));
         replica.store.note_evictions();
+        replica.clock.observe(Hlc::from_bits(3)).expect("it is in the past");
         replica.request_repairs();
         assert_eq!((replica.needs_repair(peer), replica.confirmed_for(peer)), (true, repaired));
     }

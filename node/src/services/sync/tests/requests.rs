@@ -3,7 +3,9 @@
 use super::*;
 use crate::services::sync::exchange::Exchange;
 
-fn exchange_with(peer: &Replica) -> Exchange {
+fn exchange_of(node: &Replica, peer: &Replica) -> Exchange {
+    // This also starts both clocks, without which every message would be too old.
+    introduce(node, peer);
     Exchange::new((peer.node.clone(), actor(peer)), 99, false)
 }
 
@@ -11,7 +13,7 @@ fn exchange_with(peer: &Replica) -> Exchange {
 fn two_requests_are_in_flight_only_while_all_replies_were_quick() {
     for (delays_ms, limit) in [(&[][..], 1), (&[1_000][..], 2), (&[1_001][..], 1), (&[1_001, 0][..], 1)] {
         let ([a, b], now) = (engines(), Instant::now());
-        let (mut exchange, at) = (exchange_with(&b), a.store.position(b"k"));
+        let (mut exchange, at) = (exchange_of(&a, &b), a.store.position(b"k"));
         for delay_ms in delays_ms {
             exchange.want(at);
             let reply = answer(&b, &a, exchange.request(&a, 0, now)).expect("it makes sense");
@@ -32,7 +34,7 @@ fn two_requests_are_in_flight_only_while_all_replies_were_quick() {
 fn reply_must_answer_some_of_the_wanted_keys_and_the_others_are_requested_again() {
     for (claimed, left) in [(0, None), (1, Some(1)), (2, Some(0)), (3, None)] {
         let ([a, b], now) = (engines(), Instant::now());
-        let mut exchange = exchange_with(&b);
+        let mut exchange = exchange_of(&a, &b);
         [b"k", b"l"].into_iter().for_each(|key| exchange.want(a.store.position(key)));
         let mut reply = answer(&b, &a, exchange.request(&a, 0, now)).expect("it makes sense");
         if let SyncReply::Exchange { answered, .. } = &mut reply {
@@ -45,7 +47,7 @@ fn reply_must_answer_some_of_the_wanted_keys_and_the_others_are_requested_again(
 #[test]
 fn request_sends_only_the_keys_that_were_loaded() {
     let [a, b] = engines();
-    let (mut exchange, keys) = (exchange_with(&b), ["k", "l"]);
+    let (mut exchange, keys) = (exchange_of(&a, &b), ["k", "l"]);
     let positions = keys.map(|key| a.store.position(key.as_bytes()));
     assert!(!exchange.give(&a, positions[0]));
     keys.into_iter().for_each(|key| set(&a, key, "v"));
