@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 pub(crate) use keys::{Contents, Type, wait_all_hold, write_keys, written};
-pub(crate) use writer::Writer;
+pub(crate) use writer::{Writer, check_replies};
 
 pub(crate) use crate::shared::node::{
     Node, Spec, cluster, cluster_with, is_caught_up, keygen, rumour, run, run_line, wait_all_list,

@@ -1,5 +1,7 @@
 //! A client that writes keys of several types, and remembers what the acknowledged writes must leave behind.
 
+use std::collections::BTreeMap;
+
 use super::{Client, Node, Reply};
 
 const COUNTERS: usize = 8;
@@ -16,6 +18,9 @@ pub(crate) struct Writer {
     number: usize,
     rounds: usize,
     checks: Vec<Check>,
+    /// For each command that reads elements of a shared collection, their names and the replies that they must get. A node
+    /// that does not own the collection fetches all of it for a quorum read, so one command reads many elements.
+    elements: BTreeMap<String, Vec<Check>>,
     /// The acknowledged increments of each counter.
     increments: [usize; COUNTERS],
     /// The commands that failed, with their replies. They may or may not have taken effect.
@@ -47,16 +52,14 @@ impl Writer {
             &[format!("SET text:{name} {name}")],
             [(format!("GET text:{name}"), value.clone())],
         );
-        self.write(
-            client,
-            &[format!("HSET hash:{shared} {name} {name}")],
-            [(format!("HGET hash:{shared} {name}"), value.clone())],
-        );
-        self.write(
-            client,
-            &[format!("ZADD ranking 1 {name} 2 left:{name}"), format!("ZREM ranking left:{name}")],
-            [(format!("ZMSCORE ranking {name} left:{name}"), Reply::Many(vec![one.clone(), Reply::Nil]))],
-        );
+        if self.write(client, &[format!("HSET hash:{shared} {name} {name}")], []) {
+            self.expect_element(format!("HMGET hash:{shared}"), &name, value.clone());
+        }
+        let ranks = [format!("ZADD ranking 1 {name} 2 left:{name}"), format!("ZREM ranking left:{name}")];
+        if self.write(client, &ranks, []) {
+            self.expect_element("ZMSCORE ranking".to_owned(), &name, one.clone());
+            self.expect_element("ZMSCORE ranking".to_owned(), &format!("left:{name}"), Reply::Nil);
+        }
         self.write(
             client,
             &[format!("SET deleted:{name} {name}"), format!("DEL deleted:{name}")],
@@ -69,11 +72,14 @@ impl Writer {
             format!("SADD members:{shared} {name}"),
             "EXEC".to_owned(),
         ];
-        let checks = [
-            (format!("MGET {{{name}}}text {{{name}}}count"), Reply::Many(vec![value, one])),
-            (format!("SISMEMBER members:{shared} {name}"), Reply::Number(1)),
-        ];
-        self.write(client, &transaction, checks);
+        let check = (format!("MGET {{{name}}}text {{{name}}}count"), Reply::Many(vec![value, one]));
+        if self.write(client, &transaction, [check]) {
+            self.expect_element(format!("SMISMEMBER members:{shared}"), &name, Reply::Number(1));
+        }
+    }
+
+    fn expect_element(&mut self, read: String, name: &str, expected: Reply) {
+        self.elements.entry(read).or_default().push((name.to_owned(), expected));
     }
 
     /// Keeps `checks` if all commands are acknowledged, and returns whether they are.
@@ -94,12 +100,10 @@ impl Writer {
 
     /// Describes the first acknowledged write that `client` does not see.
     pub(crate) fn check_all(writers: &[Self], client: &mut Client) -> Result<(), String> {
-        for checks in writers.iter().flat_map(|writer| writer.checks.chunks(PIPELINE)) {
-            let replies = client.say_all(&Vec::from_iter(checks.iter().map(|(read, _)| read)));
-            if let Some(((read, expected), reply)) =
-                checks.iter().zip(replies).find(|(check, reply)| check.1 != *reply)
-            {
-                return Err(format!("`{read}` got {reply:?} instead of {expected:?}"));
+        for writer in writers {
+            check_replies(client, &writer.checks)?;
+            for (read, elements) in &writer.elements {
+                check_elements(client, read, elements)?;
             }
         }
         for counter in 0..COUNTERS {
@@ -117,6 +121,32 @@ impl Writer {
             reply if reply == Reply::Number(RANKED as i64) => Ok(()),
             reply => Err(format!("{reply:?} of the first {RANKED} members are left")),
         }
+    }
+}
+
+/// Sends the reads in pipelines, and describes the first one that gets another reply.
+pub(crate) fn check_replies(client: &mut Client, checks: &[Check]) -> Result<(), String> {
+    checks.chunks(PIPELINE).try_for_each(|checks| {
+        compare(checks, client.say_all(&Vec::from_iter(checks.iter().map(|(read, _)| read))))
+    })
+}
+
+fn check_elements(client: &mut Client, read: &str, elements: &[Check]) -> Result<(), String> {
+    elements.chunks(PIPELINE).try_for_each(|elements| {
+        let names = Vec::from_iter(elements.iter().map(|(name, _)| name.as_str())).join(" ");
+        match client.say(&format!("{read} {names}")) {
+            Reply::Many(replies) if replies.len() == elements.len() => {
+                compare(elements, replies).map_err(|error| format!("in `{read}`, {error}"))
+            }
+            reply => Err(format!("`{read}` got {reply:?}")),
+        }
+    })
+}
+
+fn compare(checks: &[Check], replies: Vec<Reply>) -> Result<(), String> {
+    match checks.iter().zip(replies).find(|(check, reply)| check.1 != *reply) {
+        Some(((read, expected), reply)) => Err(format!("`{read}` got {reply:?} instead of {expected:?}")),
+        None => Ok(()),
     }
 }
 

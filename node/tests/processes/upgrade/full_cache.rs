@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{is_upgraded, quorum_client, replace_under_load, start_released_cluster, wait_collected};
-use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, local, write_keys};
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, check_replies, local, write_keys};
 
 const MAX_MEMORY: &str = "4mb";
 /// About five times as many keys as fit in memory.
@@ -128,12 +128,10 @@ impl Load {
 }
 
 fn assert_deleted(nodes: &[Node], deleted: &[u32]) {
+    let checks = Vec::from_iter(deleted.iter().map(|number| (format!("GET key:{number}"), Reply::Nil)));
     for node in nodes {
         for (level, mut client) in [("ONE", node.client()), ("QUORUM", quorum_client(node.spec.redis()))] {
-            for number in deleted {
-                let reply = client.say(&format!("GET key:{number}"));
-                assert_eq!(reply, Reply::Nil, "key:{number} at {} with {level}", node.spec.name);
-            }
+            assert_eq!(check_replies(&mut client, &checks), Ok(()), "at {} with {level}", node.spec.name);
         }
     }
 }

@@ -16,7 +16,8 @@ use std::time::{Duration, SystemTime};
 use crate::shared::StopGuard;
 use crate::snapshots::save;
 use crate::support::{
-    Client, Node, PATIENCE, Reply, Spec, TempDir, is_caught_up, local, run_by, wait_for, write_keys,
+    Client, Node, PATIENCE, Reply, Spec, TempDir, check_replies, is_caught_up, local, run_by, wait_for,
+    write_keys,
 };
 
 const KEYS: u32 = 100_000;
@@ -166,10 +167,9 @@ fn assert_all_types(node: &Node) {
     for (_, read, expected) in TYPED_KEYS {
         assert_eq!(words(client.say(read)), [expected], "{read} at {}", node.spec.name);
     }
-    for number in (0..KEYS).step_by(97) {
-        let value = Reply::bulk(&format!("value:{number}:x"));
-        assert_eq!(client.say(&format!("GET key:{number}")), value, "{}", node.spec.name);
-    }
+    let check = |number| (format!("GET key:{number}"), Reply::bulk(&format!("value:{number}:x")));
+    let checks = Vec::from_iter((0..KEYS).step_by(97).map(check));
+    assert_eq!(check_replies(&mut client, &checks), Ok(()), "at {}", node.spec.name);
 }
 
 /// Writes strings and hash fields while `steps` runs, and returns the keys whose writes were acknowledged. `steps`
@@ -234,14 +234,13 @@ fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
 
 fn assert_acknowledged(nodes: &[Node], acknowledged: &[String]) {
     assert!(acknowledged.len() > 1_000, "{}", acknowledged.len());
+    let checks = Vec::from_iter(acknowledged.iter().flat_map(|key| {
+        let number = key.split(':').nth(1).expect("the key has a number");
+        [format!("GET {key}"), format!("HGET hash:{number} {key}")].map(|read| (read, Reply::bulk(key)))
+    }));
     for node in nodes {
-        let mut client = quorum_client(node.spec.redis());
-        for key in acknowledged {
-            let number = key.split(':').nth(1).expect("the key has a number");
-            for read in [format!("GET {key}"), format!("HGET hash:{number} {key}")] {
-                assert_eq!(client.say(&read), Reply::bulk(key), "{read} at {}", node.spec.name);
-            }
-        }
+        let checked = check_replies(&mut quorum_client(node.spec.redis()), &checks);
+        assert_eq!(checked, Ok(()), "at {}", node.spec.name);
     }
 }
 
