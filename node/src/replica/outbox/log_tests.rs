@@ -134,3 +134,16 @@ fn indexes_keep_a_key_until_its_last_record_is_acknowledged() {
     }
     assert!(whole.is_empty());
 }
+
+#[test]
+fn large_index_keeps_the_keys_of_unacknowledged_records() {
+    let (mut log, mut index) = (Log::default(), KeyIndex::default());
+    (0..5_000_u32).for_each(|key| _ = append(&mut log, WRITE, &key.to_le_bytes()));
+    assert_eq!(index.len(&log), 5_000);
+    while log.records() > 0 {
+        let end = take(&mut log).end();
+        log.acknowledge(end);
+        index.acknowledge(end);
+        assert_eq!(index.len(&log), log.records());
+    }
+}
