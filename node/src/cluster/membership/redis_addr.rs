@@ -126,6 +126,7 @@ mod tests {
             said("[2001:db8::1]:1"),
             said("cache-1.example:6379"),
             said("127.0.0.1:7001"),
+            said(&format!("{}:1", "x".repeat(HOST_BYTES_LIMIT))),
             local,
         ] {
             assert_eq!(RedisAddr::from_gossip(&addr.to_gossip()), Some(addr));
