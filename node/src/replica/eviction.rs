@@ -250,7 +250,10 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::Instant;
+
     use super::*;
+    use crate::cluster::placement::testing::name;
     use crate::engine::testing::engine_within;
 
     #[test]
@@ -277,5 +280,15 @@ mod tests {
         replica.clock.observe(Hlc::from_bits(3)).expect("it is in the past");
         replica.request_repairs();
         assert_eq!((replica.needs_repair(peer), replica.confirmed_for(peer)), (true, repaired));
+    }
+
+    #[test]
+    fn watermark_of_a_lone_node_confirms_nothing_for_a_later_owner() {
+        let (replica, clock) = (engine_within(1, 1_000_000, 1_000_000), Hlc::from_parts(1_000_000, 0));
+        assert_eq!(replica.watermarks.lock().advance(Instant::now(), clock), clock);
+        replica.track_owners(|_| true);
+        replica.watermarks.lock().met(&name(2), ActorId::new(2), clock);
+        replica.track_owners(|_| true);
+        assert_eq!(replica.store.floor_time(), Hlc::ZERO);
     }
 }
