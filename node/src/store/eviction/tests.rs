@@ -1,9 +1,15 @@
+use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
+use super::INDEX_ENTRY_BYTES;
 use crate::base::trials::effort;
+use crate::store::disk::{DiskSettings, DiskStorage};
+use crate::store::disk_index::OnDisk;
 use crate::store::tests::{get, limited, store, write};
 use crate::store::*;
 
@@ -297,4 +303,77 @@ fn batch_of_large_values_frees_little_more_than_is_needed() {
         assert!(evicted == 0 || used_bytes + 50_000 > 4 * LARGE_BYTES, "{used_bytes}");
     }
     assert!(store.memory_use().evicted > 0);
+}
+
+/// The number of records that [`StubStorage`] reports.
+const DISK_RECORDS: usize = 200;
+
+/// A storage that only reports its size. No write loop runs, so the records stay in the tier's queue.
+struct StubStorage;
+
+#[async_trait]
+impl DiskStorage for StubStorage {
+    async fn write(&self, _: Vec<(u64, Bytes)>) -> io::Result<()> {
+        Ok(())
+    }
+
+    async fn read(&self, _: u64, _: bool) -> io::Result<Option<Bytes>> {
+        Ok(None)
+    }
+
+    fn contains(&self, _: u64) -> bool {
+        false
+    }
+
+    fn records(&self) -> usize {
+        DISK_RECORDS
+    }
+
+    fn remove(&self, _: u64) {}
+}
+
+/// Returns a store with a disk index in eight slots. The disk has lost three in four entries of each slot.
+async fn store_with_disk_index() -> Store {
+    let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
+    let tier = DiskSettings::in_storage(Arc::new(StubStorage)).open().await.expect("a disk tier");
+    for n in 0..4 * DISK_RECORDS {
+        let (key, hash, entry) = (format!("k{n}"), n as u64, value(&mut minter, None));
+        if n < DISK_RECORDS {
+            tier.offer((key.as_bytes(), hash), &entry, true, &store.invalidations);
+        }
+        let mut shard = store.lock(n % 8);
+        shard.slot_mut(&store.digest_key, 0).list(OnDisk::new(hash, &entry, true));
+    }
+    store.set_disk_tier(Arc::new(tier));
+    store
+}
+
+#[tokio::test]
+async fn disk_index_is_trimmed_to_its_share_and_keeps_readable_entries_that_fit() {
+    let index_bytes = |store: &Store| store.memory.version_bytes.load(Relaxed);
+    let readable = |store: &Store| {
+        let tier = store.disk().expect("a disk tier");
+        store.all_versions(0).iter().filter(|item| tier.has(item.at.hash, item.version)).count()
+    };
+    let full = store_with_disk_index().await;
+    assert_eq!(readable(&full), DISK_RECORDS);
+    let readable_bytes = DISK_RECORDS * INDEX_ENTRY_BYTES;
+    let exact_fit = 4 * (index_bytes(&full) - readable_bytes);
+    for limit in (0..5 * index_bytes(&full)).step_by(5_000).chain([exact_fit - 1, exact_fit]) {
+        let store = store_with_disk_index().await;
+        // The index may take three quarters of the limit, and its lost entries one quarter.
+        let quarter = limit / 4;
+        let allowed = (3 * quarter).min(quarter + readable_bytes);
+        while index_bytes(&store) > allowed {
+            let (bytes, entries) = (index_bytes(&store), readable(&store));
+            assert!(store.drop_versions_beyond(limit), "{bytes} of {limit} bytes");
+            assert!(index_bytes(&store) < bytes, "{bytes} of {limit} bytes");
+            assert_eq!(readable(&store) < entries, bytes > 3 * quarter, "{bytes} of {limit} bytes");
+        }
+        let bytes = index_bytes(&store);
+        assert!(!store.drop_versions_beyond(limit), "{bytes} of {limit} bytes");
+        assert_eq!(index_bytes(&store), bytes, "limit {limit}");
+        let MemoryStatus { stubs, stubs_dropped, .. } = store.memory_use();
+        assert_eq!(stubs + stubs_dropped, 4 * DISK_RECORDS as u64, "limit {limit}");
+    }
 }
