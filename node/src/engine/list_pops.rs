@@ -67,6 +67,7 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::engine_at;
+    use crate::engine::{PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
     use crate::services::dropped_pops::TASKS_LIMIT;
 
     #[tokio::test(start_paused = true)]
@@ -79,5 +80,27 @@ mod tests {
         assert_eq!(pop.as_mut().now_or_never(), None);
         drop(returning.pop());
         assert_eq!(pop.await, Ok(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_list_takes_back_popped_elements_within_a_reserve() {
+        let engine = engine_at(1, 1_000_000).engine();
+        let push = async |change: ListChange, is_return: bool| {
+            let operation = ListOperation { is_return, ..ListOperation::new("jobs".into(), change) };
+            engine.change_list(&operation).await.map(|reply| reply.count)
+        };
+        let is_full = |pushed: Result<usize, CacheError>| {
+            matches!(pushed, Err(CacheError::KeyFull { limit: PAYLOAD_BYTES_LIMIT, .. }))
+        };
+        let value = Bytes::from(vec![b'v'; VALUE_BYTES_LIMIT]);
+        let len = PAYLOAD_BYTES_LIMIT / VALUE_BYTES_LIMIT - 1;
+        for pushed in 1..=len {
+            assert_eq!(push(ListChange::PushBack(value.clone()), false).await, Ok(pushed));
+        }
+        assert!(is_full(push(ListChange::PushBack(value.clone()), false).await));
+        assert_eq!(push(ListChange::PushFront(value.clone()), true).await, Ok(len + 1));
+        assert_eq!(push(ListChange::PushBack(value.clone()), true).await, Ok(len + 2));
+        assert!(is_full(push(ListChange::PushFront(value), true).await), "the reserve is limited");
+        assert!(is_full(push(ListChange::PushBack("new".into()), false).await), "only returns may use it");
     }
 }
