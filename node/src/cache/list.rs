@@ -47,8 +47,9 @@ use crate::error::CacheError;
 /// If the future of a change is dropped, the change may still be made. The element of such a pop is pushed back in
 /// the background, so later calls can overtake it, and a list that was emptied or deleted returns without an expiry.
 /// A graceful stop waits up to 5 s for such pushes. **The element is lost if this node ends first, or if the push
-/// fails**, for example without a primary, with a full primary of 0.3.0, or at the size limit of a key. To avoid
-/// that, pass a timeout to [`pop_front_timeout`](Self::pop_front_timeout), or use [`move_to`](Self::move_to).
+/// fails**, for example without a primary, with a full primary of 0.3.0, or if the list would exceed its size limit
+/// by more than 16 MiB. To avoid that, pass a timeout to [`pop_front_timeout`](Self::pop_front_timeout), or use
+/// [`move_to`](Self::move_to).
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct List<'a> {

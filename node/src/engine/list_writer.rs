@@ -1,5 +1,6 @@
 //! Changes to a list.
 
+use std::iter::once;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -10,6 +11,10 @@ use super::value_types::positioned_bytes;
 use super::{Writer, check_name, check_value};
 use crate::caching::waiters::Interest;
 use crate::error::CacheError;
+
+/// How far returned elements may take a list beyond its size limit. Replication and snapshots have room for that,
+/// because a merge can exceed the limit by much more.
+const RETURN_RESERVE_BYTES: usize = 16 * 1024 * 1024;
 
 /// An end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,13 +59,31 @@ impl ListWriter<'_, '_> {
         end: End,
         values: impl Iterator<Item = &'v [u8]> + Clone,
     ) -> Result<usize, CacheError> {
+        self.push_with_reserve(end, values, 0)
+    }
+
+    /// Returns a popped element to the list, even if other pushes have taken its room. Returns the new length.
+    pub(super) fn put_back(&mut self, end: End, value: &[u8]) -> Result<usize, CacheError> {
+        self.push_with_reserve(end, once(value), RETURN_RESERVE_BYTES)
+    }
+
+    /// Like [`push`](Self::push), but the list may exceed its size limit by `reserve_bytes`.
+    fn push_with_reserve<'v>(
+        &mut self,
+        end: End,
+        values: impl Iterator<Item = &'v [u8]> + Clone,
+        reserve_bytes: usize,
+    ) -> Result<usize, CacheError> {
         let (mut len, mut bytes) = (self.get().map_or(0, List::len), 0);
         for value in values.clone() {
             check_value(value.len())?;
             (len, bytes) = (len + 1, bytes + positioned_bytes(value));
         }
         if bytes > 0 {
-            self.key.check_room(bytes)?;
+            match self.key.check_room(bytes) {
+                Err(CacheError::KeyFull { bytes: total, limit }) if total - limit <= reserve_bytes => {}
+                checked => checked?,
+            }
             let position = if end == End::Head { Position::head } else { Position::tail };
             let mut elements = self.key.elements_unchecked(Projection::VALUES)?;
             values.for_each(|value| elements.put_position(|_, stamp| position(stamp), value));

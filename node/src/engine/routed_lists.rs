@@ -30,7 +30,8 @@ pub(crate) struct ListOperation {
     /// The caller, if it waits. It travels in the job.
     #[serde(skip)]
     pub(crate) waiter: Option<Ticket>,
-    /// Whether this push returns a popped element, which needs no free memory. It travels in the job.
+    /// Whether this push returns a popped element, which needs no free memory and may exceed the list's size
+    /// limit. It travels in the job.
     #[serde(skip)]
     pub(super) is_return: bool,
     /// Once this is cancelled, the operation fails unless it has been sent or applied.
@@ -302,7 +303,12 @@ impl Engine {
     fn apply_list_operation(&self, operation: &ListOperation) -> ListResult {
         self.check_list_operation(operation)?;
         let (key, mut element) = (&operation.key[..], None);
-        let push = |end, value: &[u8]| self.write(key, |key| key.list()?.push(end, once(value)))?;
+        let push = |end, value: &[u8]| {
+            self.write(key, |key| match operation.is_return {
+                true => key.list()?.put_back(end, value),
+                false => key.list()?.push(end, once(value)),
+            })?
+        };
         let mut pop = |end| {
             self.write(key, |key| {
                 key.list()?.pop(end, 1, |value| element = Some(Bytes::copy_from_slice(value)))
