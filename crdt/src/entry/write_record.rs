@@ -120,6 +120,31 @@ impl<'a> WriteRecord<'a> {
         is_encoded
     }
 
+    /// Replaces the content of `out` by the record of a value whose key has had no other writer. Returns `None` if the
+    /// value is too long, or if `stamp` is no writer's own.
+    ///
+    /// ```
+    /// # use rumour_crdt::{ActorId, Entry, Minter, WriteRecord};
+    /// let stamp = Minter::new(ActorId::new(7)).mint(1_000, None);
+    /// let mut bytes = Vec::new();
+    /// let record = WriteRecord::of_value(stamp, b"ada", Some(5_000), &mut bytes).expect("it is short");
+    /// assert_eq!(record.to_entry(), Entry::value("ada".into(), Some(5_000), stamp, None));
+    /// ```
+    pub fn of_value(
+        stamp: Stamp,
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+        out: &'a mut Vec<u8>,
+    ) -> Option<Self> {
+        if stamp.is_derived() || stamp.seq == 0 {
+            return None;
+        }
+        let header = Header::register(stamp, &[], Some(value), expires_at_ms);
+        out.clear();
+        write(out, &header, None, Base::new(stamp), |_| Some(()))?;
+        Self::written(out, stamp, stamp, false)
+    }
+
     /// Returns a record that this node has written from a valid header and at most one element.
     pub(super) fn written(bytes: &'a [u8], epoch: Stamp, newest: Stamp, is_delta: bool) -> Option<Self> {
         let fits = bytes.len() <= RECORD_BYTES_LIMIT;

@@ -118,7 +118,10 @@ impl Replica {
         priority: Priority,
         tracker: Option<&Arc<AckTracker>>,
     ) {
-        self.log(key, slot_of(key), Payload::Change(change), priority, tracker);
+        // A lone node saves computing the slot.
+        if tracker.is_some() || !self.fanout.is_alone() {
+            self.log(key, slot_of(key), Payload::Change(change), priority, tracker);
+        }
     }
 
     fn log(

@@ -23,7 +23,7 @@ impl Store {
         (key, value): (&[u8], &[u8]),
         is_blind: bool,
         now_ms: u64,
-        shortcut: Option<&mut Shortcut<'_>>,
+        shortcut: Option<Shortcut<'_>>,
         write: &mut Rewrite<'_, [u8]>,
     ) -> Option<u16> {
         let (slot, hash) = self.locate(key);
@@ -60,7 +60,7 @@ impl Store {
         let writer = record.newest().actor;
         let mut advance =
             |key: &SoleWriter<'_>, out: &mut Vec<u8>| key.merge(&record, now_ms, &has_merged, out);
-        let shortcut: Option<&mut Shortcut<'_>> = if record.is_delta() { Some(&mut advance) } else { None };
+        let shortcut = record.is_delta().then_some(Shortcut::Advance(&mut advance));
         let is_stored =
             self.rewrite_as(&mut shard, at, (writer, now_ms), shortcut, &record, &mut |draft, record| {
                 // The merge may have to wait for a running script, which must not see the key expire.
@@ -88,7 +88,7 @@ impl Store {
         shard: &mut Shard,
         (slot, hash, key): Located<'_>,
         (writer, now_ms): (ActorId, u64),
-        shortcut: Option<&mut Shortcut<'_>>,
+        shortcut: Option<Shortcut<'_>>,
         input: &I,
         change: &mut Rewrite<'_, I>,
     ) -> bool {

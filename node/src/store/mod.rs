@@ -73,7 +73,7 @@ pub(crate) use layout::copies::Copies;
 pub(crate) use layout::prefetch::PREFETCH_LIMIT;
 use layout::prefetch::Places;
 use layout::record::Record;
-pub(crate) use layout::record::{Held, Register, Rewrite, Shortcut};
+pub(crate) use layout::record::{Held, Overwrite, Register, Rewrite, Shortcut};
 use layout::shard::{Shard, Target};
 use layout::slots::SlotMut;
 pub(crate) use removal::fence::Evictable;

@@ -9,7 +9,7 @@ mod streams;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use rumour_crdt::{ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType};
+use rumour_crdt::{ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType, WriteRecord};
 
 use super::editor::Editor;
 use super::{Engine, Ttl};
@@ -17,7 +17,7 @@ use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
 use crate::replica::outbox::{Change, INLINE_BYTES_LIMIT};
-use crate::store::{Rewrite, Shortcut};
+use crate::store::{Overwrite, Rewrite, Shortcut};
 
 /// Maximum size of the elements of an edit in place, in bytes. Its record takes about as much.
 const EDIT_BYTES_LIMIT: usize = 4096;
@@ -39,7 +39,14 @@ pub(crate) struct Edit {
     takes_hyperloglog: bool,
 }
 
-/// An edit for which there is a [shortcut](Shortcut).
+/// A write for which there is a [shortcut](Shortcut).
+#[derive(Clone, Copy)]
+enum Common<'a> {
+    Edit(&'a Simple<'a>),
+    Set { expires_at_ms: Option<u64> },
+}
+
+/// An edit of one counter or field.
 struct Simple<'a> {
     operation: Operation<'a>,
     /// The counter's total or the number of new fields, if the shortcut has made the edit.
@@ -129,7 +136,7 @@ impl Engine {
         change: impl Fn(&mut Editor<'_, '_>) -> Result<i64, CacheError>,
     ) -> Result<i64, CacheError> {
         let (simple, mut edited) = (Simple { operation, result: Cell::new(None) }, None);
-        self.run_edit(key, edit, Some(&simple), &mut |editor| edited = Some(change(editor)))?;
+        self.run_edit(key, edit, Some(Common::Edit(&simple)), &mut |editor| edited = Some(change(editor)))?;
         simple
             .result
             .get()
@@ -143,7 +150,7 @@ impl Engine {
         &self,
         key: &[u8],
         Edit { kind, has_record, takes_hyperloglog }: Edit,
-        simple: Option<&Simple<'_>>,
+        common: Option<Common<'_>>,
         change: &mut dyn FnMut(&mut Editor<'_, '_>),
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
@@ -151,7 +158,7 @@ impl Engine {
         let (store, clock) = (&self.inner.store, &self.inner.clock);
         let is_done = has_record
             && !rules.slides
-            && self.rewrite((key, &[]), false, now_ms, simple, &mut |draft, _| {
+            && self.rewrite((key, &[]), false, now_ms, common, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
                 if is_covered {
@@ -225,7 +232,8 @@ impl Engine {
     ) -> bool {
         let (is_set, (value, expires_at_ms)) = (value.is_some(), value.unwrap_or_default());
         let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
-        self.rewrite((key, value), true, now_ms, None, &mut |draft, value| {
+        let common = is_set.then_some(Common::Set { expires_at_ms });
+        self.rewrite((key, value), true, now_ms, common, &mut |draft, value| {
             (is_set || draft.is_visible())
                 && draft.replace(
                     (is_set.then_some(value), expires_at_ms),
@@ -295,15 +303,15 @@ impl Engine {
         written: (&[u8], &[u8]),
         is_blind: bool,
         now_ms: u64,
-        simple: Option<&Simple<'_>>,
+        common: Option<Common<'_>>,
         write: &mut Rewrite<'_, [u8]>,
     ) -> bool {
-        let (key, mut buffer) = (written.0, RECORD.take());
+        let ((key, value), mut buffer, writer) = (written, RECORD.take(), self.inner.store.actor());
         let changing = self.inner.store.changing(key);
         let (out, record) =
             (Cell::new(self.inner.fanout.has_peers().then_some(&mut buffer)), Cell::new(None));
         let mut advance = |held: &SoleWriter<'_>, packed: &mut Vec<u8>| {
-            let (Simple { operation, result }, writer) = (simple?, self.inner.store.actor());
+            let Some(Common::Edit(Simple { operation, result })) = common else { return None };
             match *operation {
                 Operation::Add(by) => {
                     let share = held.share().filter(|share| share.is_continued_by(writer))?;
@@ -324,7 +332,22 @@ impl Engine {
                 }
             }
         };
-        let shortcut: Option<&mut Shortcut<'_>> = if simple.is_some() { Some(&mut advance) } else { None };
+        let mint = |held: Stamp| {
+            let Some(Common::Set { expires_at_ms }) = common.filter(|_| held.actor == writer) else {
+                return None;
+            };
+            // The new dot replaces the whole version vector, so it must cover the old one.
+            let stamp = Some(self.inner.clock.mint_at(now_ms, Some(held))).filter(|it| it.seq > held.seq)?;
+            record.set(out.take().and_then(|out| WriteRecord::of_value(stamp, value, expires_at_ms, out)));
+            Some(stamp)
+        };
+        let shortcut = match common {
+            Some(Common::Edit(_)) => Some(Shortcut::Advance(&mut advance)),
+            Some(Common::Set { expires_at_ms }) => {
+                Some(Shortcut::Overwrite(Overwrite { value, expires_at_ms, mint: &mint }))
+            }
+            None => None,
+        };
         // The shortcut always changes a visible key.
         let (mut was_visible, mut has_changed) = (true, true);
         let slot = self.inner.store.rewrite(written, is_blind, now_ms, shortcut, &mut |draft, value| {

@@ -91,6 +91,32 @@ fn local_writes_in_place_equal_those_of_a_writer() {
 }
 
 #[test]
+fn overwritten_values_equal_those_of_a_writer() {
+    let [quick, slow, peer] = [1, 1, 2].map(|actor| engine_at(actor, NOW_MS));
+    let mut rng = SmallRng::seed_from_u64(3);
+    for round in 0..1_000 {
+        // New keys keep appearing, because a key that a peer has written never has one writer again.
+        let key = format!("key:{}", round / 20).into_bytes();
+        let value =
+            Bytes::from(vec![rng.random(); [0, 1, 100, 100, 101, 2_048, 2_049][rng.random_range(0..7)]]);
+        let at_ms = [None, None, Some(2 * NOW_MS), Some(3 * NOW_MS), Some(1 << 48)][rng.random_range(0..5)];
+        let set = |at: &Engine| {
+            at.write(&key, |key| key.set(value.clone(), at_ms.map_or(SetExpiry::Clear, SetExpiry::At)))
+        };
+        if rng.random_ratio(1, 20) {
+            set(&peer.engine()).expect("it serves");
+            let entry = peer.store.copy(&key, NOW_MS, Bytes::copy_from_slice).expect("it was written");
+            let brought = Delivery::ByReplication(Sender { actor: peer.store.actor(), read: Hlc::MAX });
+            assert_eq!(quick.apply(&key, entry.clone(), brought), slow.apply(&key, entry, brought));
+        } else {
+            assert_eq!(quick.engine().put(&key, &value, at_ms, || value.clone()), set(&slow.engine()));
+        }
+        assert_same(&quick, &slow);
+        assert_eq!(quick.store.memory_use().used_bytes, slow.store.memory_use().used_bytes);
+    }
+}
+
+#[test]
 fn edit_that_names_an_element_twice_takes_a_writer() {
     let engine = engine_at(1, NOW_MS).engine();
     for (names, is_in_place) in [([b"a", b"b", b"c"], true), ([b"a", b"b", b"a"], false)] {

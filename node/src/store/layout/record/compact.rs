@@ -51,6 +51,15 @@ thread_local! {
 #[derive(Clone)]
 pub(in crate::store) struct Compact(Box<[u8]>);
 
+/// A value that is to replace one of the same writer.
+#[derive(Clone, Copy)]
+pub(crate) struct Overwrite<'a> {
+    pub(crate) value: &'a [u8],
+    pub(crate) expires_at_ms: Option<u64>,
+    /// Receives the stamp of the stored value. Returns a later stamp of the same actor, or `None` to decline.
+    pub(crate) mint: &'a dyn Fn(Stamp) -> Option<Stamp>,
+}
+
 /// The decoded fields of a record.
 struct Parts<'a> {
     time: Hlc,
@@ -91,8 +100,29 @@ impl Compact {
         write_register(out, name, body, (header.stamp(), header.seen(), header.expires_at_ms()), actors)
     }
 
-    /// Replaces the content of `out` by the common parts of a record.
+    /// Replaces a value that has had one writer, and returns the new stamp. The record is built in `out`. Returns `None`
+    /// and changes nothing for any other record, or if the write declines.
     #[inline]
+    pub(super) fn overwrite(
+        &mut self,
+        new: Overwrite<'_>,
+        actors: &Actors,
+        out: &mut Vec<u8>,
+    ) -> Option<Stamp> {
+        let Overwrite { value, expires_at_ms, mint } = new;
+        if self.0[0] & !EXPIRES != VALUE || !fits_register(value, expires_at_ms) {
+            return None;
+        }
+        let parts = self.parts();
+        let stamp = mint(stamp(&parts, actors))?;
+        begin_register(out, VALUE, (self.key(), self.access()), (stamp, parts.actor), expires_at_ms);
+        out.extend_from_slice(value);
+        self.assign(out);
+        Some(stamp)
+    }
+
+    /// Replaces the content of `out` by the common parts of a record.
+    #[inline(always)]
     pub(super) fn begin(out: &mut Vec<u8>, flags: u8, (key, access): (&[u8], u16)) {
         let [low, high] = access.to_le_bytes();
         out.clear();
@@ -205,6 +235,7 @@ impl Compact {
         if self.0[0] & EXPIRES == 0 { None } else { self.parts().expires_at_ms }
     }
 
+    #[inline]
     pub(super) fn stamp(&self, actors: &Actors) -> Stamp {
         stamp(&self.parts(), actors)
     }
@@ -251,21 +282,14 @@ fn write_register(
     actors: &mut Actors,
 ) -> Option<()> {
     let further = seen.len().checked_sub(1)?;
-    let fits = value.len() <= VALUE_BYTES_LIMIT
+    let fits = fits_register(value, expires_at_ms)
         && further <= EXTRA_DOTS_LIMIT
-        && expires_at_ms.is_none_or(|at_ms| at_ms >> (8 * EXPIRY_BYTES) == 0)
         && seen.iter().next() == Some(stamp.dot());
     if !fits {
         return None;
     }
-    let expires = if expires_at_ms.is_some() { EXPIRES } else { 0 };
-    Compact::begin(out, kind | expires | (further as u8) << EXTRA_DOTS_SHIFT, name);
-    out.extend_from_slice(&stamp.time.bits().to_le_bytes());
-    out.extend_from_slice(&actors.intern(stamp.actor)?.to_le_bytes());
-    varint::put(out, stamp.seq);
-    if let Some(at_ms) = expires_at_ms {
-        out.extend_from_slice(&at_ms.to_le_bytes()[..EXPIRY_BYTES]);
-    }
+    let flags = kind | (further as u8) << EXTRA_DOTS_SHIFT;
+    begin_register(out, flags, name, (stamp, actors.intern(stamp.actor)?), expires_at_ms);
     for dot in seen.iter().skip(1) {
         out.extend_from_slice(&actors.intern(dot.actor)?.to_le_bytes());
         varint::put(out, dot.seq);
@@ -274,6 +298,30 @@ fn write_register(
     Some(())
 }
 
+fn fits_register(value: &[u8], expires_at_ms: Option<u64>) -> bool {
+    value.len() <= VALUE_BYTES_LIMIT && expires_at_ms.is_none_or(|at_ms| at_ms >> (8 * EXPIRY_BYTES) == 0)
+}
+
+/// Replaces the content of `out` by the parts of a register that precede its further dots. `actor` is the number of the
+/// stamp's actor.
+#[inline(always)]
+fn begin_register(
+    out: &mut Vec<u8>,
+    flags: u8,
+    name: (&[u8], u16),
+    (stamp, actor): (Stamp, u16),
+    expires_at_ms: Option<u64>,
+) {
+    Compact::begin(out, flags | if expires_at_ms.is_some() { EXPIRES } else { 0 }, name);
+    out.extend_from_slice(&stamp.time.bits().to_le_bytes());
+    out.extend_from_slice(&actor.to_le_bytes());
+    varint::put(out, stamp.seq);
+    if let Some(at_ms) = expires_at_ms {
+        out.extend_from_slice(&at_ms.to_le_bytes()[..EXPIRY_BYTES]);
+    }
+}
+
+#[inline]
 fn stamp(parts: &Parts<'_>, actors: &Actors) -> Stamp {
     Stamp { time: parts.time, actor: actors.get(parts.actor), seq: parts.seq }
 }

@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 
-use rumour_crdt::{ActorId, Draft, Hlc, Scratch, SoleWriter};
+use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, SoleWriter};
 
-use super::compact::Compact;
+use super::compact::{Compact, Overwrite};
 use super::packed::Packed;
 use super::{Record, Whole};
 use crate::store::coherence::last_writes::LastWrites;
@@ -13,9 +13,15 @@ use crate::store::layout::actors::Actors;
 /// A change to a draft, which returns whether the draft covers it. It is passed the input that the draft may borrow.
 pub(crate) type Rewrite<'a, I> = dyn for<'d> FnMut(&mut Draft<'d>, &'d I) -> bool + 'a;
 
-/// A change of a small key with one writer. It appends the new packed entry and returns its version, or returns
-/// `None` to leave the change to a draft.
-pub(crate) type Shortcut<'a> = dyn FnMut(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
+/// A change of a small key with one writer, which needs no draft.
+pub(crate) enum Shortcut<'a> {
+    Advance(&'a mut Advance<'a>),
+    Overwrite(Overwrite<'a>),
+}
+
+/// A change of a packed key. It appends the new packed entry and returns its version, or returns `None` to leave the
+/// change to a draft.
+type Advance<'a> = dyn FnMut(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
 
 thread_local! {
     /// The memory of this thread's draft, and the buffer in which its record is built.
@@ -23,20 +29,13 @@ thread_local! {
 }
 
 impl Record {
-    /// Applies `shortcut` if this is a packed key with one writer. Returns the new version if it was applied.
+    /// Applies `shortcut` if this record has the form that it needs. Returns the new version if it was applied.
     #[inline]
-    pub(in crate::store) fn advance(&mut self, actors: &Actors, shortcut: &mut Shortcut<'_>) -> Option<u64> {
+    pub(in crate::store) fn advance(&mut self, actors: &Actors, shortcut: Shortcut<'_>) -> Option<u64> {
         let Self::Compact(compact) = self else { return None };
-        WORKSPACE.with_borrow_mut(|(_, out)| {
-            let packed = compact.is_packed().then(|| compact.packed()).filter(Packed::has_one_writer)?;
-            let actor = |number: u16| actors.get(number);
-            let key = SoleWriter::open(&packed.entry, packed.version, &actor)?;
-            out.clear();
-            out.extend_from_slice(&[0; size_of::<u64>()]);
-            let version = shortcut(&key, out)?;
-            out[..size_of::<u64>()].copy_from_slice(&version.to_le_bytes());
-            compact.assign_after_key(out);
-            Some(version)
+        WORKSPACE.with_borrow_mut(|(_, out)| match shortcut {
+            Shortcut::Advance(advance) => compact.advance(advance, actors, out),
+            Shortcut::Overwrite(new) => compact.overwrite(new, actors, out).map(Entry::version_written),
         })
     }
 
@@ -106,6 +105,19 @@ impl Record {
 }
 
 impl Compact {
+    #[inline]
+    fn advance(&mut self, advance: &mut Advance<'_>, actors: &Actors, out: &mut Vec<u8>) -> Option<u64> {
+        let packed = self.is_packed().then(|| self.packed()).filter(Packed::has_one_writer)?;
+        let actor = |number: u16| actors.get(number);
+        let key = SoleWriter::open(&packed.entry, packed.version, &actor)?;
+        out.clear();
+        out.extend_from_slice(&[0; size_of::<u64>()]);
+        let version = advance(&key, out)?;
+        out[..size_of::<u64>()].copy_from_slice(&version.to_le_bytes());
+        self.assign_after_key(out);
+        Some(version)
+    }
+
     #[inline]
     fn draft<'a>(&'a self, actors: &Actors, scratch: &'a mut Scratch) -> Option<(Draft<'a>, LastWrites)> {
         if !self.is_packed() {

@@ -14,6 +14,7 @@ use crate::base::database::database_of;
 use crate::store::coherence::last_writes::LastWrites;
 use crate::store::tag_index::BYTES_PER_TAG;
 use compact::Compact;
+pub(crate) use compact::Overwrite;
 pub(in crate::store) use compact::VALUE_BYTES_LIMIT;
 pub(crate) use draft::{Rewrite, Shortcut};
 pub(crate) use packed::LazyEntry;
@@ -276,7 +277,7 @@ impl Record {
         self.contents().map_or(0, |contents| contents.data().len())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn footprint(&self) -> Footprint {
         let (is_live, expires_at_ms) = match self.form() {
             Form::Register(compact) => (compact.is_live(), compact.expires_at_ms()),
@@ -348,6 +349,7 @@ impl Record {
         }
     }
 
+    #[inline]
     pub(in crate::store) fn version(&self, actors: &Actors) -> u64 {
         match self.form() {
             Form::Register(compact) => Entry::version_written(compact.stamp(actors)),
@@ -431,6 +433,7 @@ impl Record {
     }
 
     /// Returns the heap usage in bytes, including allocator rounding and excluding the table bucket.
+    #[inline]
     pub(in crate::store) fn heap_bytes(&self) -> usize {
         match self {
             Self::Compact(compact) => allocated(compact.len()),
