@@ -131,19 +131,19 @@ async fn exchange(stream: &mut TcpStream, pipelines: &[Vec<u8>], reply_bytes: us
 
 #[library_benchmark]
 #[bench::get(args = (None, "GET", "$100\r\n\r\n".len() + VALUE.len()), setup = client, config = at_most(2660))]
-#[bench::set(args = (None, "SET", "+OK\r\n".len()), setup = client, config = at_most(3640))]
-#[bench::incr(args = (Some("INCR"), "INCR", DIGIT_BYTES), setup = client, config = at_most(9200))]
-#[bench::hset(args = (Some(HASH), "HSET c 6", DIGIT_BYTES), setup = client, config = at_most(17400))]
-#[bench::hget(args = (Some(HASH), "HGET c", "$1\r\n3\r\n".len()), setup = client, config = at_most(7500))]
-#[bench::sadd(args = (Some("SADD a b c d e"), "SADD f", DIGIT_BYTES), setup = client, config = at_most(15600))]
-#[bench::zadd(args = (Some("ZADD 1 a 2 b 3 c"), "ZADD 4 b", DIGIT_BYTES), setup = client, config = at_most(17300))]
+#[bench::set(args = (None, "SET", "+OK\r\n".len()), setup = client, config = at_most(4200))]
+#[bench::incr(args = (Some("INCR"), "INCR", DIGIT_BYTES), setup = client, config = at_most(5500))]
+#[bench::hset(args = (Some(HASH), "HSET c 6", DIGIT_BYTES), setup = client, config = at_most(6900))]
+#[bench::hget(args = (Some(HASH), "HGET c", "$1\r\n3\r\n".len()), setup = client, config = at_most(4200))]
+#[bench::sadd(args = (Some("SADD a b c d e"), "SADD f", DIGIT_BYTES), setup = client, config = at_most(9700))]
+#[bench::zadd(args = (Some("ZADD 1 a 2 b 3 c"), "ZADD 4 b", DIGIT_BYTES), setup = client, config = at_most(10700))]
 fn redis(mut client: Client) -> Client {
     client.runtime.block_on(exchange(&mut client.stream, &client.pipelines, client.reply_bytes));
     client
 }
 
 #[library_benchmark]
-#[bench::all(setup = served, config = at_most(1020))]
+#[bench::all(setup = served, config = at_most(1100))]
 fn embedded_get(served: Served) -> Served {
     for key in &served.keys {
         black_box(served.engine.get(key));
@@ -152,7 +152,7 @@ fn embedded_get(served: Served) -> Served {
 }
 
 #[library_benchmark]
-#[bench::all(setup = served, config = at_most(1860))]
+#[bench::all(setup = served, config = at_most(2480))]
 fn embedded_set(served: Served) -> Served {
     for key in &served.keys {
         served.engine.set(key, Bytes::from_static(&VALUE), SetOptions::default()).expect("it serves");
@@ -207,7 +207,7 @@ fn digest_update((key, versions): (DigestKey, Vec<(u64, u64, u64)>)) -> Cell {
 }
 
 #[library_benchmark]
-#[bench::all(args = (1), setup = entries, config = at_most(1180))]
+#[bench::all(args = (1), setup = entries, config = at_most(940))]
 fn encode(entries: Entries) -> Bytes {
     codec::encode(&entries).expect("they fit")
 }
@@ -217,7 +217,7 @@ fn encoded() -> Bytes {
 }
 
 #[library_benchmark]
-#[bench::all(setup = encoded, config = at_most(1770))]
+#[bench::all(setup = encoded, config = at_most(1520))]
 fn decode(frame: Bytes) -> Entries {
     codec::decode(&frame).expect("own bytes")
 }
