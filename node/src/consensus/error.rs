@@ -47,18 +47,6 @@ pub enum LockError {
         /// The longest lease.
         limit: Duration,
     },
-    /// The expiry of a strong key exceeds the [lease limit](crate::NamespaceSettings::lease_limit) of its namespace.
-    #[error(
-        "a lease must last at most {limit:?}, which is the lease_limit of the namespace {namespace:?}, and not {lease:?}"
-    )]
-    ExpiryTooLong {
-        /// The expiry that was refused.
-        lease: Duration,
-        /// The longest expiry.
-        limit: Duration,
-        /// The name of the key's namespace.
-        namespace: String,
-    },
     /// A name, a value or a whole request exceeds its limit.
     #[error("{what} has {bytes} bytes, and {limit} is the limit")]
     TooLarge {
@@ -120,6 +108,18 @@ pub enum LockError {
     /// The node is leaving or has stopped.
     #[error("this node is shutting down; use another one")]
     Closed,
+    /// The expiry of a strong key exceeds the [lease limit](crate::NamespaceSettings::lease_limit) of its namespace.
+    #[error(
+        "a lease must last at most {limit:?}, which is the lease_limit of the namespace {namespace:?}, and not {lease:?}"
+    )]
+    ExpiryTooLong {
+        /// The expiry that was refused.
+        lease: Duration,
+        /// The longest expiry.
+        limit: Duration,
+        /// The name of the key's namespace.
+        namespace: String,
+    },
 }
 
 impl LockError {
