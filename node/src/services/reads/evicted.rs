@@ -232,3 +232,36 @@ impl ReadService {
             || self.replica.cluster.lock().has_unknown_holder(slot_of(key))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::configuration::ConfigProgress;
+    use crate::cluster::slot_set::SlotSet;
+    use crate::engine::testing::engine_at;
+
+    #[test]
+    fn foreign_keys_end_as_copies_or_as_absent() {
+        let replica = engine_at(1, 1_000_000);
+        replica.engine().set_plain("held", "value");
+        replica.store.hold(&SlotSet::none(), &SlotSet::none());
+        let version = replica.store.version(b"held").expect("it was written");
+        let answer = |version| KeyAnswer {
+            version,
+            whole: true,
+            is_omitted: false,
+            has_contents: false,
+            read: Hlc::ZERO,
+            doubts: None,
+            has_positions: false,
+            lag: None,
+        };
+        let keys = ["held", "missing"].map(|name| Key::new(&replica.store, name.into()));
+        let held = vec![answer(Some(version)), answer(None)];
+        let mut state = RecallState::new(keys.clone(), Hlc::ZERO);
+        state.take(ActorId::new(2), &keys, &Given { progress: ConfigProgress::default(), held });
+        state.close(&replica, true);
+        assert_eq!(state.fetched.copies, [(Bytes::from("held"), version)]);
+        assert_eq!(state.fetched.absent, BTreeSet::from([Bytes::from("missing")]));
+    }
+}
