@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.4.0 .
+# From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.5.0 .
 
 # Both stages are of one Debian release, so that the binary finds the glibc it was linked against.
 FROM rust:1.95-bookworm AS build

@@ -135,7 +135,7 @@ pub enum DialError {
     NotTrusted,
     /// The peer has a different cluster name or no protocol version in common with this node.
     #[error(
-        "the peer has another cluster name or speaks another protocol version; a node of 0.2.0 or older must be upgraded to 0.3.0 first"
+        "the peer has another cluster name or speaks another protocol version; a node of 0.3.0 or older must be upgraded to 0.4.0 first"
     )]
     WrongProtocol,
     /// The name that the peer claims does not match its certificate.

@@ -22,9 +22,11 @@ use crate::replica::Replica;
 pub(crate) use jobs::Jobs;
 #[cfg(fuzzing)]
 pub(crate) use rpc::Traced;
-pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_3, VERSION_4, malformed, unavailable};
+pub(crate) use rpc::{
+    Incoming, PeerError, Probe, Rpc, Serve, VERSION_3, VERSION_4, VERSION_5, malformed, unavailable,
+};
 
-const _: () = assert!(rumour_transport::PROTOCOL_VERSION == VERSION_4, "name the new wire version");
+const _: () = assert!(rumour_transport::PROTOCOL_VERSION == VERSION_5, "name the new wire version");
 
 /// What every service needs in order to talk to peers.
 pub(crate) struct Peers {

@@ -21,6 +21,8 @@ use crate::base::traces::{MessageSpans, SpanKind, TraceParent};
 pub(crate) const VERSION_3: u16 = 3;
 /// The wire version of release 0.4.0.
 pub(crate) const VERSION_4: u16 = 4;
+/// The wire version of release 0.5.0.
+pub(crate) const VERSION_5: u16 = 5;
 /// The kind of a [`Traced`] request.
 const TRACED: u8 = 24;
 /// The refusal code for a request whose body or kind is invalid.
