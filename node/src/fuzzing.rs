@@ -70,7 +70,6 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::pubsub::Received>(),
     rpc::<crate::services::routing::Holders>(),
     rpc::<crate::services::waiting::WaiterReport>(),
-    rpc::<crate::services::routing::DetailedAnnouncement>(),
     rpc::<crate::services::routing::Heartbeat>(),
     rpc::<sync::SyncRequest>(),
     rpc::<sync::Settlement>(),

@@ -15,8 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
-/// The first protocol version that has lanes.
-pub(crate) const LANES_SINCE: u16 = 4;
 /// Maximum size of a request or a reply on a lane.
 pub(crate) const LANE_BODY_BYTES_MAX: usize = 64 << 10;
 

@@ -6,7 +6,7 @@ use crate::error::{FrameError, RequestError, RequestRefused, StreamError};
 use crate::frame::{Frame, LAYOUT_VERSION, MAX_BODY_BYTES};
 use crate::hello::{PeerInfo, plain};
 use crate::id::NodeId;
-use crate::lanes::{LANE_BODY_BYTES_MAX, LANES_SINCE, Lanes};
+use crate::lanes::{LANE_BODY_BYTES_MAX, Lanes};
 use crate::stats::{Counters, Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, StreamKind};
 use crate::tasks::Tasks;
@@ -116,8 +116,8 @@ impl Peer {
     }
 
     /// Like [`request`](Self::request), for frequent requests. Those of one kind share a long-lived stream, which
-    /// costs much less, and are answered in any order. A lost packet delays all of them. Large requests, and
-    /// requests to a peer of an earlier protocol version, still get a stream each.
+    /// costs much less, and are answered in any order. A lost packet delays all of them. Large requests still
+    /// get a stream each.
     ///
     /// # Errors
     /// As for [`request`](Self::request).
@@ -127,7 +127,7 @@ impl Peer {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, RequestError> {
-        if self.0.protocol_version < LANES_SINCE || body.len() > LANE_BODY_BYTES_MAX {
+        if body.len() > LANE_BODY_BYTES_MAX {
             return self.request(kind, body, timeout).await;
         }
         self.0.lanes.request(self, kind, body, timeout).await

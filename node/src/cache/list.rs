@@ -47,9 +47,8 @@ use crate::error::CacheError;
 /// If the future of a change is dropped, the change may still be made. The element of such a pop is pushed back in
 /// the background, so later calls can overtake it, and a list that was emptied or deleted returns without an expiry.
 /// A graceful stop waits up to 5 s for such pushes. **The element is lost if this node ends first, or if the push
-/// fails**, for example without a primary, with a full primary of 0.3.0, or if the list would exceed its size limit
-/// by more than 16 MiB. To avoid that, pass a timeout to [`pop_front_timeout`](Self::pop_front_timeout), or use
-/// [`move_to`](Self::move_to).
+/// fails**, for example without a primary, or if the list would exceed its size limit by more than 16 MiB. To avoid
+/// that, pass a timeout to [`pop_front_timeout`](Self::pop_front_timeout), or use [`move_to`](Self::move_to).
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct List<'a> {
@@ -231,7 +230,7 @@ impl<'a> List<'a> {
             return engine.take_element(&operation).await;
         }
         let mut waiter = engine.waiting().add(vec![self.key.clone()], destination, None, end.interest());
-        (operation.is_blocking, operation.waiter) = (true, Some(waiter.ticket()));
+        operation.waiter = Some(waiter.ticket());
         let mut attempts = !engine.list_looks_empty(&operation);
         loop {
             if attempts && let Some(element) = engine.take_element(&operation).await? {

@@ -213,14 +213,6 @@ impl Engine {
         self.inner.store.growth().runs_low().await;
     }
 
-    /// Checks that no connected node runs release 0.3.0.
-    #[cfg(feature = "redis")]
-    pub(crate) fn check_members_are_current(&self) -> Result<(), CacheError> {
-        let peers = if self.has_peers() { self.services().peers.connected() } else { Vec::new() };
-        let outdated = peers.iter().find(|peer| peer.protocol_version() < crate::peers::VERSION_4);
-        outdated.map_or(Ok(()), |peer| Err(CacheError::Outdated { node: peer.node().clone() }))
-    }
-
     /// Checks that the node accepts writes.
     pub(super) fn check_accepts_writes(&self) -> Result<(), CacheError> {
         self.inner.phase.check()?;

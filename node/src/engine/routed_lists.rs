@@ -25,8 +25,8 @@ use crate::services::routing::{
 pub(crate) struct ListOperation {
     pub(crate) key: Bytes,
     pub(crate) change: ListChange,
-    /// Whether the caller waits if the list is empty. Only wire version 3 needs this.
-    pub(crate) is_blocking: bool,
+    /// Ignored. The encoding of wire version 4 has a flag here.
+    pub(super) unused: bool,
     /// The caller, if it waits. It travels in the job.
     #[serde(skip)]
     pub(crate) waiter: Option<Ticket>,
@@ -68,7 +68,7 @@ type ListResult = Result<ListReply, CacheError>;
 
 impl ListOperation {
     pub(crate) fn new(key: Bytes, change: ListChange) -> Self {
-        Self { key, change, is_blocking: false, waiter: None, is_return: false, withdrawal: None }
+        Self { key, change, unused: false, waiter: None, is_return: false, withdrawal: None }
     }
 
     fn check_wanted(&self) -> Result<(), CacheError> {

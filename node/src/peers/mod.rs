@@ -22,9 +22,7 @@ use crate::replica::Replica;
 pub(crate) use jobs::Jobs;
 #[cfg(fuzzing)]
 pub(crate) use rpc::Traced;
-pub(crate) use rpc::{
-    Incoming, PeerError, Probe, Rpc, Serve, VERSION_3, VERSION_4, VERSION_5, malformed, unavailable,
-};
+pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_4, VERSION_5, malformed, unavailable};
 
 const _: () = assert!(rumour_transport::PROTOCOL_VERSION == VERSION_5, "name the new wire version");
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
 use crate::replica::clock::{ClockChange, Reading};
 use crate::report::events::Event;
 
@@ -119,7 +119,7 @@ pub(crate) struct ReadClock;
 
 impl Rpc for ReadClock {
     const KIND: u8 = 5;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     type Reply = ClockReading;
 }

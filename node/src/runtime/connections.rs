@@ -14,7 +14,7 @@ use super::Runtime;
 use crate::cluster::configuration::Heard;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
-use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::replica::watermarks::OwnerTable;
 use crate::services::replication;
 
@@ -274,7 +274,7 @@ pub(crate) struct Greeting {
 
 impl Rpc for Greeting {
     const KIND: u8 = 1;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Self;
 }
 

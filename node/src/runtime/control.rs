@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Runtime;
 use crate::engine::Control;
 use crate::error::{ForgetError, MaintenanceError};
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
 use crate::report::status::{Figures, Status};
 use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
 
@@ -66,7 +66,7 @@ pub(crate) struct FiguresRequest;
 
 impl Rpc for FiguresRequest {
     const KIND: u8 = 22;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Figures;
 
     fn encode_reply(figures: &Figures) -> Result<Bytes, PeerError> {

@@ -36,8 +36,8 @@ use crate::services::reads::{
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
-    Announcement, DetailedAnnouncement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts,
-    PayloadPart, RoutedReply, RoutedRequest,
+    Announcement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply,
+    RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
@@ -126,7 +126,6 @@ impl Runtime {
             HasMerged::KIND => request.serve::<HasMerged>(reads).await,
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
-            DetailedAnnouncement::KIND => request.serve::<DetailedAnnouncement>(routing).await,
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
             ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Runtime;
 use crate::cluster::membership::MemberState;
 use crate::error::ForgetError;
-use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::peers::{Rpc, Serve, VERSION_4};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of incarnations of one node in a forget request. A node normally knows only a few.
@@ -97,7 +97,7 @@ pub(crate) struct Forgotten {
 
 impl Rpc for Forgotten {
     const KIND: u8 = 10;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

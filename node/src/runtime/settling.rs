@@ -98,14 +98,13 @@ impl Runtime {
     }
 
     async fn settle_round(self: &Arc<Self>) -> Round {
-        let (peers, mut asked) = (self.peers.track_owners(), Vec::new());
+        let peers = self.peers.track_owners();
         if peers.is_empty() {
             return Round::Alone;
         }
+        let mut asked = Vec::new();
         for peer in &peers {
-            if Settle::is_supported_by(peer) {
-                asked.push(Settle.send(peer, REQUEST_TIMEOUT));
-            }
+            asked.push(Settle.send(peer, REQUEST_TIMEOUT));
         }
         let replies = join_all(asked).await;
         let mut is_busy = replies.iter().any(|reply| matches!(reply, Ok(false)));

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{Outcome, Runtime};
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
-use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::services::sync::Thoroughness;
 
 /// How long a leaving node waits while its handover makes no progress.
@@ -276,7 +276,7 @@ pub(crate) struct Goodbye {
 
 impl Rpc for Goodbye {
     const KIND: u8 = 4;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }
@@ -305,7 +305,7 @@ pub(crate) struct PausePops;
 
 impl Rpc for PausePops {
     const KIND: u8 = 48;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = bool;
 }
 

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Job, Runtime};
 use crate::base::worker;
-use crate::peers::{Rpc, actor_of};
-use crate::replica::removal::{DeliveryRequest, Members, Round};
+use crate::peers::actor_of;
+use crate::replica::removal::{Members, Round};
 use crate::report::events::Event;
 use crate::store::Pressure;
 
@@ -70,7 +70,6 @@ impl Runtime {
                 .iter()
                 .map(|peer| (actor_of(peer), self.services.invalidation.acked_by(peer)))
                 .collect(),
-            has_version_3: !peers.iter().all(DeliveryRequest::is_supported_by),
             has_seeds: !self.seeds.is_empty(),
         }
     }
@@ -102,9 +101,7 @@ impl Runtime {
         synced.retain(|_, at| now - *at < SESSION_PAUSE);
         // A session also brings the peer's merged writes, which may release the records that were kept.
         let has_kept = pressure == Pressure::Overfull;
-        for peer in
-            peers.iter().filter(|peer| replica.phase.is_serving() && DeliveryRequest::is_supported_by(peer))
-        {
+        for peer in peers.iter().filter(|_| replica.phase.is_serving()) {
             let (node, owner) = (peer.node(), actor_of(peer));
             // Sync would send the queued keys again.
             let is_ready = pressure >= Pressure::High || !replica.fanout.has_backlog(node);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::base::worker;
-use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_3, VERSION_4, actor_of, unavailable};
+use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_4, actor_of, unavailable};
 use crate::replica::Replica;
 use crate::store::{Confirmed, Hint, HotKeys};
 
@@ -27,7 +27,7 @@ pub(crate) struct Confirm(Hlc);
 
 impl Rpc for Confirm {
     const KIND: u8 = 27;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Confirmation;
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Hints(Vec<Hint>);
 
 impl Rpc for Hints {
     const KIND: u8 = 28;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Vec<Position>;
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct HotKeysRequest(pub(crate) u64);
 
 impl Rpc for HotKeysRequest {
     const KIND: u8 = 21;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Vec<Bytes>;
 }
 
@@ -129,9 +129,7 @@ impl EvictionService {
         let report = LastConfirmation(Confirmation { clock: self.replica.clock.send_time(), confirmed });
         let mut sent = Vec::new();
         for peer in &peers {
-            if LastConfirmation::is_supported_by(peer) {
-                sent.push(report.send(peer, LAST_REPORT_TIMEOUT));
-            }
+            sent.push(report.send(peer, LAST_REPORT_TIMEOUT));
         }
         // A peer that misses the report receives it from another one, or falls back on a repair.
         join_all(sent).await;

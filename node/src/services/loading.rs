@@ -18,7 +18,7 @@ use super::invalidation::InvalidationService;
 use crate::caching::loads::{Keep, Kept, Known, Outcome, StaleUse, Turn};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
-use crate::peers::{Peers, Rpc, Serve, VERSION_3, unavailable};
+use crate::peers::{Peers, Rpc, Serve, VERSION_4, unavailable};
 use crate::replica::Replica;
 
 /// How long a caller waits for another caller's load before it checks again which node grants the lease and
@@ -77,7 +77,7 @@ pub(crate) enum LoadReply {
 
 impl Rpc for LoadRequest {
     const KIND: u8 = 13;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = LoadReply;
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::caching::rate_limits::{BATCH_SHARES, Decision, KeyId, Quota, RateLimitStatus, RateTable, Share};
-use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_3};
+use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4};
 
 /// The pause after a message, in which further changes gather. It is part of the documented overshoot.
 const SEND_PAUSE: Duration = Duration::from_millis(5);
@@ -26,7 +26,7 @@ pub(crate) struct Counts(Vec<(KeyId, Share)>);
 
 impl Rpc for Counts {
     const KIND: u8 = 38;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = ();
 }
 

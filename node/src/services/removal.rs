@@ -58,7 +58,7 @@ impl RemovalService {
 
     /// Asks the peers whose reports are needed. An unanswered request is repeated in a later round.
     pub(crate) fn ask(self: &Arc<Self>, peers: &[Peer], is_waiting: bool) {
-        for peer in peers.iter().filter(|peer| DeliveryRequest::is_supported_by(peer)) {
+        for peer in peers {
             let writer = actor_of(peer);
             let Some(asked) = self.replica.delivery_request(writer, is_waiting) else { continue };
             let (service, peer) = (Arc::clone(self), peer.clone());

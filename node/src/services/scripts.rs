@@ -13,7 +13,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::peers::{Peers, Rpc, Serve, VERSION_3, VERSION_4};
+use crate::peers::{Peers, Rpc, Serve, VERSION_4};
 
 /// The size of the cached sources at which the least recently used ones are dropped.
 const CACHE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
@@ -30,13 +30,13 @@ pub(crate) enum ScriptRequest {
     Find(ScriptId),
     /// Empties the cache.
     Flush,
-    /// Like `Find`, and the recipient also asks its own peers. Wire version 3 lacks it.
+    /// Like `Find`, and the recipient also asks its own peers.
     FindFurther(ScriptId),
 }
 
 impl Rpc for ScriptRequest {
     const KIND: u8 = 42;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Option<Bytes>;
 }
 
@@ -129,14 +129,13 @@ impl ScriptService {
 
     /// Returns a source, which is copied from a member if this node lacks it.
     pub(crate) async fn find(&self, id: ScriptId) -> Option<Bytes> {
-        let mut peers = self.peers.met();
+        let peers = self.peers.met();
         let members = self.peers.replica.cluster.lock().configuration().map_or(0, |it| it.members().len());
         let found = self.fetch(id, &peers, ScriptRequest::Find(id)).await;
         if found.is_some() || peers.len() + 1 >= members {
             return found;
         }
         // The client's node may be behind a broken link.
-        peers.retain(|peer| peer.protocol_version() >= VERSION_4);
         self.fetch(id, &peers, ScriptRequest::FindFurther(id)).await
     }
 

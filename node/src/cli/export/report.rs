@@ -58,10 +58,7 @@ impl Display for Report {
             write!(out, "\nleft out the library {name:?} (a later library has one of its functions)")?;
         }
         for node in &self.unread_nodes {
-            write!(
-                out,
-                "\nleft out any keys that only {node} holds (it is down, runs an older release or has a failing disk)"
-            )?;
+            write!(out, "\nleft out any keys that only {node} holds (it is down or has a failing disk)")?;
         }
         Ok(())
     }

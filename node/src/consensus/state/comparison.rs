@@ -3,14 +3,10 @@
 //! A voter that applies an entry late starts its timer late. No timer ends too early, so the earlier of two is the
 //! better one. Lease numbers mean the same on all voters of a generation.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::consensus::command::{Answer, FIELDS_BYTES, KeyState, Leased, Query, VALUE_BYTES_LIMIT};
-use crate::consensus::with_margin;
+use crate::consensus::command::Leased;
 
 /// The maximum number of timers in one reply.
 const READINGS_LIMIT: usize = 16_384;
@@ -80,50 +76,5 @@ impl State {
         for (lease, remaining_ms) in &readings.remaining_ms {
             self.timers.shorten(*lease, remaining_ms.saturating_add(HANDOVER_MS));
         }
-    }
-
-    /// Returns the ordinary queries that show these leases, for a leader of version 0.3.0, which sends no readings.
-    pub(crate) fn queries_for(&self, range: LeaseRange) -> Vec<Query> {
-        let (mut queries, mut names, mut bytes, mut has_claims) = (Vec::new(), Vec::new(), 0, false);
-        for (_, leased) in self.leases_in(range) {
-            let Leased::Key(name) = leased else {
-                has_claims = true;
-                continue;
-            };
-            names.push(name.clone());
-            bytes += FIELDS_BYTES + name.len() + self.keys.get(name).map_or(0, |key| key.value.len());
-            if bytes >= VALUE_BYTES_LIMIT {
-                queries.push(Query::Keys(std::mem::take(&mut names)));
-                bytes = 0;
-            }
-        }
-        queries.extend((!names.is_empty()).then_some(Query::Keys(names)));
-        queries.extend(has_claims.then_some(Query::Locks));
-        queries
-    }
-
-    /// Returns the readings in the answer to one of the [queries for](Self::queries_for) `range`.
-    pub(crate) fn readings_in(&self, range: LeaseRange, query: &Query, answer: &Answer) -> Readings {
-        let mut leases: Vec<(u64, u64)> = match (query, answer) {
-            (Query::Keys(names), Answer::Keys(states)) => {
-                let lease = |(name, theirs): (&Bytes, &KeyState)| {
-                    let key = self.keys.get(name).filter(|_| self.version(name) == theirs.version)?;
-                    key.lease.zip(theirs.ttl_ms)
-                };
-                names.iter().zip(states).filter_map(lease).collect()
-            }
-            (_, Answer::Locks(list)) => {
-                let listed = list.locks.iter().flat_map(|lock| lock.holders.iter().chain(&lock.waiters));
-                let listed = BTreeMap::from_iter(listed.map(|claim| (claim.number, claim.remaining_ms)));
-                let claims = self.locks.claims.values();
-                claims.filter_map(|claim| Some((claim.lease, *listed.get(&claim.order)?))).collect()
-            }
-            _ => Vec::new(),
-        };
-        // A claim may have been renewed after the leader answered.
-        leases.retain(|(lease, _)| *lease <= range.through);
-        // Answers have no margin, and are rounded down.
-        let wait = |(lease, left_ms): (u64, u64)| (lease, with_margin(left_ms.saturating_add(1)));
-        Readings { quiet_ms: 0, remaining_ms: leases.into_iter().map(wait).collect() }
     }
 }

@@ -225,29 +225,11 @@ fn late_voter_learns_the_remaining_time_once() {
 }
 
 #[test]
-fn late_voter_learns_the_remaining_time_from_ordinary_queries() {
-    for now_ms in 600..703 {
-        let (early, mut late) = (with_leases_at(0).state, with_leases_at(600).state);
-        let range = late.uncompared().unwrap();
-        for query in late.queries_for(range) {
-            let readings = late.readings_in(range, &query, &early.answer(&query, now_ms));
-            late.adopt(&readings, now_ms);
-        }
-        assert_eq!((late.due_leases(1_032).len(), late.due_leases(1_036).len()), (0, 2), "at {now_ms}");
-    }
-}
-
-#[test]
 fn old_answer_does_not_shorten_a_renewed_lease() {
     let (early, mut late) = (with_leases_at(0).state, with_leases_at(600));
     let range = late.state.uncompared().unwrap();
-    let queries = late.state.queries_for(range);
     late.run(Operation::Renew(1));
     late.set("k", "2".into(), Expiry::AfterMs(LEASE_MS));
-    for query in queries {
-        let readings = late.state.readings_in(range, &query, &early.answer(&query, 600));
-        late.state.adopt(&readings, 600);
-    }
     late.state.adopt(&early.readings(range, 600), 600);
     assert_eq!(late.state.next_due_ms(), Some(1_632));
 }

@@ -35,10 +35,6 @@ pub(crate) const MAY_REPLICATE: u32 = 1 << 18;
 pub(crate) const KEYS_HAVE_VALUES: u32 = 1 << 29;
 /// The Sentinel port serves the command.
 pub(crate) const SENTINEL: u32 = 1 << 31;
-/// The command is refused while a node of release 0.3.0 is connected.
-pub(crate) const NEEDS_VERSION_4: u32 = 1 << 28;
-/// Release 0.3.0 does not know the command, so a primary of that release cannot execute it.
-pub(crate) const NEW_IN_VERSION_4: u32 = 1 << 27;
 /// The command selects the database of the commands that follow it.
 pub(crate) const SELECTS_DATABASE: u32 = 1 << 19;
 /// The command removes the keys of a whole database.

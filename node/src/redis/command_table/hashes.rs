@@ -3,7 +3,7 @@
 use super::common::{UNORDERED, UNSTABLE, has_expiry_condition};
 use super::cost;
 use crate::redis::command::category::HASH;
-use crate::redis::command::flag::{DENYOOM, FAST, NEW_IN_VERSION_4, READONLY, WRITE};
+use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
 use crate::redis::commands::hashes::{expire, extended, get, incr, random, scan, set};
 use crate::redis::commands::strings::set_options::{Options, Verb};
@@ -42,7 +42,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .tips(&[UNORDERED])
         .run(get::hgetall),
-    Command::new("hgetdel", -5, WRITE | FAST | NEW_IN_VERSION_4, HASH)
+    Command::new("hgetdel", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and deletes them.")
         .keys(Keys::ONE)
         .reads_before(|_, _| 1)
@@ -50,7 +50,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .decides()
         .event(|_, _| "hdel")
         .run(extended::hgetdel),
-    Command::new("hgetex", -5, WRITE | FAST | NEW_IN_VERSION_4, HASH)
+    Command::new("hgetex", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and can change their expiry.")
         .keys(Keys::ONE)
         .reads_before(|_, _| 1)
@@ -136,7 +136,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("hash", "2.0.0", cost::ELEMENTS, "Writes hash fields and returns how many are new.")
         .keys(Keys::ONE)
         .run(set::hset),
-    Command::new("hsetex", -6, WRITE | DENYOOM | FAST | NEW_IN_VERSION_4, HASH)
+    Command::new("hsetex", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Writes hash fields with an expiry, or under a condition.")
         .keys(Keys::ONE)
         .decides_if(|args| extended::has_options(args, Verb::SetFields, Options::depends))

@@ -4,7 +4,7 @@ use super::common::{UNSTABLE, help};
 use super::cost;
 use crate::caching::waiters::Interest;
 use crate::redis::command::category::STREAM;
-use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, NEEDS_VERSION_4, READONLY, WRITE};
+use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys};
 use crate::redis::commands::streams::groups::{self, claim, manage, pending};
 use crate::redis::commands::streams::{add, info, range, read, remove, set_id};
@@ -18,7 +18,7 @@ const LOOKUP: &str = "O(log N) for N pending entries.";
 
 /// Returns the row of a command that changes a group, and has no keyspace event.
 const fn of_group(name: &'static str, arity: i8, flags: u32) -> Command {
-    Command::new(name, arity, WRITE | NEEDS_VERSION_4 | flags, STREAM).always_routed().event(|_, _| "")
+    Command::new(name, arity, WRITE | flags, STREAM).always_routed().event(|_, _| "")
 }
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -71,7 +71,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .reads_metadata()
         .run(range::xlen),
-    Command::new("xpending", -3, READONLY | NEEDS_VERSION_4, STREAM)
+    Command::new("xpending", -3, READONLY, STREAM)
         .doc(GROUP, "5.0.0", PENDING, "Summarises or lists the entries that a group has not acknowledged.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
@@ -155,7 +155,7 @@ const XGROUP: &[Command] = &[
 ];
 
 const XINFO: &[Command] = &[
-    Command::new("xinfo|consumers", 4, READONLY | NEEDS_VERSION_4, STREAM)
+    Command::new("xinfo|consumers", 4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", "O(M) for M consumers.", "Describes the consumers of a group.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])

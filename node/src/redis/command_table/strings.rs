@@ -4,9 +4,7 @@ use super::common::{ALL_SUCCEED, MULTI_SHARD, has_expiry_option, has_option};
 use super::cost;
 use crate::engine::Condition;
 use crate::redis::command::category::STRING;
-use crate::redis::command::flag::{
-    DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NEW_IN_VERSION_4, NO_MULTI, READONLY, WRITE,
-};
+use crate::redis::command::flag::{DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse};
 use crate::redis::commands::generic::del;
 use crate::redis::commands::strings::set_options::Options;
@@ -64,7 +62,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .key_use(|args, _| KeyUse::written(args.len() > 2))
         .decides_if(|args| args.len() > 2)
         .run(del::delex),
-    Command::new("delifeq", 3, WRITE | FAST | NEW_IN_VERSION_4, STRING)
+    Command::new("delifeq", 3, WRITE | FAST, STRING)
         .doc("string", "9.0.0", cost::VALUE, "Deletes a key only if it has a given value.")
         .keys(Keys::ONE)
         .returns_content()
@@ -152,7 +150,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .source_use(SourceUse::SetMany)
         .event(|_, _| "set")
         .run(set::mset),
-    Command::new("msetex", -4, WRITE | DENYOOM | MOVABLE_KEYS | KEYS_HAVE_VALUES | NEW_IN_VERSION_4, STRING)
+    Command::new("msetex", -4, WRITE | DENYOOM | MOVABLE_KEYS | KEYS_HAVE_VALUES, STRING)
         .doc("string", "8.4.0", cost::VALUES, "Writes several strings with one expiry, or under a condition.")
         .extra_key_positions(|args| {
             set::counted_pairs(args).filter(|it| it.end <= args.len()).unwrap_or_default()

@@ -94,14 +94,11 @@ impl Executor {
     }
 
     /// Refuses commands that read data while the node is still loading, because keys would appear to be
-    /// missing, and commands that a connected node does not know.
+    /// missing.
     #[inline]
     pub(super) fn check_loading(&self, command: &Command) -> CommandResult {
         if !command.has(flag::LOADING) && !command.has(flag::STALE) {
             self.session.engine.check_serving()?;
-        }
-        if command.has(flag::NEEDS_VERSION_4) {
-            self.session.engine.check_members_are_current()?;
         }
         Ok(())
     }

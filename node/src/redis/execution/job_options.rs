@@ -1,4 +1,4 @@
-//! The state of a connection that its jobs carry since wire version 4, and what a primary does with it.
+//! The state of a connection that its jobs carry, and what a primary does with it.
 
 use rumour_transport::codec;
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use super::strong::{is_strong, is_strong_transaction};
-use super::transaction::{Queued, Transaction, TransactionState};
+use super::transaction::{Queued, TransactionState};
 use crate::base::route::Route;
 use crate::cluster::slot::slot_of;
-use crate::peers::VERSION_4;
 use crate::redis::command::{Command, Control, Routing, flag};
 use crate::redis::commands::arguments::blocking_timeout;
 use crate::redis::protocol::Args;
@@ -21,11 +20,6 @@ pub(super) fn routed_slot(
     args: Args<'_>,
 ) -> Option<u16> {
     if !session.authenticated || !command.accepts(args.len()) {
-        return None;
-    }
-    // A primary of an earlier release would not say why it does not know the command.
-    #[cfg(feature = "scripts")]
-    if command.has(flag::CALLS_FUNCTION) && session.engine.libraries().check_members().is_err() {
         return None;
     }
     let is_watching = || transaction.watched_keys().any(|key| session.route_of(key) >= Route::Decisions);
@@ -75,13 +69,6 @@ pub(super) fn bypasses_primary(session: &Session, command: &Command, args: Args<
         && session.route_of(command.key_args(args).next().unwrap_or_default()) == Route::All
 }
 
-/// Returns whether a primary with this wire version lacks a command, or one of the transaction that it ends.
-pub(super) fn is_unknown_to(version: u16, transaction: &TransactionState, command: &'static Command) -> bool {
-    let queued = transaction.open().into_iter().flat_map(Transaction::queued);
-    let mut commands = queued.map(|queued| queued.command).chain([command]);
-    version < VERSION_4 && commands.any(|command| command.has(flag::NEW_IN_VERSION_4))
-}
-
 /// Returns the [timeout](crate::redis::command::BlockTimeout) of any request.
 pub(super) fn time_to_block(command: &Command, args: Args<'_>) -> Option<Option<Duration>> {
     match command.block_timeout {
@@ -105,23 +92,8 @@ fn is_decision(command: &Command, args: Args<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::VERSION_3;
     use crate::redis::command_table::COMMANDS;
     use crate::redis::protocol::OwnedArgs;
-
-    #[test]
-    fn primary_of_the_previous_release_gets_no_newer_command() {
-        let find = |name: &str| COMMANDS.find(name.as_bytes()).unwrap();
-        let mut transaction = TransactionState::default();
-        for name in ["hgetdel", "hgetex", "hsetex", "delifeq", "msetex"] {
-            assert!(is_unknown_to(VERSION_3, &transaction, find(name)), "{name}");
-            assert!(!is_unknown_to(VERSION_4, &transaction, find(name)), "{name}");
-        }
-        transaction.multi().unwrap();
-        assert!(!is_unknown_to(VERSION_3, &transaction, find("exec")));
-        transaction.queue(find("delifeq"), OwnedArgs::of(&["delifeq", "key", "value"]).args()).unwrap();
-        assert!(is_unknown_to(VERSION_3, &transaction, find("exec")));
-    }
 
     #[test]
     fn extension_commands_run_at_the_receiver() {

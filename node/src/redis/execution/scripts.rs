@@ -170,9 +170,6 @@ impl<T: Target> Calls<'_, T> {
         if self.is_read_only && command.may_write() {
             return Err(other("Write commands are not allowed from read-only scripts."));
         }
-        if command.has(flag::NEEDS_VERSION_4) {
-            session.engine.check_members_are_current()?;
-        }
         if command.has(flag::DENYOOM) {
             match self.is_admitted || self.has_written {
                 true => session.engine.check_overdraft()?,

@@ -66,7 +66,7 @@ impl Session {
     }
 
     /// Tracks what a job has read, and delivers the invalidations that it has delayed. `record` is what follows the
-    /// job's replies. It is empty if the primary runs release 0.3.0, or was lost.
+    /// job's replies. It is empty if the primary was lost.
     pub(crate) async fn finish_forwarded(&mut self, job: ForwardedTracking, record: &[u8]) {
         let (Some(tracking), ForwardedTracking { hold, known, mut read, mut written, declared }) =
             (&mut self.tracking, job)

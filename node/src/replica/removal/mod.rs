@@ -85,8 +85,6 @@ struct State {
     complete: Hlc,
     /// Like `complete`, but for the members that are still awaited.
     removable: Hlc,
-    /// The time up to which records were removed without waiting for a member of wire version 3.
-    forced: Hlc,
     /// The awaited members that are furthest behind.
     slowest: Vec<ActorId>,
     /// Since when this node has asked for reports in every round.

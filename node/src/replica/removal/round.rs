@@ -29,15 +29,11 @@ const PEER_WAIT: Duration = Duration::from_secs(2);
 const SLOW_MS: u64 = 5_000;
 /// Under pressure, a member is repaired if it lacks another writer's writes for this long.
 const PRESSED_LAG_MS: u64 = 1_000;
-/// Records that are older than this are forced out together.
-const FORCED_AGE_MS: u64 = 120_000;
 
 /// The other members at the start of a round.
 pub(crate) struct Members {
     /// The connected members, each with the number of the last invalidation that it has acknowledged.
     pub(crate) connected: Vec<(ActorId, u64)>,
-    /// Whether one of them has wire version 3, and so gives no reports.
-    pub(crate) has_version_3: bool,
     /// Whether this node has seeds, and so may have a cluster that it has not reached.
     pub(crate) has_seeds: bool,
 }
@@ -105,12 +101,7 @@ impl Replica {
         invalidations.retire(state.shared_until(until(lacks_room), lacks_room), acknowledged, leaves, clock);
         invalidations.forget_floors(state.removable, clock);
         state.overfull = (pressure == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
-        // A member of version 3 cannot report in time, so it is not awaited under pressure.
-        let forces_all = members.has_version_3 && store.has_excess_dead(tombstones_limit);
-        if forces_all {
-            state.forced = advance_forced(state.forced.max(agreed), clock);
-        }
-        let forces = forces_all || state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
+        let forces = state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
         let is_review_due = state.reviewed.is_none_or(|at| now - at >= REVIEW_INTERVAL);
         if is_review_due {
             state.reviewed = Some(now);
@@ -130,14 +121,13 @@ impl Replica {
             let lag_ms = if is_pressed { PRESSED_LAG_MS } else { SLOW_MS };
             self.repair_around_broken_links(&awaited, (since, lag_ms), clock);
         }
-        let until = if forces_all { state.forced } else { until(is_pressed) };
         Round {
-            rule: Rule { complete: state.complete, until, lacks_members: leaves || forces_all, forces },
+            rule: Rule { complete: state.complete, until: until(is_pressed), lacks_members: leaves, forces },
             known_at: ripe.known_at,
             is_waiting,
             needs_repairs: is_waiting || state.peer_waited.is_some_and(|at| now - at < PEER_WAIT),
             pressure: if lacks_room { pressure.max(Pressure::High) } else { pressure },
-            floor: floor.max(state.forced),
+            floor,
         }
     }
 
@@ -334,12 +324,6 @@ impl Replica {
         }
         (state.complete.max(watermarks.agreed()), watermarks.names_of(&delaying))
     }
-}
-
-/// Returns the time a quarter of the way from `forced` to `clock`, so that the oldest records are forced out first.
-fn advance_forced(forced: Hlc, clock: Hlc) -> Hlc {
-    let age_ms = clock.millis().saturating_sub(forced.millis()).min(FORCED_AGE_MS);
-    Hlc::from_parts(clock.millis().saturating_sub(age_ms * 3 / 4), 0)
 }
 
 #[cfg(test)]

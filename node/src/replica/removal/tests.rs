@@ -126,11 +126,7 @@ fn invalidations_of_a_node_that_has_not_reached_its_seeds_wait_for_a_later_agree
         let node = engine_at(1, 1_000_000);
         node.engine().set_plain("key", "value");
         let made = node.clock.latest();
-        node.begin_round(
-            &Members { connected: Vec::new(), has_version_3: false, has_seeds },
-            100,
-            Instant::now(),
-        );
+        node.begin_round(&Members { connected: Vec::new(), has_seeds }, 100, Instant::now());
         let (later, state) = (Hlc::from_parts(1_000_001, 0), node.removals.state.lock());
         assert_eq!(state.shared_until(made, false), if has_seeds { Hlc::ZERO } else { made });
         assert_eq!([state.shared_until(made, true), state.shared_until(later, false)], [made, later]);

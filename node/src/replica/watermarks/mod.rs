@@ -1,7 +1,6 @@
 //! Watermarks: the time up to which all members, reachable or not, are known to have each other's data.
 //!
-//! They take a minute or more to advance. [`removal`](super::removal) usually lets tombstones go sooner, but relies on
-//! them beside members of wire version 3.
+//! They take a minute or more to advance. [`removal`](super::removal) usually lets tombstones go sooner.
 //!
 //! A node *holds* an owner up to time T if it has seen all data that the owner had at T, by the owner's
 //! clock. Completed sync sessions establish this ([`Watermarks::completed`]). The minimum over all owners is

@@ -91,7 +91,7 @@ impl RoutingStatus {
             let names = Vec::from_iter(self.continuing.iter().map(ToString::to_string)).join(", ");
             warnings.push(Warning::new(
                 format!("both sides of a partition would continue, because --partition majority is not set on {names}"),
-                "Give all members that setting. It needs release 0.4.0 or later.",
+                "Give all members that setting.",
             ));
         } else if self.partition == "majority" && !self.needs_majority {
             warnings.push(Warning::new(

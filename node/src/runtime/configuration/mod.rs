@@ -213,7 +213,7 @@ impl Runtime {
     fn enquire_replicas(self: &Arc<Self>) {
         let members = self.replica.cluster.lock().members_to_ask();
         let peers = members.into_iter().filter_map(|member| self.peers.by_incarnation(member));
-        for peer in peers.filter(AsksForAll::is_supported_by) {
+        for peer in peers {
             let runtime = self.clone();
             self.peers.spawn(async move {
                 if let Ok(asks) = AsksForAll.send(&peer, REQUEST_TIMEOUT).await {

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::agreement::{Reply, Request};
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing};
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3, VERSION_4, malformed, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4, malformed, unavailable};
 use crate::runtime::Runtime;
 
 impl Rpc for Standing {
     const KIND: u8 = 32;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     type Reply = Self;
 }
@@ -31,7 +31,7 @@ impl Serve<Standing> for Runtime {
 
 impl Rpc for Request {
     const KIND: u8 = 8;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     const NEEDS_DATA: bool = true;
     type Reply = Reply;
@@ -49,7 +49,7 @@ impl Serve<Request> for Runtime {
 /// The reply says whether the receiver consents.
 impl Rpc for Candidacy {
     const KIND: u8 = 9;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     const NEEDS_DATA: bool = true;
     type Reply = bool;
@@ -67,7 +67,7 @@ impl Serve<Candidacy> for Runtime {
 /// The reply says whether the lease is granted.
 impl Rpc for LeaseRequest {
     const KIND: u8 = 33;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const MEMBERS_ONLY: bool = false;
     type Reply = bool;
 }

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Runtime;
 use crate::error::CacheError;
-use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{
     Activity, Archive, Progress, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotReason,
@@ -250,7 +250,7 @@ async fn ask(peer: &Peer, request: &Request) -> Outcome<Reply> {
 
 impl Rpc for Request {
     const KIND: u8 = 20;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Outcome<Reply>;
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::RwLock;
-use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
@@ -50,8 +50,6 @@ pub(crate) enum LibraryError {
     Refused(#[from] Refusal),
     #[error(transparent)]
     Clock(#[from] CacheError),
-    #[error("functions need release 0.4.0 on every node: upgrade {0}")]
-    OldMembers(String),
 }
 
 #[derive(Default)]
@@ -87,21 +85,12 @@ impl LibraryService {
         (catalog.libraries().count(), catalog.libraries().map(|(_, library)| library.functions.len()).sum())
     }
 
-    /// Checks that all connected nodes know functions.
-    pub(crate) fn check_members(&self) -> Result<(), LibraryError> {
-        let mut old = self.peers.connected();
-        old.retain(|peer| !LibraryExchange::is_supported_by(peer));
-        let names = Vec::from_iter(old.iter().map(Peer::node).map(NodeId::as_str));
-        if names.is_empty() { Ok(()) } else { Err(LibraryError::OldMembers(names.join(", "))) }
-    }
-
     /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
     pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
         self.change(|catalog| catalog.add(libraries, policy, |above| self.peers.replica.clock.mint(above)))
     }
 
     fn change(&self, change: impl FnOnce(&mut Catalog) -> Result<(), Refusal>) -> Result<(), LibraryError> {
-        self.check_members()?;
         self.peers.replica.clock.check()?;
         let mut state = self.state.write();
         change(&mut state.catalog)?;

@@ -1,4 +1,4 @@
-//! The libraries in a snapshot. They are one entry of the hidden database, which release 0.3.0 loads and never shows.
+//! The libraries in a snapshot. They are one entry of the hidden database.
 
 use bytes::Bytes;
 use rumour_crdt::{Body, Entry};

@@ -9,8 +9,6 @@ use super::messages::{Ask, Reply};
 use super::raft::{Voter, time_for};
 use super::{LockService, TICK, Target};
 use crate::consensus::LeaseRange;
-use crate::consensus::command::REQUEST_BYTES_LIMIT;
-use crate::peers::VERSION_4;
 
 impl LockService {
     /// Compares each new timer once, until the Raft node stops.
@@ -50,9 +48,6 @@ impl LockService {
     /// Adopts the timers of `node` where they end earlier. Returns `None` unless it has answered for all of them.
     async fn learn_timers(self: &Arc<Self>, voter: &Voter, node: u64, range: LeaseRange) -> Option<()> {
         let from = Target { group: voter.group, node };
-        if self.peers.by_incarnation(node)?.protocol_version() < VERSION_4 {
-            return self.learn_from_queries(voter, from, range).await;
-        }
         let mut rest = Some(range);
         while let Some(range) = rest {
             let Ok(Reply::Timers(readings)) = self.call(from, Ask::Timers(range), time_for(0)).await else {
@@ -60,23 +55,6 @@ impl LockService {
             };
             voter.change_timers(|state, now_ms| state.adopt(&readings, now_ms))?;
             rest = readings.rest_of(range);
-        }
-        Some(())
-    }
-
-    async fn learn_from_queries(
-        self: &Arc<Self>,
-        voter: &Voter,
-        from: Target,
-        range: LeaseRange,
-    ) -> Option<()> {
-        for query in voter.machine(|machine, _| Some(machine.state()?.queries_for(range)))? {
-            let reply = self.call(from, Ask::Read(query.clone()), time_for(REQUEST_BYTES_LIMIT / 4)).await;
-            let Ok(Reply::Answer(answer)) = reply else { return None };
-            voter.change_timers(|state, now_ms| {
-                let readings = state.readings_in(range, &query, &answer);
-                state.adopt(&readings, now_ms);
-            })?;
         }
         Some(())
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::log::{Batch, Published};
 use super::senders::Progress;
 use super::{Audience, Message, PubSubService};
-use crate::peers::{Rpc, Serve, VERSION_3, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_4};
 
 /// How long a peer may take to acknowledge, besides three round trips, before it counts as lagging.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ pub(crate) struct Broadcast {
 
 impl Rpc for Broadcast {
     const KIND: u8 = 43;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = Vec<u32>;
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Received(Vec<Progress>);
 
 impl Rpc for Received {
     const KIND: u8 = 46;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = ();
 }
 
@@ -170,19 +170,10 @@ impl PubSubService {
     }
 
     async fn send(&self, peer: &Peer, Batch { first, previous_at, messages }: Batch) {
-        let understood = |message: &Message| match message.audience {
-            Audience::Expiry(_) if peer.protocol_version() < VERSION_4 => {
-                Message { audience: Audience::Channel, ..message.clone() }
-            }
-            Audience::Loss if peer.protocol_version() < VERSION_4 => {
-                Message { audience: Audience::Waiters, ..message.clone() }
-            }
-            _ => message.clone(),
-        };
         let request = Broadcast {
             first,
             previous_age_ms: previous_at.map_or(0, |at| at.elapsed().as_millis() as u64),
-            messages: messages.iter().map(|published| understood(&published.message)).collect(),
+            messages: messages.iter().map(|published| Message::clone(&published.message)).collect(),
         };
         match request.send(peer, SEND_TIMEOUT).await {
             Ok(counts) => {
@@ -226,7 +217,7 @@ impl PubSubService {
     /// Passes a message to its audience at this node, and returns the number of subscribers among it.
     fn deliver(&self, message: &Arc<Message>) -> usize {
         match message.audience {
-            Audience::Waiters => 0,
+            Audience::Nobody => 0,
             Audience::Expiry(id) if !self.delivered.lock().insert(id, Instant::now()) => 0,
             Audience::Channel | Audience::ShardChannel | Audience::Expiry(_) => {
                 self.subscribers.deliver(message)

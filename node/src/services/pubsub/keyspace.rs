@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Audience, Message, PubSubService};
 use crate::base::database::{DATABASES, database_of, name_of};
 use crate::base::keyspace_events::KeyspaceEvents;
-use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::peers::{Rpc, Serve, VERSION_4};
 
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,7 +44,7 @@ pub(crate) struct EventSetting {
 
 impl Rpc for EventSetting {
     const KIND: u8 = 45;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = ();
 }
 

@@ -12,7 +12,6 @@ use super::keyspace::notifications;
 use super::{Audience, Message, PubSubService};
 use crate::caching::key_signals::Signal;
 use crate::cluster::slot::{SLOTS, slot_of};
-use crate::peers::VERSION_4;
 use crate::services::routing::Primary;
 
 /// How long the primary's report may take. Its clock may be behind, and its search for expired keys takes time.
@@ -85,11 +84,8 @@ impl PubSubService {
         if self.is_delivered(key, expiry) {
             return Verdict::Forget;
         }
-        match primary() {
-            Primary::Here(_) if age.is_zero() => return Verdict::Report,
-            // Its reports have no IDs.
-            Primary::Other(peer) if peer.protocol_version() < VERSION_4 => return Verdict::Forget,
-            _ => {}
+        if matches!(primary(), Primary::Here(_)) && age.is_zero() {
+            return Verdict::Report;
         }
         let replica = &self.peers.replica;
         let later_write = |entry: &Entry| (entry.expiry() != expiry).then(|| entry.newest());

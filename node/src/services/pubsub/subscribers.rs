@@ -40,11 +40,11 @@ pub(crate) enum Audience {
     /// The subscribers of the channel, and of the patterns that match it.
     Channel,
     ShardChannel,
-    /// Nobody. Wire version 3 uses this to wake the blocked callers of a key.
-    Waiters,
-    /// Like `Channel`, unless a message with this [ID](super::expiries) was delivered. It needs wire version 4.
+    /// Never sent. It keeps the numbers of the later variants on the wire.
+    Nobody,
+    /// Like `Channel`, unless a message with this [ID](super::expiries) was delivered.
     Expiry(u64),
-    /// All subscribers, who are disconnected because another node's message may be lost. It needs wire version 4.
+    /// All subscribers, who are disconnected because another node's message may be lost.
     Loss,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::positions::Positions;
 use crate::cluster::configuration::ConfigProgress;
-use crate::peers::{Rpc, VERSION_3, VERSION_4};
+use crate::peers::{Rpc, VERSION_4};
 use crate::store::Doubt;
 
 /// A request for keys that the sender has evicted, or that it reads from other owners.
@@ -22,7 +22,7 @@ pub(crate) struct ReadRequest {
 
 impl Rpc for ReadRequest {
     const KIND: u8 = 26;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = ReadReply;
@@ -122,7 +122,7 @@ pub(crate) struct KeysRequest {
 
 impl Rpc for KeysRequest {
     const KIND: u8 = 50;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
     type Reply = KeysReply;
 }
@@ -152,7 +152,7 @@ pub(crate) struct QueryRequest {
 
 impl Rpc for QueryRequest {
     const KIND: u8 = 12;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
     const SPAN: &'static str = "query";
     type Reply = QueryReply;
@@ -181,7 +181,7 @@ pub(crate) struct Forward {
 
 impl Rpc for Forward {
     const KIND: u8 = 34;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = ForwardReply;

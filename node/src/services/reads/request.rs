@@ -12,7 +12,7 @@ use super::{
     ReadService, RequestedKey, Wanted,
 };
 use crate::cluster::configuration::ConfigProgress;
-use crate::peers::{PeerError, Rpc, actor_of};
+use crate::peers::{PeerError, actor_of};
 use crate::store::compared_keys::Comparison;
 use crate::store::{Doubt, PREFETCH_LIMIT};
 
@@ -74,7 +74,7 @@ impl ReadService {
         deadline: Instant,
     ) -> Result<Given, PeerError> {
         let mut given = Given { held: Vec::with_capacity(keys.len()), ..Given::default() };
-        let takes_positions = large == LargeKeys::ByPositions && PositionsRequest::is_supported_by(peer);
+        let takes_positions = large == LargeKeys::ByPositions;
         while given.held.len() < keys.len() {
             let open = &keys[given.held.len()..];
             let PositionsRequest { read, large } = self.next_request(open, wanted, takes_positions);

@@ -27,21 +27,21 @@ pub(super) mod kind {
     pub(crate) const TRACE: u8 = 25;
     /// Frame on a replication channel, before an [`ACK`]: the keys of that batch whose deltas were not merged, and must be sent whole.
     pub(crate) const SEND_WHOLE: u8 = 31;
-    /// Frame on a replication channel, since wire version 4: the flags of the next batch, and some of its attachments.
+    /// Frame on a replication channel: the flags of the next batch, and some of its attachments.
     pub(crate) const UNITS: u8 = 72;
     /// Frame on a replication channel, instead of an [`ACK`]: nothing was merged, and later frames are ignored. Empty.
     pub(crate) const REJECT: u8 = 73;
-    /// Frame on a replication channel, since wire version 4: the times that other writers' logs should reach before
+    /// Frame on a replication channel: the times that other writers' logs should reach before
     /// the next frame is merged.
     pub(crate) const AFTER: u8 = 74;
-    /// Frame on a replication channel, since wire version 4: a header and the records of a part of a log.
+    /// Frame on a replication channel: a header and the records of a part of a log.
     pub(crate) const LOG: u8 = 80;
 }
 
 /// Entries that changed at the sender.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Batch {
-    /// The number that the receiver acknowledges. Since wire version 4 it is the offset at which the batch ends.
+    /// The offset at which the batch ends, which the receiver acknowledges.
     pub(crate) number: u64,
     pub(crate) clock: Hlc,
     pub(crate) flushed: Stamp,

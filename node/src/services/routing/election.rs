@@ -10,12 +10,12 @@ use rumour_transport::{Peer, PeerInfo, RequestError, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::primaries::{Candidacy, Connection, Details, Primaries, Surroundings};
+use super::primaries::{Candidacy, Connection, Primaries, Surroundings};
 use super::{RoutingService, SILENCE_LIMIT, poll_until};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3, VERSION_4, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4, unavailable};
 
 /// The interval at which the surroundings are read, and a failed round is repeated.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -32,36 +32,12 @@ pub(crate) struct Announcement {
     clock: Hlc,
     flushed: Stamp,
     candidacy: Candidacy,
-    /// Whether the sender claims slots. The recipient then delivers its queued writes before it replies.
-    is_claim: bool,
 }
 
 impl Rpc for Announcement {
-    const KIND: u8 = 39;
-    const SINCE: u16 = VERSION_3;
-    type Reply = Self;
-}
-
-/// An [`Announcement`] with the details that its own encoding leaves out.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct DetailedAnnouncement(Announcement, Option<Details>);
-
-impl Rpc for DetailedAnnouncement {
     const KIND: u8 = 81;
     const SINCE: u16 = VERSION_4;
     type Reply = Self;
-}
-
-impl DetailedAnnouncement {
-    fn of(mut announcement: Announcement) -> Self {
-        let details = announcement.candidacy.details.take();
-        Self(announcement, details)
-    }
-
-    fn joined(mut self) -> Announcement {
-        self.0.candidacy.details = self.1;
-        self.0
-    }
 }
 
 fn connection_of(peer: &Peer) -> Connection {
@@ -224,14 +200,7 @@ impl RoutingService {
 
     pub(super) async fn announce_to(&self, peer: &Peer, is_claim: bool) -> Option<SlotSet> {
         let own = self.announcement(peer, is_claim);
-        let answer = match DetailedAnnouncement::is_supported_by(peer) {
-            true => DetailedAnnouncement::of(own)
-                .send(peer, SILENCE_LIMIT)
-                .await
-                .map(DetailedAnnouncement::joined),
-            false => own.send(peer, SILENCE_LIMIT).await,
-        };
-        match answer {
+        match own.send(peer, SILENCE_LIMIT).await {
             Ok(answer) => {
                 let keeps = answer.candidacy.keeps.clone();
                 self.receive(peer, answer);
@@ -249,17 +218,13 @@ impl RoutingService {
     }
 
     fn announcement(&self, to: &Peer, is_claim: bool) -> Announcement {
-        let (replica, candidacy) =
-            (&self.peers.replica, self.update(|primaries| primaries.candidacy_for(to.node())));
-        Announcement {
-            clock: replica.clock.send_time(),
-            flushed: replica.shared_flush(),
-            candidacy,
-            is_claim,
-        }
+        let replica = &self.peers.replica;
+        let mut candidacy = self.update(|primaries| primaries.candidacy_for(to.node()));
+        candidacy.is_claim = is_claim;
+        Announcement { clock: replica.clock.send_time(), flushed: replica.shared_flush(), candidacy }
     }
 
-    fn receive(&self, from: &Peer, Announcement { clock, flushed, candidacy, .. }: Announcement) {
+    fn receive(&self, from: &Peer, Announcement { clock, flushed, candidacy }: Announcement) {
         self.peers.replica.follow(clock, flushed);
         self.update(|primaries| primaries.handle_candidacy(from.node(), connection_of(from), candidacy));
         self.changed.notify_waiters();
@@ -288,16 +253,6 @@ impl RoutingService {
     }
 }
 
-impl Serve<DetailedAnnouncement> for RoutingService {
-    async fn serve(
-        self: &Arc<Self>,
-        from: &PeerInfo,
-        theirs: DetailedAnnouncement,
-    ) -> Result<DetailedAnnouncement, RequestRefused> {
-        Serve::<Announcement>::serve(self, from, theirs.joined()).await.map(DetailedAnnouncement::of)
-    }
-}
-
 impl Serve<Announcement> for RoutingService {
     async fn serve(
         self: &Arc<Self>,
@@ -305,7 +260,8 @@ impl Serve<Announcement> for RoutingService {
         theirs: Announcement,
     ) -> Result<Announcement, RequestRefused> {
         let peer = self.peers.sender(from).map_err(unavailable)?;
-        let (is_claim, deadline) = (theirs.is_claim, Instant::now() + HANDOVER_LIMIT);
+        let is_claim = theirs.candidacy.is_claim;
+        let deadline = Instant::now() + HANDOVER_LIMIT;
         let has_resigned = theirs.candidacy.offers.is_empty();
         self.activate();
         self.refresh();
@@ -325,9 +281,9 @@ impl Serve<Announcement> for RoutingService {
             if !has_ended || !is_drained && needs_majority {
                 // A script or a transfer is still running, so the claimant must try again.
                 answer.candidacy.keeps = SlotSet::all();
-            } else if let Some(details) = answer.candidacy.details.as_mut().filter(|_| !needs_majority) {
+            } else if !needs_majority {
                 let lacks_writes = !is_drained || self.peers.replica.fanout.lacks_unlogged(peer.node());
-                details.is_undrained = lacks_writes && self.writes.load(Relaxed) > 0;
+                answer.candidacy.is_undrained = lacks_writes && self.writes.load(Relaxed) > 0;
             }
         }
         Ok(answer)

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{Rpc, VERSION_3};
+use crate::peers::{Rpc, VERSION_4};
 
 /// The recipient replies once `members` other members hold its writes to `slots`, or after `patience_ms`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,6 +15,6 @@ pub(crate) struct Holders {
 
 impl Rpc for Holders {
     const KIND: u8 = 47;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = u32;
 }

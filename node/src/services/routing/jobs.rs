@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
 use parking_lot::Mutex;
 use rumour_crdt::{Hlc, Stamp};
-use rumour_transport::codec::{self, CodecError};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -21,7 +20,7 @@ use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::caching::waiters::Ticket;
-use crate::peers::{Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
+use crate::peers::{Probe, Rpc, VERSION_4, malformed, unavailable};
 use crate::replica::Version;
 
 /// How long a request waits for a primary.
@@ -58,9 +57,9 @@ pub(crate) enum JobKind {
     Redis,
     /// One list operation of the embedding API. Of a connection's state, only the consistency levels apply.
     List,
-    /// Like `Redis`, with options that the Redis port has encoded. Wire version 3 sends it as `Redis`.
+    /// Like `Redis`, with options that the Redis port has encoded.
     RedisWith(Bytes),
-    /// No commands: asks for the receipt of an earlier job. Wire version 3 lacks it.
+    /// No commands: asks for the receipt of an earlier job.
     Receipt(ReceiptQuery),
 }
 
@@ -86,7 +85,7 @@ pub(crate) struct Job {
     pub(crate) extension: JobExtension,
 }
 
-/// The fields of a job that wire version 3 lacks.
+/// The fields of a job that are encoded after all jobs of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobExtension {
     /// If the job may write, the name of its receipt.
@@ -123,8 +122,7 @@ pub(crate) struct RoutedRequest {
     clock: Hlc,
     flushed: Stamp,
     jobs: Vec<(Job, Payload)>,
-    /// The extension of each job. The message ends before this field if it is empty.
-    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    /// The extension of each job.
     extensions: Vec<JobExtension>,
 }
 
@@ -136,17 +134,10 @@ pub(crate) struct RoutedReply {
 
 impl Rpc for RoutedRequest {
     const KIND: u8 = 40;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = RoutedReply;
-
-    fn decode(body: &Bytes) -> Result<Self, CodecError> {
-        let mut rest = &body[..];
-        let request: Self = codec::decode_next(&mut rest)?;
-        let extensions = if rest.is_empty() { Vec::new() } else { codec::decode(rest)? };
-        Ok(Self { extensions, ..request })
-    }
 }
 
 type Submitted = (Job, oneshot::Sender<Outcome>);
@@ -235,10 +226,6 @@ impl RoutingService {
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
     pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
-        if matches!(job.kind, JobKind::Receipt(_)) && primary.protocol_version() < VERSION_4 {
-            // Such a primary has no receipts.
-            return Ok(JobResult { executed: 1, ..JobResult::default() });
-        }
         let (link, (done, outcome)) =
             (self.link(primary, job.extension.waiter.is_some()), oneshot::channel());
         if link.queue.send((job, done)).is_err() {
@@ -293,12 +280,8 @@ impl RoutingService {
 
     async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<Job>) -> Vec<Outcome> {
         let (replica, count, mut room) = (&self.peers.replica, jobs.len(), INLINE_BYTES_LIMIT);
-        let is_old = peer.protocol_version() < VERSION_4;
-        let extensions = if is_old { Vec::new() } else { jobs.iter().map(|job| job.extension).collect() };
+        let extensions = jobs.iter().map(|job| job.extension).collect();
         let packed = |mut job: Job| {
-            if matches!(job.kind, JobKind::RedisWith(_)) && is_old {
-                job.kind = JobKind::Redis;
-            }
             let commands = self.pack(std::mem::take(&mut job.commands), &mut room);
             (job, commands)
         };

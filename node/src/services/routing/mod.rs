@@ -27,7 +27,7 @@ use super::reads::ReadService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
-pub(crate) use election::{Announcement, DetailedAnnouncement};
+pub(crate) use election::Announcement;
 pub(crate) use failover::PrimaryView;
 pub(crate) use holders::Holders;
 pub(crate) use jobs::{

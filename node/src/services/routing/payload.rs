@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::RoutingService;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4, unavailable};
 
 const PART_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum size of all payloads that wait to be fetched.
@@ -32,7 +32,7 @@ pub(crate) struct PayloadPart(u64);
 
 impl Rpc for PayloadPart {
     const KIND: u8 = 41;
-    const SINCE: u16 = VERSION_3;
+    const SINCE: u16 = VERSION_4;
     type Reply = (Bytes, bool);
 }
 

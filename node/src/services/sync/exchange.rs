@@ -59,8 +59,8 @@ pub(super) struct Exchange {
     peer_may_lack: bool,
     /// Whether the session ends only after replication has delivered the entries handed to it.
     pub(super) awaits_handed: bool,
-    /// The large collections that are being written, if the peer can compare them without sending them.
-    pub(super) busy: Option<Vec<Bytes>>,
+    /// The large collections that are being written, which are compared without being sent.
+    pub(super) busy: Vec<Bytes>,
     /// Entries from the peer that are dead here, to be reported in the next request.
     pub(super) gone: Vec<CollectedKey>,
     pub(super) mine: Side,
@@ -100,7 +100,7 @@ impl Exchange {
             arrived: VecDeque::new(),
             peer_may_lack: false,
             awaits_handed: false,
-            busy: None,
+            busy: Vec::new(),
             gone: Vec::new(),
             mine: Side::default(),
             theirs: Side::default(),
@@ -170,8 +170,8 @@ impl Exchange {
         if let Some(epoch) = epoch.filter(|epoch| epoch.millis() > settled_before_ms) {
             // The key was just replaced, so only the peer's later writes matter.
             self.theirs.leave_out(epoch);
-        } else if let Some(busy) = self.busy.as_mut().filter(|_| key.is_some() && store.is_large_at(at)) {
-            busy.extend(key);
+        } else if let Some(key) = key.filter(|_| store.is_large_at(at)) {
+            self.busy.push(key);
         } else if (self.salt ^ at.hash).is_multiple_of(sessions as u64) {
             self.want(at);
         } else {

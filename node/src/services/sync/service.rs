@@ -21,10 +21,10 @@ use super::{Report, STALE, Scope, Step, SyncRequest};
 use crate::base::worker;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{PeerError, Peers, Rpc, Serve, actor_of, malformed, unavailable};
+use crate::peers::{PeerError, Peers, Serve, actor_of, malformed, unavailable};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
-use crate::services::reads::{PositionsRequest, ReadService};
+use crate::services::reads::ReadService;
 use crate::services::removal::MergedRequest;
 use crate::services::sync::{Answer, SyncSession, respond};
 
@@ -158,18 +158,16 @@ impl SyncService {
         // Other sessions can add to the merged writes too, but that matters only while records are kept for lack of them.
         let inherits =
             !is_routine && (care == Thoroughness::Everything || self.replica.store.kept_tombstones() > 0);
-        let merged = match inherits && MergedRequest::is_supported_by(link) {
-            true => Some((self.replica.slot_changes(), MergedRequest::ask(&self.replica, link).await?)),
-            false => None,
+        let merged = if inherits {
+            Some((self.replica.slot_changes(), MergedRequest::ask(&self.replica, link).await?))
+        } else {
+            None
         };
         let mut session = SyncSession::new(
             (node.clone(), owner),
             salt,
             is_routine || scope.is_none() && care == Thoroughness::Settled,
         );
-        if PositionsRequest::is_supported_by(link) {
-            session.pull_busy_keys();
-        }
         if let Some(scope) = scope {
             session = session.with_scope(scope);
         }

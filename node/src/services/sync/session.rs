@@ -165,15 +165,10 @@ impl SyncSession {
         Self { scope: Scope::Former, latest: Latest::Versions, listing, common, ..self }
     }
 
-    /// Makes the session leave large collections that are being written to its caller, which must
-    /// [take](Self::take_busy_keys) them before each step.
-    pub(crate) fn pull_busy_keys(&mut self) {
-        self.exchange.busy = Some(Vec::new());
-    }
-
-    /// Returns the keys whose state the caller must read from the peer, or [leave out](Self::leave_out_busy_keys).
+    /// Returns the large collections that are being written. Before each step, the caller must read their state from
+    /// the peer, or [leave them out](Self::leave_out_busy_keys).
     pub(crate) fn take_busy_keys(&mut self) -> Vec<Bytes> {
-        self.exchange.busy.as_mut().map(std::mem::take).unwrap_or_default()
+        std::mem::take(&mut self.exchange.busy)
     }
 
     pub(crate) fn leave_out_busy_keys(&mut self) {

@@ -127,9 +127,7 @@ impl WaitingService {
         let (here, slot) = (Host::Node(self.peers.me.incarnation), slot_of(key));
         match self.peers.replica.needs_primary().then(|| self.routing.primary(slot)) {
             None | Some(Primary::Here(_)) => here,
-            Some(Primary::Other(peer))
-                if WaiterReport::is_supported_by(&peer) && !self.routing.needs_relay(slot) =>
-            {
+            Some(Primary::Other(peer)) if !self.routing.needs_relay(slot) => {
                 Host::Node(peer.info().incarnation)
             }
             Some(Primary::Other(_)) => Host::Unsupported,

@@ -28,7 +28,7 @@ pub(crate) struct WaiterReport {
 pub(super) enum Host {
     /// The incarnation of the key's primary.
     Node(u64),
-    /// The primary is behind a relay, or runs a release without queues.
+    /// The primary is behind a relay, or this node is stopping.
     Unsupported,
     Undecided,
 }

@@ -15,7 +15,7 @@ impl From<LibraryError> for CommandError {
     fn from(error: LibraryError) -> Self {
         match error {
             LibraryError::Clock(error) => error.into(),
-            other => Self::Other(other.to_string()),
+            LibraryError::Refused(refusal) => Self::Other(refusal.to_string()),
         }
     }
 }
@@ -31,7 +31,6 @@ fn is(word: &[u8], option: &str) -> bool {
 /// Returns the function that `FCALL` names, and that name in lower case.
 pub(crate) fn callee(session: &Session, name: &[u8]) -> Result<(Callee, Vec<u8>), CommandError> {
     let (libraries, name) = (session.server.engine.libraries(), name.to_ascii_lowercase());
-    libraries.check_members()?;
     Ok((libraries.callee(&name).ok_or_else(|| other("Function not found"))?, name))
 }
 

@@ -73,9 +73,6 @@ fn write(
     replace: bool,
 ) -> CommandResult {
     let mut value = payload::decode(payload).map_err(SerializationError::from)?;
-    if matches!(&value, Value::Stream(stream) if !stream.groups.is_empty()) {
-        engine.check_members_are_current()?;
-    }
     let now_ms = engine.now_ms();
     let exists = value.drop_expired(now_ms) && expires_at_ms.is_none_or(|at_ms| at_ms > now_ms);
     engine.overwrite_on_copy(key, value.elements(), |key| {

@@ -21,7 +21,7 @@ use crate::redis::execution::executor::Executor;
 use crate::redis::execution::fetched_keys::FetchedKeys;
 use crate::redis::execution::job_options::JobOptions;
 use crate::redis::execution::plan::Plan;
-use crate::redis::execution::route_choice::{bypasses_primary, is_unknown_to, routed_slot, runs_at_receiver};
+use crate::redis::execution::route_choice::{bypasses_primary, routed_slot, runs_at_receiver};
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
@@ -273,14 +273,6 @@ impl Pipeline {
 
     /// Routes the leading requests that share a primary. Returns whether any was answered.
     async fn route_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
-        let first = self.routing.held.front().and_then(|request| COMMANDS.named(request.args()));
-        if first.is_some_and(|it| is_unknown_to(primary.protocol_version(), &self.executor.transaction, it))
-            && let Some(request) = self.routing.held.pop_front()
-        {
-            self.routing.held_since = None;
-            self.refuse(request.args(), CacheError::Outdated { node: primary.node().clone() }.into(), output);
-            return true;
-        }
         let (mut job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
         let mut tracking = self.begin_tracking(count);
@@ -359,8 +351,7 @@ impl Pipeline {
             let needed = self.capability_for(command);
             let shares_primary = own == slot && needed == Capability::Commands
                 || self.executor.session.engine.routing().is_primary(primary.node(), own, needed);
-            let is_unknown = is_unknown_to(primary.protocol_version(), &self.executor.transaction, command);
-            if count > 0 && (!shares_primary || is_unknown || self.executor.admit(args).is_err()) {
+            if count > 0 && (!shares_primary || self.executor.admit(args).is_err()) {
                 break;
             }
             args.encode(&mut commands);

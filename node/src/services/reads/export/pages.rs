@@ -28,7 +28,7 @@ pub(crate) struct ExportPage {
     pub(crate) copies: Vec<KeyCopy>,
     /// The start of the next page, unless this is the last.
     pub(crate) next: Option<Position>,
-    /// The owners that may hold further keys of the page: they are down, run an older release or have a failing disk.
+    /// The owners that may hold further keys of the page: they are down or have a failing disk.
     pub(crate) unread: BTreeSet<NodeId>,
 }
 
@@ -95,8 +95,7 @@ impl ReadService {
         let request = page.request(|_| true);
         let own = answer(&self.replica, &request).await;
         page.take(&self.peers.me.node, own);
-        let (mut peers, outdated): (Vec<Peer>, Vec<Peer>) =
-            self.peers.met().into_iter().partition(ExportRequest::is_supported_by);
+        let mut peers = self.peers.met();
         peers.retain(|peer| self.peers.view.lock().state(peer.node()) != Some(MemberState::Down));
         self.sort_by_preference(&mut peers, |peer| peer);
         for peer in &peers {
@@ -119,12 +118,8 @@ impl ReadService {
             }
         }
         let unasked = self.unasked_owners(&page.open, &peers);
-        let outdated = outdated.iter().map(Peer::node).find(|node| unasked.contains(*node)).cloned();
         page.unread.extend(unasked);
-        match outdated {
-            Some(node) if !page.open.is_subset(&page.covered) => Err(CacheError::Outdated { node }),
-            _ => page.finish(),
-        }
+        page.finish()
     }
 
     /// Returns the other members that hold any of `slots` and are not among `asked`.

@@ -43,7 +43,6 @@ pub(super) struct Part {
     pub(super) owner: NodeId,
     pub(super) incarnation: u64,
     pub(super) patience: Patience,
-    pub(super) takes_updates: bool,
     pub(super) has_updates: bool,
     pub(super) count: usize,
     /// The result of its batch. `None` if it was not submitted, or is no longer awaited.

@@ -16,8 +16,6 @@ use super::queue::{Health, OwnerQueue};
 use super::turns::Turns;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot::SLOTS;
-use crate::peers::Rpc;
-use crate::services::reads::ForwardUpdates;
 
 /// How long the order of the owners is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
@@ -30,7 +28,6 @@ pub(super) struct Link {
     pub(super) incarnation: u64,
     /// The peer's index among the members.
     member: Option<u8>,
-    pub(super) takes_updates: bool,
     pub(super) queue: OwnerQueue,
     /// Wakes the task that sends the batches, once there is one.
     pub(super) sender: Option<Arc<Notify>>,
@@ -40,9 +37,9 @@ pub(super) struct Link {
 
 impl Link {
     fn new(peer: Peer) -> Self {
-        let (incarnation, takes_updates) = (peer.info().incarnation, ForwardUpdates::is_supported_by(&peer));
+        let incarnation = peer.info().incarnation;
         let queue = OwnerQueue::default();
-        Self { peer, incarnation, member: None, takes_updates, queue, sender: None, last_updates: 0 }
+        Self { peer, incarnation, member: None, queue, sender: None, last_updates: 0 }
     }
 }
 
@@ -127,11 +124,10 @@ impl Links {
     }
 
     /// Returns the owner for a command, or `None` if its key must be fetched.
-    pub(super) fn choose(&self, slot: u16, is_update: bool, now: Instant) -> Option<&Link> {
+    pub(super) fn choose(&self, slot: u16, now: Instant) -> Option<&Link> {
         let owners = self.owners.as_ref()?.now(slot);
-        let candidates = self.all.iter().filter(|link| {
-            link.member.is_some_and(|member| owners.contains(&member)) && (link.takes_updates || !is_update)
-        });
+        let candidates =
+            self.all.iter().filter(|link| link.member.is_some_and(|member| owners.contains(&member)));
         let is_prompt = |link: &&Link| link.queue.health(now) == Health::Prompt;
         let responds = |link: &&Link| link.queue.health(now) != Health::Silent;
         let affinity = self.affinity(slot, now);

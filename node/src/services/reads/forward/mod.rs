@@ -114,14 +114,13 @@ impl ReadService {
         for at in (0..commands.len()).filter(|at| is_large.get(*at) != Some(&true)) {
             let (slot, is_update) = (commands[at].slot, commands[at].is_update);
             let index = match commands[..at].iter().rfind(|earlier| earlier.slot == slot) {
-                Some(earlier) => earlier.part.filter(|index| parts[*index].takes_updates || !is_update),
-                None => links.choose(slot, is_update, now).map(|link| {
+                Some(earlier) => earlier.part,
+                None => links.choose(slot, now).map(|link| {
                     parts.iter().position(|part| part.incarnation == link.incarnation).unwrap_or_else(|| {
                         parts.push(Part {
                             owner: link.peer.node().clone(),
                             incarnation: link.incarnation,
                             patience: link.queue.patience,
-                            takes_updates: link.takes_updates,
                             has_updates: false,
                             count: 0,
                             result: None,

@@ -62,21 +62,17 @@ impl ReadService {
     async fn await_confirmation(&self, source: NodeId, mut updated: BTreeMap<u16, Affinity>) {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         while let Some(peer) = self.peers.by_name(&source) {
-            // A node of release 0.3.0 confirms nothing, so it is only given the time to receive the updates.
-            let (now, confirms) = (Instant::now(), HasMerged::is_supported_by(&peer));
-            updated.retain(|slot, it| {
-                (confirms || now < it.settles_at) && self.may_answer(it.incarnation, *slot)
-            });
+            updated.retain(|slot, it| self.may_answer(it.incarnation, *slot));
             if updated.is_empty() {
                 return;
             }
-            if now >= deadline {
+            if Instant::now() >= deadline {
                 let mut links = self.forwarded.links.lock();
                 return updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
             }
             let request =
                 HasMerged(updated.values().map(|it| (ActorId::new(it.incarnation), it.written)).collect());
-            if confirms && matches!(request.send(&peer, LAG_LIMIT + 3 * peer.rtt()).await, Ok(true)) {
+            if matches!(request.send(&peer, LAG_LIMIT + 3 * peer.rtt()).await, Ok(true)) {
                 return;
             }
             sleep(RECHECK_INTERVAL).await;

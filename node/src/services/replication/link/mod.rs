@@ -26,7 +26,6 @@ use super::log_frame::Flags;
 use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
-use crate::peers::VERSION_4;
 use crate::replica::Replica;
 use crate::replica::outbox::{Next, PeerQueue, Window};
 use crate::replica::watermarks::Transfer;
@@ -162,7 +161,7 @@ impl SendLoop<'_> {
         Frame { batch, logged_until, due }: Frame,
         began: Instant,
     ) -> Result<(), ChannelError> {
-        let (replica, version) = (self.answers.replica, self.peer.protocol_version());
+        let replica = self.answers.replica;
         let contexts = self.trace(&batch)?;
         let stamps = batch.items.iter().filter_map(|item| match item {
             Item::Entry(_, entry) => Some(entry.newest()),
@@ -170,19 +169,18 @@ impl SendLoop<'_> {
         });
         let mut after = replica.units.shown_by(stamps, batch.header.clock.millis());
         after.remove(&self.answers.link.1);
-        let (units, encoded) =
-            process(batch.bytes, || encode(replica, batch, version, TRANSFER_BYTES_LIMIT))?;
+        let (units, encoded) = process(batch.bytes, || encode(replica, batch, TRANSFER_BYTES_LIMIT))?;
         // Allow for the maximum skew, because stamps can be ahead of real time and then stand still
         // while it catches up.
         let oldest = began.checked_sub(FRESH_AGE_MAX + replica.clock.max_skew()).unwrap_or(began);
         let is_fragmented = matches!(&encoded, Encoded::Batch(cut) if cut.is_fragmented());
         let _transfer = is_fragmented.then(|| Transfer::begin(&replica.watermarks, oldest));
         let is_stated = |due: &Hlc| matches!(encoded, Encoded::Log(_)) && *due <= logged_until;
-        self.answers.due = self.answers.due.max(due).filter(|due| version >= VERSION_4 && !is_stated(due));
+        self.answers.due = self.answers.due.max(due).filter(|due| !is_stated(due));
         if let Some(contexts) = contexts {
             self.send(kind::TRACE, contexts).await?;
         }
-        if version >= VERSION_4 && !after.is_empty() {
+        if !after.is_empty() {
             self.send(kind::AFTER, codec::encode(&after)?).await?;
         }
         for body in units {
@@ -269,18 +267,15 @@ impl Answers<'_> {
     }
 }
 
-/// Encodes a frame for a peer of some wire version. An entry that is too large to ever be sent is dropped, logged and
-/// counted, so that it does not block the rest. Also returns the bodies of the `UNITS` frames that must precede it.
+/// Encodes a frame. An entry that is too large to ever be sent is dropped, logged and counted, so that it does not
+/// block the rest. Also returns the bodies of the `UNITS` frames that must precede it.
 fn encode(
     replica: &Replica,
     mut batch: Outgoing,
-    version: u16,
     bytes_limit: usize,
 ) -> Result<(Vec<Bytes>, Encoded), CodecError> {
     let piece_bytes = replica.fanout.whole_entry_bytes();
-    if version >= VERSION_4
-        && let Some(body) = batch.to_log_frame(piece_bytes)
-    {
+    if let Some(body) = batch.to_log_frame(piece_bytes) {
         return Ok((Vec::new(), Encoded::Log(body)));
     }
     let mut cut = Cut::new(&batch, piece_bytes, bytes_limit);
@@ -293,7 +288,7 @@ fn encode(
         tracing::error!(left_out, limit, "a key is too large to send to a peer: remove some of its elements");
         cut = Cut::new(&batch, piece_bytes, bytes_limit);
     }
-    Ok((if version >= VERSION_4 { batch.to_units_frames() } else { Vec::new() }, Encoded::Batch(cut?)))
+    Ok((batch.to_units_frames(), Encoded::Batch(cut?)))
 }
 
 #[cfg(test)]

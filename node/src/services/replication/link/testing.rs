@@ -6,7 +6,6 @@ use rumour_crdt::ActorId;
 use super::acknowledgement::acknowledge;
 use super::frame::{Frame, next_frame};
 use super::{Encoded, encode};
-use crate::peers::VERSION_4;
 use crate::replica::Replica;
 use crate::replica::outbox::PeerQueue;
 use crate::services::replication::fragmentation::{Piece, TRANSFER_BYTES_LIMIT};
@@ -25,13 +24,12 @@ pub(crate) struct Wire<'a> {
     to: &'a Replica,
     link: u64,
     progress: LogProgress,
-    pub(crate) version: u16,
 }
 
 impl<'a> Wire<'a> {
     pub(crate) fn connect(from: &'a Replica, to: &'a Replica) -> Self {
         let link = from.link_queue(&from.fanout.queue(&to.node), to.incarnation);
-        Self { from, to, link, progress: LogProgress::default(), version: VERSION_4 }
+        Self { from, to, link, progress: LogProgress::default() }
     }
 
     /// Delivers the next frame, if there is one. Returns the number of bytes and pieces sent.
@@ -40,9 +38,7 @@ impl<'a> Wire<'a> {
         let (queue, link) = (from.fanout.queue(&to.node), (self.link, ActorId::new(to.incarnation)));
         let (frame, writer) = (frame_of(from, &queue, link)?, ActorId::new(from.incarnation));
         let (mut bytes, mut pieces, mut joiner) = (0, 0, Reassembler::default());
-        let (units, encoded) =
-            encode(from, frame.batch, self.version, TRANSFER_BYTES_LIMIT).expect("it encodes");
-        assert!(self.version >= VERSION_4 || units.is_empty() && matches!(encoded, Encoded::Batch(_)));
+        let (units, encoded) = encode(from, frame.batch, TRANSFER_BYTES_LIMIT).expect("it encodes");
         for body in &units {
             joiner.units(body).expect("own bytes");
         }

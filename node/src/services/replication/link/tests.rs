@@ -6,7 +6,6 @@ use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
-use crate::peers::VERSION_3;
 use crate::replica::outbox::{AckTracker, Change, Priority};
 use crate::services::replication::reassembly::Reassembler;
 use crate::store::{Delivery, ExpiryCursor, OwnerView};
@@ -349,9 +348,7 @@ fn oversized_entry_is_counted_and_does_not_block_batch() {
     }
     let batch = frame_of(&a, &queue, (0, ActorId::new(b.incarnation))).expect("three keys wait").batch;
     assert_eq!(batch.items.len(), 3);
-    let Ok((_, Encoded::Batch(mut cut))) = encode(&a, batch, VERSION_4, 1_000) else {
-        panic!("the rest encodes")
-    };
+    let Ok((_, Encoded::Batch(mut cut))) = encode(&a, batch, 1_000) else { panic!("the rest encodes") };
     assert_eq!(a.counters.replication_too_large.get(), 1);
     let mut joiner = Reassembler::default();
     let mut arrived = loop {
@@ -375,23 +372,20 @@ pub(super) fn versions(replica: &Replica) -> Vec<(Bytes, u64)> {
 }
 
 #[test]
-fn fresh_records_of_every_form_reach_peers_of_both_versions() {
-    for version in [VERSION_3, VERSION_4] {
-        let [a, b] = engines();
-        let (here, mut wire) = (a.engine(), Wire::connect(&a, &b));
-        wire.version = version;
-        for round in 0..3 {
-            here.set_plain("small", [round as u8; 10]);
-            here.set_plain("large", vec![round as u8; 20_000]);
-            increment(&here, b"counter");
-            here.add_members("set", round..round + 1);
-            here.add_members("large set", 1_000 * round..1_000 * (round + 1));
-            here.set_plain("deleted", "v");
-            assert_eq!(here.delete(b"deleted"), Ok(true));
-            assert_eq!(here.expire_at(b"small", Some(2_000_000)), Ok(true));
-            wire.carry();
-            assert_eq!(versions(&a), versions(&b), "version {version}, round {round}");
-        }
+fn fresh_records_of_every_form_reach_the_peer() {
+    let [a, b] = engines();
+    let (here, mut wire) = (a.engine(), Wire::connect(&a, &b));
+    for round in 0..3 {
+        here.set_plain("small", [round as u8; 10]);
+        here.set_plain("large", vec![round as u8; 20_000]);
+        increment(&here, b"counter");
+        here.add_members("set", round..round + 1);
+        here.add_members("large set", 1_000 * round..1_000 * (round + 1));
+        here.set_plain("deleted", "v");
+        assert_eq!(here.delete(b"deleted"), Ok(true));
+        assert_eq!(here.expire_at(b"small", Some(2_000_000)), Ok(true));
+        wire.carry();
+        assert_eq!(versions(&a), versions(&b), "round {round}");
     }
 }
 

@@ -14,7 +14,6 @@ use super::testing::Wire;
 use super::tests::versions;
 use crate::base::execution_lock::{Buffering, WriteBuffers};
 use crate::engine::testing::{engine_at, engines};
-use crate::peers::{VERSION_3, VERSION_4};
 use crate::replica::Replica;
 use crate::replica::outbox::{Change, Priority};
 
@@ -130,30 +129,28 @@ fn unit_whose_delta_lacks_its_key_is_merged_only_with_the_whole_key() {
 }
 
 #[test]
-fn attachment_arrives_with_the_last_change_of_its_unit_and_never_at_an_old_peer() {
-    for (version, bytes) in [VERSION_3, VERSION_4].into_iter().flat_map(|it| SIZES.map(|bytes| (it, bytes))) {
+fn attachment_arrives_with_the_last_change_of_its_unit() {
+    for bytes in SIZES {
         let [a, b] = engines();
         let (here, received) = (a.engine(), attachments_at(&b));
         here.add_members("set", 0..2);
         let mut wire = Wire::connect(&a, &b);
-        wire.version = version;
         let attached = |number: u8, write: &dyn Fn()| {
             a.as_unit(|| {
                 write();
                 a.attach(&[0, 1], &[number]);
             });
         };
-        let expected = |numbers: &[u8]| if version == VERSION_4 { numbers.to_vec() } else { Vec::new() };
         attached(1, &|| here.set_plain("value", vec![0; bytes]));
         assert_eq!(a.fanout.queued_for(&b.node), 1);
         wire.carry();
-        assert_eq!(*received.lock(), expected(&[1]));
+        assert_eq!(*received.lock(), [1]);
         // The peer has missed earlier writes, so it asks for the whole key instead of rejecting the frame.
         attached(2, &|| here.add_members("set", 2..3));
         wire.step();
-        assert_eq!(*received.lock(), expected(&[1]));
+        assert_eq!(*received.lock(), [1]);
         wire.carry();
-        assert_eq!(*received.lock(), expected(&[1, 2]));
+        assert_eq!(*received.lock(), [1, 2]);
         assert_eq!(versions(&a), versions(&b));
     }
 }

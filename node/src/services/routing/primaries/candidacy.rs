@@ -23,20 +23,16 @@ pub(crate) struct Candidacy {
     pub(super) is_preparing: bool,
     /// The node's side while it was disconnected from the recipient.
     side: Side,
-    /// `None` if the node speaks wire version 3.
-    #[serde(skip)]
-    pub(crate) details: Option<Details>,
-}
-
-/// The part of a candidacy that wire version 4 adds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Details {
+    /// Whether the node claims slots. The recipient then delivers its queued writes before it replies.
+    pub(crate) is_claim: bool,
+    /// Always 1. Release 0.4.0 decodes the remaining fields as an `Option`.
+    option_tag: u8,
     partition: Partition,
     /// Whether any node has needed a primary.
     is_needed: bool,
     pub(super) is_serving: bool,
     /// The slots for which the node is the first candidate, or whose last writes it is still replicating.
-    holds: SlotSet,
+    pub(super) holds: SlotSet,
     /// In the answer to a claim, whether the node may have routed writes that its log has not delivered.
     pub(crate) is_undrained: bool,
     connected: BTreeSet<NodeId>,
@@ -60,13 +56,8 @@ pub(super) struct Side {
 }
 
 impl Candidacy {
-    /// Returns the slots for which the node may have writes that the members lack.
-    pub(super) fn holds(&self) -> &SlotSet {
-        self.details.as_ref().map_or(&self.keeps, |details| &details.holds)
-    }
-
     fn lacks(&self, node: &NodeId) -> bool {
-        self.details.as_ref().is_some_and(|details| !details.connected.contains(node))
+        !self.connected.contains(node)
     }
 }
 
@@ -78,15 +69,6 @@ impl Primaries {
         let distant = self.members.keys().filter(|node| {
             *node != recipient && self.is_needed && theirs.is_some_and(|theirs| theirs.lacks(node))
         });
-        let details = Details {
-            partition: self.partition,
-            is_needed: self.is_needed,
-            is_serving: self.is_serving,
-            holds: &self.first | &self.releasing,
-            is_undrained: false,
-            connected: self.members.keys().cloned().collect(),
-            distant: distant.filter_map(|node| Some((node.clone(), self.describe(node)?))).collect(),
-        };
         Candidacy {
             sequence: self.sequence,
             capability: self.capability,
@@ -94,7 +76,15 @@ impl Primaries {
             keeps: if self.ignores(recipient) { SlotSet::all() } else { &self.leads | &self.claiming },
             is_preparing: self.is_preparing(),
             side: self.members.get(recipient).map(|member| member.own_side).unwrap_or_default(),
-            details: Some(details),
+            is_claim: false,
+            option_tag: 1,
+            partition: self.partition,
+            is_needed: self.is_needed,
+            is_serving: self.is_serving,
+            holds: &self.first | &self.releasing,
+            is_undrained: false,
+            connected: self.members.keys().cloned().collect(),
+            distant: distant.filter_map(|node| Some((node.clone(), self.describe(node)?))).collect(),
         }
     }
 
@@ -103,7 +93,7 @@ impl Primaries {
         let Some(member) = self.members.get_mut(from).filter(|member| member.connection == on) else {
             return;
         };
-        self.is_undrained |= theirs.details.as_ref().is_some_and(|details| details.is_undrained);
+        self.is_undrained |= theirs.is_undrained;
         let known = member.candidacy.as_ref();
         if known.is_some_and(|known| known.sequence > theirs.sequence) {
             return;
@@ -111,15 +101,15 @@ impl Primaries {
         let has_returned =
             known.is_none() && !theirs.offers.is_empty() && (member.own_side, &self.me) < (theirs.side, from);
         let has_new_offers = known.is_none_or(|known| known.offers != theirs.offers);
-        let is_news = has_new_offers || known.is_some_and(|known| known.holds() != theirs.holds());
-        if theirs.holds().is_empty() {
+        let is_news = has_new_offers || known.is_some_and(|known| known.holds != theirs.holds);
+        if theirs.holds.is_empty() {
             self.grant.handle_release(on.0, theirs.sequence);
         }
-        let has_new_setting = match theirs.details.as_ref().map(|details| details.partition) {
-            Some(Partition::Majority) => self.continuing.remove(from).is_some(),
-            _ => self.continuing.insert(from.clone(), on.0).is_none(),
+        let has_new_setting = match theirs.partition {
+            Partition::Majority => self.continuing.remove(from).is_some(),
+            Partition::Continue => self.continuing.insert(from.clone(), on.0).is_none(),
         };
-        let is_needed = theirs.details.as_ref().is_some_and(|details| details.is_needed);
+        let is_needed = theirs.is_needed;
         let keeps = member.candidacy.insert(theirs).keeps.clone();
         if !self.ignores(from) {
             self.note_led(&keeps);
@@ -145,8 +135,7 @@ impl Primaries {
     pub(super) fn update_distant(&mut self) -> bool {
         let mut distant = BTreeMap::new();
         for (relay, member) in &self.members {
-            let details = member.candidacy.as_ref().and_then(|theirs| theirs.details.as_ref());
-            for (node, candidate) in details.into_iter().flat_map(|details| &details.distant) {
+            for (node, candidate) in member.candidacy.iter().flat_map(|theirs| &theirs.distant) {
                 if *node != self.me && !self.members.contains_key(node) {
                     distant.entry(node.clone()).or_insert_with(|| (relay.clone(), candidate.clone()));
                 }
@@ -167,16 +156,14 @@ impl Primaries {
         self.members.get(node)?.candidacy.as_ref()
     }
 
-    /// Describes a member for those that cannot reach it. One of wire version 3 is left out, because it would not
-    /// yield to them.
+    /// Describes a member for those that cannot reach it.
     fn describe(&self, node: &NodeId) -> Option<Distant> {
-        let theirs =
-            self.candidacy_of(node).filter(|theirs| theirs.details.is_some() && !self.ignores(node))?;
+        let theirs = self.candidacy_of(node).filter(|_| !self.ignores(node))?;
         let Candidacy { capability, offers, .. } = theirs;
-        (!offers.is_empty() || !theirs.holds().is_empty()).then(|| Distant {
+        (!offers.is_empty() || !theirs.holds.is_empty()).then(|| Distant {
             capability: *capability,
             offers: offers.clone(),
-            holds: theirs.holds().clone(),
+            holds: theirs.holds.clone(),
         })
     }
 }

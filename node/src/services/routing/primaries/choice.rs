@@ -63,10 +63,10 @@ impl Primaries {
     pub(crate) fn watched(&self) -> Vec<&NodeId> {
         let way = self.primary_of_all().map(|primary| self.relay_to(primary).unwrap_or(primary));
         let is_watched = |node: &&NodeId| {
-            let theirs = self.candidacy_of(node).filter(|theirs| self.is_needed && theirs.details.is_some());
+            let theirs = self.candidacy_of(node).filter(|_| self.is_needed);
             theirs.is_some_and(|theirs| {
                 way == Some(*node)
-                    || (!theirs.offers.is_empty() || !theirs.holds().is_empty()) && self.is_missed(node)
+                    || (!theirs.offers.is_empty() || !theirs.holds.is_empty()) && self.is_missed(node)
             })
         };
         self.members.keys().filter(is_watched).collect()

@@ -76,7 +76,7 @@ impl Primaries {
         let sender = self.members.values().find(|member| member.connection.0 == from);
         let has_released = sender
             .and_then(|member| member.candidacy.as_ref())
-            .is_some_and(|theirs| theirs.sequence > heartbeat.sequence && theirs.holds().is_empty());
+            .is_some_and(|theirs| theirs.sequence > heartbeat.sequence && theirs.holds.is_empty());
         // A grant of an earlier incarnation does not matter if no other node can hold the lease.
         let is_free = self.grant.holder.is_none()
             && (heartbeat.is_renewal || self.voters.members == [self.incarnation]);

@@ -28,7 +28,7 @@ use crate::cluster::configuration::Voters;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot_set::SlotSet;
 use crate::report::status::routing::outgrown;
-pub(super) use candidacy::{Candidacy, Details};
+pub(super) use candidacy::Candidacy;
 use candidacy::{Distant, Side};
 pub(super) use choice::Choice;
 use grants::Grant;
@@ -225,7 +225,7 @@ impl Primaries {
         let (mut has_changed, members) = (!gone.is_empty(), self.members.len() as u32 + 1);
         for (node, Member { connection: (incarnation, _), candidacy, .. }) in gone {
             self.absent.insert(node, Absent { incarnation, members, writes_before: writes });
-            candidacy.iter().for_each(|theirs| self.fall_behind(theirs.holds()));
+            candidacy.iter().for_each(|theirs| self.fall_behind(&theirs.holds));
         }
         let configuration = self.owners.as_deref().map(Owners::configuration);
         self.absent.retain(|node, absent| {

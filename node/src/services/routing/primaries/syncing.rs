@@ -116,9 +116,7 @@ impl Primaries {
         if slots.is_empty() || self.catch_up.is_some() || !is_possible {
             return;
         }
-        let has_data = |node: &&NodeId| {
-            self.candidacy_of(node).and_then(|it| it.details.as_ref()).is_none_or(|it| it.is_serving)
-        };
+        let has_data = |node: &&NodeId| self.candidacy_of(node).is_none_or(|it| it.is_serving);
         let unsynced = self.members.keys().filter(has_data).cloned().collect();
         let (voters, synced) = (self.voters.clone(), BTreeSet::from([self.incarnation]));
         self.idle_since_catch_up = &self.idle_since_catch_up | &slots;

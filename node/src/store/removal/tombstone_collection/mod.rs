@@ -212,13 +212,6 @@ impl Store {
         }
     }
 
-    /// Returns whether dead records exceed `limit` or their room, or keep the store above its memory limit.
-    pub(crate) fn has_excess_dead(&self, limit: usize) -> bool {
-        let (dead, room) = (self.tombstones(), self.memory.bytes_limit() / TOMBSTONES_SHARE);
-        !self.evicts_any()
-            && (dead > limit || self.memory.dead_cost() > room || dead > 0 && self.memory.exceeded())
-    }
-
     /// Returns whether the store is above its limit only until dead records are removed. Writes may then be delayed,
     /// but not refused.
     #[inline]

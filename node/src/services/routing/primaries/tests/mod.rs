@@ -170,7 +170,7 @@ impl Net {
 
     fn announce(&mut self, from: usize, to: usize) -> SlotSet {
         let (mut candidacy, on) = (self.nodes[from].candidacy_for(&name(to)), self.connection(to, from));
-        candidacy.details.iter_mut().for_each(|details| details.is_undrained = self.is_undrained);
+        candidacy.is_undrained = self.is_undrained;
         let keeps = candidacy.keeps.clone();
         self.nodes[to].handle_candidacy(&name(from), on, candidacy);
         if self.nodes[to].ignores(&name(from)) { SlotSet::none() } else { keeps }
