@@ -1,6 +1,7 @@
 //! How many owners of a key take part in a read or a write.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// How many owners of a key have to take part before a read or a write succeeds.
 ///
@@ -86,6 +87,9 @@ pub struct Tally {
     /// The total number of owners; zero if the node does not know of a cluster yet.
     pub owners: usize,
 }
+
+/// The slots in which an operation has missed its level, each with its tally.
+pub(crate) type Shortfalls = BTreeMap<u16, Tally>;
 
 impl Tally {
     /// Returns the tally that is furthest from being reached, for an operation that must reach all of them.

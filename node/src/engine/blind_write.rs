@@ -10,12 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::{Access, Engine};
-use crate::base::consistency::{Consistency, Tally};
+use super::{Access, Engine, Intent};
+use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
-use crate::error::CacheError;
-use crate::replica::Replica;
 use crate::replica::outbox::{AckTracker, Replaced};
 
 impl Engine {
@@ -53,28 +51,30 @@ impl Engine {
     }
 
     /// Reads the blindly written keys from the other owners, and writes them again with later stamps.
-    pub(super) async fn restamp_blind_writes(&mut self, overtaken: &AckTracker) -> Result<(), CacheError> {
+    /// Returns the slots in which that has failed.
+    pub(super) async fn restamp_blind_writes(&mut self, overtaken: &AckTracker) -> Shortfalls {
         let level = overtaken.level();
-        let unconfirmed = |inner: &Replica, tally: Tally| {
-            inner.counters.unconfirmed.add(1);
-            CacheError::Unconfirmed { level, tally }
-        };
         // No owner has the writes with their later stamps yet.
-        let unwritten = Tally { answered: 0, ..self.inner.tally_write(level, overtaken) };
-        let replaced = overtaken.take_replaced();
+        let unwritten = Tally { answered: 0, ..self.inner.tally_write(level, overtaken).unwrap_or_default() };
+        let mut replaced = overtaken.take_replaced();
         self.inner.counters.overtaken.add(replaced.len() as u64);
-        let keys = replaced.keys().map(|key| &key[..]);
+        let keys = replaced.keys().map(|key| &key[..]).collect();
         // The writes need later stamps, but no evicted state.
-        let _kept = self.prepare(keys, Access::Read, level).await.map_err(|error| match error {
-            CacheError::NoQuorum { tally, .. } => unconfirmed(&self.inner, tally),
-            _ => unconfirmed(&self.inner, unwritten),
-        })?;
+        let Ok((_kept, mut shortfalls)) = self.prepare_available(keys, Intent::Read, level).await else {
+            return replaced.keys().map(|key| (slot_of(key), unwritten)).collect();
+        };
+
+        replaced.retain(|key, _| !shortfalls.contains_key(&slot_of(key)));
         for (key, Replaced { value, expires_at_ms }) in &replaced {
-            self.put(key, value, *expires_at_ms, || Bytes::clone(value))
-                .map_err(|_| unconfirmed(&self.inner, unwritten))?;
+            if self.put(key, value, *expires_at_ms, || Bytes::clone(value)).is_err() {
+                shortfalls.insert(slot_of(key), unwritten);
+            }
         }
-        let Some(tracker) = self.tracker.replace(overtaken.next()) else { return Ok(()) };
-        self.inner.await_acks(&tracker).await
+        if let Some(tracker) = self.tracker.replace(overtaken.next()).filter(|tracker| tracker.has_changes())
+        {
+            shortfalls.extend(self.inner.await_acks(&tracker).await);
+        }
+        shortfalls
     }
 }
 
@@ -84,6 +84,7 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::{engine_at, engines};
+    use crate::replica::Replica;
     use crate::services::replication::testing::carry;
     use crate::store::Delivery;
 

@@ -1,6 +1,6 @@
 //! Reads and writes at consistency levels that involve other owners.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 use smallvec::SmallVec;
 
 use super::{Access, Engine, Intent, PinGuard};
-use crate::base::consistency::Consistency;
+use crate::base::consistency::{Consistency, Shortfalls, Tally};
+use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::replica::outbox::{AckTracker, Change};
 use crate::services::reads::{Key, Keys, QuorumRead, Wanted};
@@ -23,6 +24,10 @@ pub struct Levels {
     /// than every write acknowledged before it.
     pub write: Option<Consistency>,
 }
+
+/// How often a batch is read: with all keys, without those whose owners are known to be down, and without those whose
+/// owners turn out to be silent.
+const BATCH_READS_LIMIT: usize = 3;
 
 impl From<Consistency> for Levels {
     /// Uses `level` for both reads and writes.
@@ -136,7 +141,37 @@ impl Engine {
             return Ok(self.fetch(keys, intent, Wanted::Latest).await);
         }
         self.check_serving()?;
-        let keys = Key::copy_all(&self.inner.store, &SmallVec::<[&[u8]; 16]>::from_iter(keys));
+        let keys = SmallVec::<[&[u8]; 16]>::from_iter(keys);
+        self.prepare_quorum(&keys, intent, level).await.map_err(|shortfalls| no_quorum(level, &shortfalls))
+    }
+
+    /// Like [`prepare_for`](Self::prepare_for), for the keys of independent requests above level `One`. Also
+    /// returns the slots that lack a quorum, whose keys must not be used.
+    pub(crate) async fn prepare_available(
+        &self,
+        mut keys: Vec<&[u8]>,
+        intent: Intent,
+        level: Consistency,
+    ) -> Result<(PinGuard, Shortfalls), CacheError> {
+        let mut unavailable = Shortfalls::new();
+        for _ in 0..BATCH_READS_LIMIT {
+            self.check_serving()?;
+            match self.prepare_quorum(&keys, intent, level).await {
+                Ok(pins) => return Ok((pins, unavailable)),
+                Err(shortfalls) => unavailable.extend(shortfalls),
+            }
+            keys.retain(|key| !unavailable.contains_key(&slot_of(key)));
+        }
+        Err(no_quorum(level, &unavailable))
+    }
+
+    async fn prepare_quorum(
+        &self,
+        keys: &[&[u8]],
+        intent: Intent,
+        level: Consistency,
+    ) -> Result<PinGuard, Shortfalls> {
+        let keys = Key::copy_all(&self.inner.store, keys);
         if keys.is_empty() {
             return Ok(PinGuard::none());
         }
@@ -157,11 +192,9 @@ impl Engine {
         keys: &Keys,
         level: Consistency,
         intent: Intent,
-    ) -> Result<QuorumRead, CacheError> {
-        self.services().reads.read_quorum(keys, level, intent).await.map_err(|tally| {
-            self.inner.counters.no_quorum.add(1);
-            CacheError::NoQuorum { level, tally }
-        })
+    ) -> Result<QuorumRead, Shortfalls> {
+        let read = self.services().reads.read_quorum(keys, level, intent).await;
+        read.inspect_err(|_| self.inner.counters.no_quorum.add(1))
     }
 
     /// Records that the next write follows a read, and the keys on which the owners differed in that read.
@@ -178,7 +211,7 @@ impl Engine {
         located: &Keys,
         intent: Intent,
         level: Consistency,
-    ) -> Result<PinGuard, CacheError> {
+    ) -> Result<PinGuard, Shortfalls> {
         let keys = Vec::from_iter(located.iter().map(|key| key.name.clone()));
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.store_unstored_of(&keys);
@@ -233,6 +266,12 @@ impl Engine {
     /// [`CacheError::Unconfirmed`] if too few owners acknowledge in time. The write is not rolled back and
     /// may still reach the others.
     pub async fn confirm(&mut self) -> Result<(), CacheError> {
+        self.confirm_by_slot().await.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// Like [`confirm`](Self::confirm), for the writes of independent requests. Returns the error of each slot that has
+    /// failed. The writes in all other slots are confirmed.
+    pub(crate) async fn confirm_by_slot(&mut self) -> BTreeMap<u16, CacheError> {
         if let Some(tracker) = &self.tracker {
             let unshared = tracker.take_unshared();
             if !unshared.is_empty() {
@@ -241,14 +280,28 @@ impl Engine {
         }
         let Some(tracker) = self.tracker.take().filter(|tracker| tracker.has_changes()) else {
             *self = self.at(self.levels);
-            return Ok(());
+            return BTreeMap::new();
         };
         self.tracker = Some(tracker.next());
-        self.inner.await_acks(&tracker).await?;
+        let mut shortfalls = self.inner.await_acks(&tracker).await;
         if !self.inner.is_after_acked_writes(&tracker) {
-            self.restamp_blind_writes(&tracker).await?;
+            shortfalls.extend(self.restamp_blind_writes(&tracker).await);
         }
-        if tracker.has_cascaded() { self.confirm_invalidations(tracker.level()).await } else { Ok(()) }
+        if !shortfalls.is_empty() {
+            self.inner.counters.unconfirmed.add(1);
+        }
+
+        let level = tracker.level();
+        let errors =
+            shortfalls.into_iter().map(|(slot, tally)| (slot, CacheError::Unconfirmed { level, tally }));
+        let mut errors = BTreeMap::from_iter(errors);
+        let cascaded = tracker.take_cascaded();
+        if !cascaded.is_empty()
+            && let Err(error) = self.confirm_invalidations(level).await
+        {
+            errors.extend(cascaded.into_iter().map(|slot| (slot, error.clone())));
+        }
+        errors
     }
 
     /// Lets the other owners read these large keys from this node. Sends a key whole if too few of them can.
@@ -282,4 +335,8 @@ impl Engine {
     pub fn is_unconfirmed(&self) -> bool {
         self.tracker.as_ref().is_some_and(|tracker| tracker.has_changes())
     }
+}
+
+fn no_quorum(level: Consistency, shortfalls: &Shortfalls) -> CacheError {
+    CacheError::NoQuorum { level, tally: Tally::least(shortfalls.values().copied()) }
 }

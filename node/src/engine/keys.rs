@@ -204,7 +204,7 @@ impl Engine {
 
     fn note_cascade(&self, key: &[u8], tracker: Option<&Arc<AckTracker>>) {
         if let Some(tracker) = tracker.filter(|_| self.inner.namespaces.now().cascades_key(key)) {
-            tracker.cascade();
+            tracker.cascade(slot_of(key));
         }
     }
 

@@ -5,25 +5,27 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
-use crate::base::consistency::{Consistency, Tally};
+use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::configuration::ConfigProgress;
-use crate::error::CacheError;
 use crate::replica::outbox::AckTracker;
 
 impl Replica {
-    /// Waits until as many owners hold the tracked writes as the tracker's level requires. Fails at once if
-    /// too many of them are down.
-    pub(crate) async fn await_acks(&self, tracker: &AckTracker) -> Result<(), CacheError> {
-        let (level, deadline) = (tracker.level(), Instant::now() + self.consistency_patience);
+    /// Waits until as many owners hold the tracked writes as the tracker's level requires. Returns the slots in which
+    /// too few do, which the tracker then forgets. A slot fails at once if too many of its owners are down.
+    pub(crate) async fn await_acks(&self, tracker: &AckTracker) -> Shortfalls {
+        let level = tracker.level();
+        let deadline = Instant::now() + self.consistency_patience;
+        let mut shortfalls = Shortfalls::new();
         loop {
             let changed = self.progress_changed.notified();
             tokio::pin!(changed);
             // Register before checking the tally, so that no notification is missed.
             changed.as_mut().enable();
-            let tally = self.tally_write(level, tracker);
-            if tally.is_reached() {
-                self.confirms.store(true, Relaxed);
-                return Ok(());
+            if !self.may_be_acknowledged(level, tracker) {
+                shortfalls.extend(self.abandon_slots(tracker, false));
+            }
+            if self.tally_write(level, tracker).is_none_or(|tally| tally.is_reached()) {
+                break;
             }
             let news = async {
                 tokio::select! {
@@ -32,12 +34,31 @@ impl Replica {
                     () = changed => {}
                 }
             };
-            if !self.may_be_acknowledged(level, tracker) || timeout_at(deadline, news).await.is_err() {
-                self.confirms.store(false, Relaxed);
-                self.counters.unconfirmed.add(1);
-                return Err(CacheError::Unconfirmed { level, tally: self.tally_write(level, tracker) });
+            if timeout_at(deadline, news).await.is_err() {
+                shortfalls.extend(self.abandon_slots(tracker, true));
+                break;
             }
         }
+        self.confirms.store(shortfalls.is_empty(), Relaxed);
+        shortfalls
+    }
+
+    /// Stops waiting for the slots that cannot reach the level, or if `is_overdue` for all that have not reached it.
+    fn abandon_slots(&self, tracker: &AckTracker, is_overdue: bool) -> Shortfalls {
+        let level = tracker.level();
+        let steady_ms = self.clock.steady_ms();
+        let cluster = self.cluster.lock();
+        let mut shortfalls = Shortfalls::new();
+        tracker.abandon_if(|slot, holders| {
+            let tally = cluster.tally_write(level, slot, holders, steady_ms);
+            let has_failed =
+                !tally.is_reached() && (is_overdue || !cluster.may_acknowledge(level, slot, holders));
+            if has_failed {
+                shortfalls.insert(slot, tally);
+            }
+            has_failed
+        });
+        shortfalls
     }
 
     fn may_be_acknowledged(&self, level: Consistency, tracker: &AckTracker) -> bool {
@@ -46,12 +67,13 @@ impl Replica {
             || tracker.holders(&cluster).iter().all(|(slot, by)| cluster.may_acknowledge(level, *slot, by))
     }
 
-    pub(crate) fn tally_write(&self, level: Consistency, tracker: &AckTracker) -> Tally {
+    /// Returns the tally of the awaited slot that is furthest from `level`, if any is awaited.
+    pub(crate) fn tally_write(&self, level: Consistency, tracker: &AckTracker) -> Option<Tally> {
         let (steady_ms, cluster) = (self.clock.steady_ms(), self.cluster.lock());
         let held = tracker.holders(&cluster);
         let tallies =
             held.iter().map(|(slot, holders)| cluster.tally_write(level, *slot, holders, steady_ms));
-        Tally::least(tallies)
+        (!held.is_empty()).then(|| Tally::least(tallies))
     }
 
     /// Records the configuration progress that an incarnation reported at time `clock` on its own clock.

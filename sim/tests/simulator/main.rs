@@ -12,6 +12,7 @@ mod explain;
 mod first_lock;
 mod parts;
 mod pause;
+mod pipelines;
 mod quorums;
 mod runner;
 mod scenario_files;

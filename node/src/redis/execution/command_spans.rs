@@ -12,8 +12,8 @@ pub(super) struct CommandSpans {
     until_next: u64,
     /// The span of the next command to execute.
     next: Option<OpenSpan>,
-    /// The spans of executed commands whose replies have not been sent yet.
-    executed: Vec<OpenSpan>,
+    /// The spans of executed commands whose replies have not been sent yet, each with the offset of its reply.
+    executed: Vec<(usize, OpenSpan)>,
 }
 
 impl CommandSpans {
@@ -56,13 +56,15 @@ impl CommandSpans {
             self.next
                 .iter_mut()
                 .for_each(|span| span.set_error(output[start..].strip_prefix(b"-").map(code)));
-            self.executed.extend(self.next.take());
+            self.executed.extend(self.next.take().map(|span| (start, span)));
         }
     }
 
-    /// Records that `error` has replaced the unsent replies.
-    pub(super) fn fail(&mut self, error: &str) {
-        self.executed.iter_mut().for_each(|span| span.set_error(Some(code(error.as_bytes()))));
+    /// Records that `error` has replaced the unsent reply at the offset `start`.
+    pub(super) fn fail(&mut self, start: usize, error: &str) {
+        for (_, span) in self.executed.iter_mut().filter(|(offset, _)| *offset == start) {
+            span.set_error(Some(code(error.as_bytes())));
+        }
     }
 
     #[inline]

@@ -1,10 +1,11 @@
 //! Keys that were fetched from their owners before the requests for them are executed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
 use super::transaction::TransactionState;
+use crate::cluster::slot::slot_of;
 use crate::engine::PinGuard;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
@@ -21,12 +22,19 @@ pub(crate) struct FetchedKeys {
     /// A guard that prevents eviction of the keys until the writes are confirmed, or the error from fetching
     /// them.
     pub(crate) pins: Option<Result<PinGuard, CacheError>>,
+    /// The error of each slot that `pins` leaves out, because it lacks a quorum.
+    pub(crate) unavailable: BTreeMap<u16, CacheError>,
 }
 
 impl FetchedKeys {
-    /// Returns whether fetching the keys failed.
-    pub(crate) fn failed(&self) -> bool {
-        matches!(self.pins, Some(Err(_)))
+    /// Returns the error if fetching the keys of a request failed.
+    #[inline]
+    pub(crate) fn error_of(&self, args: Args<'_>) -> Option<&CacheError> {
+        match self.pins.as_ref()? {
+            Err(error) => Some(error),
+            Ok(_) if self.unavailable.is_empty() => None,
+            Ok(_) => COMMANDS.named(args)?.key_args(args).find_map(|key| self.unavailable.get(&slot_of(key))),
+        }
     }
 
     /// Returns whether some owners did not respond.
@@ -38,10 +46,12 @@ impl FetchedKeys {
     /// report one of their keys as missing.
     #[inline]
     pub(crate) fn check(&self, args: Args<'_>, transaction: &TransactionState) -> Result<(), CacheError> {
+        if let Some(error) = self.error_of(args) {
+            return Err(error.clone());
+        }
         let pins = match &self.pins {
             Some(Ok(pins)) if pins.is_in_doubt() => pins,
-            Some(Err(error)) => return Err(error.clone()),
-            Some(Ok(_)) | None => return Ok(()),
+            _ => return Ok(()),
         };
         let check = |command: &Command, args: Args<'_>| {
             let reads = command.has(flag::READONLY);

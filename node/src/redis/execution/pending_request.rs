@@ -10,6 +10,7 @@ use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Intent, Query};
+use crate::error::CacheError;
 use crate::redis::command::{Command, Control, Keys, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
@@ -199,6 +200,17 @@ impl PendingRequest {
         self.fetches += 1;
         let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
+        if self.level > Consistency::One && self.fetched.followers > 0 {
+            let level = self.level;
+            let prepared = engine.prepare_available(keys, self.intent, level).await;
+            self.fetched.pins = Some(prepared.map(|(pins, shortfalls)| {
+                let errors =
+                    shortfalls.into_iter().map(|(slot, tally)| (slot, CacheError::NoQuorum { level, tally }));
+                self.fetched.unavailable = errors.collect();
+                pins
+            }));
+            return;
+        }
         if queries.is_empty() {
             self.fetched.pins = Some(engine.prepare_for(keys, self.intent, self.level).await);
             return;

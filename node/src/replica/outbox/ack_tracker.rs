@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use crate::base::consistency::Consistency;
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
+use crate::cluster::slot::slot_of;
 
 /// Counts peer acknowledgements for a set of changes that a caller waits on.
 #[derive(Debug, Default)]
@@ -36,8 +37,8 @@ struct State {
     replaced: BTreeMap<Bytes, Replaced>,
     /// Whether a peer already held a later write than one of the changes.
     overtaken: bool,
-    /// Whether a changed key may have dependent keys to invalidate.
-    cascaded: bool,
+    /// The slots of the changed keys that may have dependent keys to invalidate.
+    cascaded: BTreeSet<u16>,
 }
 
 /// The value and expiry with which a blind write overwrote a key.
@@ -51,6 +52,8 @@ pub(crate) struct Replaced {
 #[derive(Debug, Default)]
 struct Changes {
     made: usize,
+    /// Whether the caller has stopped waiting for these changes.
+    is_abandoned: bool,
     acknowledged: SmallVec<[Acknowledged; 2]>,
 }
 
@@ -151,14 +154,14 @@ impl AckTracker {
         std::mem::take(&mut self.state.lock().replaced)
     }
 
-    /// Records that a changed key may have dependent keys.
-    pub(crate) fn cascade(&self) {
-        self.state.lock().cascaded = true;
+    /// Records that a changed key in `slot` may have dependent keys.
+    pub(crate) fn cascade(&self, slot: u16) {
+        self.state.lock().cascaded.insert(slot);
     }
 
-    /// Returns whether a changed key may have dependent keys.
-    pub(crate) fn has_cascaded(&self) -> bool {
-        self.state.lock().cascaded
+    /// Removes and returns the slots of the changed keys that may have dependent keys.
+    pub(crate) fn take_cascaded(&self) -> BTreeSet<u16> {
+        std::mem::take(&mut self.state.lock().cascaded)
     }
 
     /// Returns whether an acknowledging peer already held a later write than one of the changes.
@@ -198,9 +201,21 @@ impl AckTracker {
     /// configuration progress at that time. Slots that would have the same tally are listed once.
     pub(crate) fn holders(&self, cluster: &ClusterConfig) -> Vec<(u16, BTreeMap<u64, ConfigProgress>)> {
         let state = self.state.lock();
-        let changes = state.changes.iter().map(|(slot, changes)| (*slot, changes));
+        let awaited = state.changes.iter().filter(|(_, changes)| !changes.is_abandoned);
+        let changes = awaited.map(|(slot, changes)| (*slot, changes));
         let distinct = cluster.distinct(changes, |one, other| one.holders().eq(other.holders()));
         distinct.into_iter().map(|(slot, changes)| (slot, changes.holders().collect())).collect()
+    }
+
+    /// Forgets the changes of each slot for which `has_failed` returns `true`, given the slot's holders.
+    pub(crate) fn abandon_if(&self, mut has_failed: impl FnMut(u16, &BTreeMap<u64, ConfigProgress>) -> bool) {
+        let State { changes, replaced, cascaded, .. } = &mut *self.state.lock();
+        for (slot, changes) in changes.iter_mut().filter(|(_, changes)| !changes.is_abandoned) {
+            changes.is_abandoned = has_failed(*slot, &changes.holders().collect());
+        }
+        let is_awaited = |slot: &u16| changes.get(slot).is_none_or(|changes| !changes.is_abandoned);
+        replaced.retain(|key, _| is_awaited(&slot_of(key)));
+        cascaded.retain(is_awaited);
     }
 
     /// Returns whether `incarnation` has acknowledged all changes.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
 use super::{Fetched, Given, Intent, Key, Keys, QuorumRead, ReadService, Wanted};
-use crate::base::consistency::{Consistency, Tally};
+use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::configuration::ClusterConfig;
 use crate::store::PREFETCH_LIMIT;
 
@@ -38,21 +38,36 @@ struct Answer {
     incarnation: u64,
     keys: Keys,
     given: Given,
+    /// The slots in which the peer's copy of a key may be incomplete.
+    incomplete: BTreeSet<u16>,
+}
+
+impl Answer {
+    /// Returns whether this answer counts in the same way for two of the `keys` of a read.
+    fn treats_alike(&self, keys: &[Key], one: &Key, other: &Key) -> bool {
+        // Slots may have become alike only after their owners were asked.
+        let was_asked_alike =
+            self.keys.len() == keys.len() || self.keys.contains(one) == self.keys.contains(other);
+        was_asked_alike && self.incomplete.contains(&one.at.slot) == self.incomplete.contains(&other.at.slot)
+    }
 }
 
 impl ReadService {
     /// Fetches and merges these keys from as many owners as `level` requires, and repairs the owners that are
     /// behind. Returns the keys on which an owner was behind.
+    ///
+    /// The error has at least one slot. A read without the keys of those slots may succeed.
     pub(crate) fn read_quorum<'a>(
         self: &'a Arc<Self>,
         keys: &'a Keys,
         level: Consistency,
         intent: Intent,
-    ) -> BoxFuture<'a, Result<QuorumRead, Tally>> {
+    ) -> BoxFuture<'a, Result<QuorumRead, Shortfalls>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.replica.consistency_patience;
             let asked = self.replica.clock.send_time();
-            let (mut best, mut pause) = (Tally::default(), RETRY_DELAY);
+            let mut best = BTreeMap::new();
+            let mut pause = RETRY_DELAY;
             loop {
                 let (tally, answers) = self.ask_owners(keys, level, deadline, pause).await;
                 if tally.is_reached() {
@@ -64,21 +79,55 @@ impl ReadService {
                     return Ok((self.repair(&answers), fetched));
                 }
                 self.repair(&answers);
-                if tally.answered >= best.answered {
-                    best = tally;
-                }
-                if !self.can_reach_level(keys, level) {
-                    return Err(best);
+                self.keep_best_tallies(keys, level, &answers, &mut best);
+                let unreachable = self.out_of_reach(&best, level);
+                if !unreachable.is_empty() {
+                    return Err(unreachable);
                 }
                 // An owner that catches up or becomes reachable may count in the next attempt.
                 let changed = self.replica.progress_changed.notified();
                 let _ = timeout_at((Instant::now() + pause).min(deadline), changed).await;
                 if Instant::now() >= deadline {
-                    return Err(best);
+                    return Err(never_reached(best, tally));
                 }
                 pause = (2 * pause).min(ASK_AGAIN_MAX);
             }
         })
+    }
+
+    /// Raises the `best` tally of each slot to that of a failed attempt. The last attempt alone would blame healthy
+    /// owners, because the deadline cuts it short.
+    fn keep_best_tallies(
+        &self,
+        keys: &Keys,
+        level: Consistency,
+        answers: &[Answer],
+        best: &mut BTreeMap<u16, Tally>,
+    ) {
+        let tallies = self.tallies(keys, level, answers);
+        let by_slot = BTreeMap::from_iter(keys.iter().map(|key| (key.at.slot, key)));
+        let cluster = self.replica.cluster.lock();
+        for (slot, key) in by_slot {
+            let alike = tallies.iter().find(|(other, _)| {
+                cluster.are_alike(slot, other.at.slot)
+                    && answers.iter().all(|answer| answer.treats_alike(keys, key, other))
+            });
+            let tally = alike
+                .map_or_else(|| self.tally_slot(&cluster, slot, key, level, answers), |(_, tally)| *tally);
+            let best = best.entry(slot).or_default();
+            if tally.answered >= best.answered {
+                *best = tally;
+            }
+        }
+    }
+
+    /// Returns the slots that have not reached `level`, and cannot because too many of their owners are down.
+    fn out_of_reach(&self, tallies: &BTreeMap<u16, Tally>, level: Consistency) -> Shortfalls {
+        let steady_ms = self.replica.clock.steady_ms();
+        let mut shortfalls = tallies.clone();
+        let cluster = self.replica.cluster.lock();
+        shortfalls.retain(|slot, tally| !tally.is_reached() && !cluster.may_answer(level, *slot, steady_ms));
+        shortfalls
     }
 
     /// Returns the keys whose copies may not be current because of an eviction, with the answers about them. An
@@ -264,14 +313,9 @@ impl ReadService {
     /// Returns one key of each set of owners, with its tally.
     fn tallies<'a>(&self, keys: &'a [Key], level: Consistency, answers: &[Answer]) -> Vec<(&'a Key, Tally)> {
         let cluster = self.replica.cluster.lock();
-        // Slots may have become alike only after their owners were asked.
-        let were_asked_alike = |one: &&Key, other: &&Key| {
-            let mut partial =
-                answers.iter().map(|answer| &answer.keys).filter(|asked| asked.len() < keys.len());
-            partial.all(|asked| asked.contains(one) == asked.contains(other))
-        };
-        let distinct =
-            cluster.distinct(keys.iter().map(|key| (key.at.slot, key)), were_asked_alike).into_iter();
+        let are_alike =
+            |one: &&Key, other: &&Key| answers.iter().all(|answer| answer.treats_alike(keys, one, other));
+        let distinct = cluster.distinct(keys.iter().map(|key| (key.at.slot, key)), are_alike).into_iter();
         distinct.map(|(slot, key)| (key, self.tally_slot(&cluster, slot, key, level, answers))).collect()
     }
 
@@ -293,7 +337,9 @@ impl ReadService {
         if everyone.is_reached() {
             return everyone;
         }
-        asked.filter(|answer| !answer.given.is_whole()).for_each(|answer| _ = by.remove(&answer.incarnation));
+        asked
+            .filter(|answer| answer.incomplete.contains(&slot))
+            .for_each(|answer| _ = by.remove(&answer.incarnation));
         cluster.tally_read(level, slot, &by, true, steady_ms)
     }
 
@@ -314,7 +360,11 @@ impl ReadService {
             given = completed.and(given);
         }
         match given {
-            Ok(given) => Some(Answer { node, incarnation, keys, given }),
+            Ok(given) => {
+                let incomplete = keys.iter().zip(&given.held).filter(|(_, held)| !held.whole);
+                let incomplete = incomplete.map(|(key, _)| key.at.slot).collect();
+                Some(Answer { node, incarnation, keys, given, incomplete })
+            }
             Err(error) => {
                 tracing::debug!(peer = %node, %error, "an owner did not answer");
                 None
@@ -351,4 +401,13 @@ impl ReadService {
         }
         differing
     }
+}
+
+/// Returns the slots that no attempt has reached. If the slots took turns to fail, all get the `last` attempt's tally.
+fn never_reached(mut best: BTreeMap<u16, Tally>, last: Tally) -> Shortfalls {
+    if best.values().all(Tally::is_reached) {
+        return best.into_keys().map(|slot| (slot, last)).collect();
+    }
+    best.retain(|_, tally| !tally.is_reached());
+    best
 }

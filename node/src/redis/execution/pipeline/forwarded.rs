@@ -177,7 +177,6 @@ impl Pipeline {
         let start = output.len();
         self.executor.relay_forwarded(step.command, args, answer, output);
         self.spans.execute(output, start);
-        self.unconfirmed.count += 1;
         true
     }
 }

@@ -17,6 +17,7 @@ mod sentinel;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod unconfirmed;
 mod waits;
 
 use std::sync::Arc;
@@ -57,14 +58,6 @@ pub(crate) enum Batch {
     Closing,
 }
 
-/// The replies to requests whose writes are not confirmed yet.
-#[derive(Debug, Clone, Copy, Default)]
-struct Unconfirmed {
-    /// The offset of the first reply in the output.
-    start: usize,
-    count: usize,
-}
-
 /// The requests of one connection.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
@@ -74,7 +67,7 @@ pub(crate) struct Pipeline {
     /// The fetched keys of the current request and its followers.
     pub(super) fetched: FetchedKeys,
     window: forwarded::Window,
-    unconfirmed: Unconfirmed,
+    unconfirmed: Vec<unconfirmed::UnconfirmedReply>,
     /// The number of requests executed and not yet [counted](Self::take_requests).
     requests: u64,
     spans: CommandSpans,
@@ -98,7 +91,7 @@ impl Pipeline {
             pending: None,
             fetched: FetchedKeys::default(),
             window: forwarded::Window::default(),
-            unconfirmed: Unconfirmed::default(),
+            unconfirmed: Vec::new(),
             requests: 0,
             routing: routed::Routing::default(),
             blocked: None,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
+use super::Pipeline;
 use super::blocking::{is_null, is_wrong_type};
-use super::{Pipeline, Unconfirmed};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::error::CacheError;
 use crate::redis::command_table::COMMANDS;
@@ -41,7 +41,8 @@ impl Pipeline {
         }
         let engine = &self.executor.session.server.engine;
         let lacks = |key: &Bytes| engine.is_state_uncertain(key);
-        let is_state_uncertain = !pending.fetched.failed() && pending.depends.iter().any(lacks);
+        let is_state_uncertain =
+            pending.fetched.error_of(args).is_none() && pending.depends.iter().any(lacks);
         let may_fetch =
             !pending.depends.is_empty() && pending.fetches < FETCHES_LIMIT && !pending.fetched.is_in_doubt();
         self.fetched = std::mem::take(&mut pending.fetched);
@@ -101,9 +102,8 @@ impl Pipeline {
         may_postpone: bool,
     ) -> bool {
         if !self.executor.session.engine.is_unconfirmed() {
-            self.unconfirmed = Unconfirmed { start: output.len(), count: 0 };
+            self.unconfirmed.clear();
         }
-        self.unconfirmed.count += 1;
         if !self.fetched.answers.is_empty() || self.executor.answer.is_some() {
             self.executor.answer = self.fetched.answers.pop_front().flatten();
         }
@@ -119,10 +119,11 @@ impl Pipeline {
             }
         };
         let fetched = || self.fetched.check(args, &self.executor.transaction).err().map(explained);
-        if let Some(error) = refused.or_else(fetched) {
+        let refused = refused.or_else(fetched);
+        let is_refused = refused.is_some();
+        if let Some(error) = refused {
             self.refuse(args, error, output);
         } else if !self.executor.execute(args, output, guard, may_postpone && !self.fetched.is_in_doubt()) {
-            self.unconfirmed.count -= 1;
             return false;
         }
         if std::mem::take(&mut self.executor.session.is_routed) {
@@ -134,6 +135,9 @@ impl Pipeline {
         }
         if self.blocked.is_some() {
             self.judge_attempt(output, start);
+        }
+        if !is_refused {
+            self.note_unconfirmed(Some(args), start..output.len());
         }
         true
     }

@@ -308,6 +308,7 @@ impl Pipeline {
                 );
                 self.spans.execute(output, start);
                 self.judge_attempt(output, start);
+                self.note_unconfirmed(None, start..output.len());
             }
             self.routing.held_since = None;
         }

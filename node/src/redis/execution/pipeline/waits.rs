@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 
 use super::{Batch, Pipeline};
 use crate::redis::execution::executor::Executor;
-use crate::redis::protocol::{CommandError, Reply};
+use crate::redis::protocol::Reply;
 use crate::redis::server_state::Client;
 
 /// The end of a [wait](Pipeline::wait).
@@ -98,24 +98,6 @@ impl Pipeline {
         }
     }
 
-    /// Waits until enough owners have acknowledged the latest writes. On failure, errors replace their
-    /// replies.
-    async fn confirm(&mut self, output: &mut BytesMut) {
-        if let Err(error) = self.executor.session.engine.confirm().await {
-            // The error replaces the deferred reply as well.
-            self.executor.session.deferred = None;
-            self.end_blocking();
-            output.truncate(self.unconfirmed.start);
-            self.executor.session.outgoing.truncate_output(self.unconfirmed.start);
-            let error = CommandError::from(error).to_string();
-            self.spans.fail(&error);
-            (0..self.unconfirmed.count).for_each(|_| self.executor.reply_error(&error, output));
-        }
-        if self.fetched.followers == 0 {
-            self.fetched.pins = None;
-        }
-    }
-
     /// Returns whether the latest request may wait without a limit, as `WAIT` does.
     fn may_block(&self) -> bool {
         self.executor.session.deferred.as_ref().is_some_and(|deferred| deferred.may_block)
@@ -125,9 +107,11 @@ impl Pipeline {
     async fn finish_deferred(&mut self, output: &mut BytesMut) {
         let Executor { session, stats, .. } = &mut self.executor;
         let Some(deferred) = session.deferred.take() else { return };
+        let start = output.len();
         let mut reply = Reply::new(output, session.protocol);
         let finished = deferred.finish(session, &mut reply).await;
         stats.error(reply.complete(|_| finished).as_deref());
+        self.note_unconfirmed(None, start..output.len());
     }
 }
 

@@ -1,0 +1,115 @@
+//! Tests that a key whose owners are down fails only its own request of a pipeline.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rumour::Tuning;
+use rumour::internals::LocalServer;
+use rumour_sim::cluster::{Cluster, Writers};
+use rumour_sim::runner::{Settings, run};
+use tokio::time::{Instant, sleep};
+
+use crate::output_of;
+
+const QUORUM: &str = "RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM";
+/// The number of requests that share a round trip.
+const REQUESTS: usize = 32;
+/// The time in which new members catch up, and in which a crashed member is found to be down.
+const CHANGE_BOUND: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Copy)]
+struct Case {
+    replicas: u16,
+    setting: &'static str,
+    /// A request with a reply of one line, in which `#` stands for a key.
+    request: &'static str,
+    has_only_own_keys: bool,
+    since_crash: Duration,
+}
+
+/// Sends a pipeline. Returns its replies, with each error shortened to its sign, and the time that it took.
+async fn send(server: &LocalServer, setting: &str, requests: &[String]) -> (Vec<String>, Duration) {
+    let mut connection = server.connect();
+    assert_eq!(connection.exchange(format!("{setting}\r\n").as_bytes()).await, "+OK\r\n");
+    let began = Instant::now();
+    let replies = connection.exchange((requests.join("\r\n") + "\r\n").as_bytes()).await;
+    let shorten = |reply: &str| if reply.starts_with('-') { "-" } else { reply }.to_owned();
+    (String::from_utf8_lossy(&replies).lines().map(shorten).collect(), began.elapsed())
+}
+
+/// Crashes two of five nodes, and compares a pipeline with single requests on the same slots. Returns how many times
+/// as long as the slowest of those the pipeline took.
+fn compare(case: Case) -> f64 {
+    let mut settings = Settings::new(1);
+    settings.ownership.replicas = NonZeroU16::new(case.replicas);
+    let (pipelined, singles) = output_of(run(settings, move |world| async move {
+        let tuning = Tuning { rebalance_after: Duration::from_secs(3_600), ..Tuning::default() };
+        let cluster = Cluster::new(world, 5, tuning, Writers::Anyone);
+        cluster.start_all().await;
+        sleep(CHANGE_BOUND).await;
+        let engine = cluster.engine(0).unwrap();
+        let server = LocalServer::new(engine.clone());
+        let tags = (0..).map(|tag| format!("{{{tag}}}"));
+        let tags = tags.filter(|tag| !case.has_only_own_keys || engine.holds(tag.as_bytes()));
+        let tags = Vec::from_iter(tags.take(REQUESTS));
+        let requests = |request: &str, name: &str| {
+            Vec::from_iter(tags.iter().map(|tag| request.replace('#', &format!("{tag}{name}"))))
+        };
+        send(&server, case.setting, &requests("MSET #a 41 #b 41", "")).await;
+
+        cluster.crash(3);
+        cluster.crash(4);
+        sleep(case.since_crash).await;
+        let pipeline = requests(case.request, "a");
+        let singles = requests(case.request, "b");
+        let singles = join_all(singles.chunks(1).map(|request| send(&server, case.setting, request)));
+        let outcome = tokio::join!(send(&server, case.setting, &pipeline), singles);
+        cluster.end().await;
+        outcome
+    }));
+
+    let expected = Vec::from_iter(singles.iter().flat_map(|(replies, _)| replies.clone()));
+    let failures = expected.iter().filter(|reply| *reply == "-").count();
+    assert!((1..REQUESTS).contains(&failures), "{case:?}: {expected:?}");
+    let (replies, took) = pipelined;
+    assert_eq!(replies, expected, "{case:?}");
+    took.div_duration_f64(singles.iter().map(|(_, took)| *took).max().unwrap())
+}
+
+fn compare_at_quorum(request: &'static str, has_only_own_keys: bool) {
+    for since_crash in [Duration::ZERO, CHANGE_BOUND] {
+        let case = Case { replicas: 3, setting: QUORUM, request, has_only_own_keys, since_crash };
+        let slowdown = compare(case);
+        assert!(slowdown < 5.0, "the requests did not share their round trips: {slowdown} for {case:?}");
+    }
+}
+
+#[test]
+fn quorum_reads_fail_one_by_one() {
+    compare_at_quorum("STRLEN #", false);
+}
+
+#[test]
+fn quorum_updates_fail_one_by_one() {
+    compare_at_quorum("INCR #", false);
+}
+
+/// An owner writes without reading first, so it notices a recent crash only when it awaits the acknowledgements.
+#[test]
+fn blind_quorum_writes_fail_one_by_one() {
+    compare_at_quorum("SET # v", true);
+}
+
+#[test]
+fn forwarded_and_routed_requests_fail_one_by_one() {
+    for setting in ["RUMOUR.ROUTE LOCAL", "RUMOUR.ROUTE ALL"] {
+        compare(Case {
+            replicas: 1,
+            setting,
+            request: "INCR #",
+            has_only_own_keys: false,
+            since_crash: CHANGE_BOUND,
+        });
+    }
+}
