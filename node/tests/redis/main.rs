@@ -17,6 +17,7 @@ mod copying;
 mod databases;
 mod differential;
 mod door;
+mod every_node;
 mod forwarding;
 mod full_key;
 mod functions;

@@ -86,6 +86,8 @@ pub(crate) struct ServerState {
     pub(crate) has_sockets: bool,
     /// The channel on which `SHUTDOWN` requests are sent to the program that runs the node.
     pub(crate) shutdown: Option<mpsc::Sender<Shutdown>>,
+    /// Each `BGSAVE` of this server holds a clone until its snapshot is taken.
+    pub(crate) background_saves: Arc<()>,
     pub(crate) local_addr: SocketAddr,
     pub(crate) started: Instant,
     pub(crate) stats: Arc<RedisStats>,
@@ -131,6 +133,7 @@ impl ServerState {
             sentinel: Sentinel::default(),
             has_sockets: false,
             shutdown: None,
+            background_saves: Arc::default(),
             local_addr,
             started: Instant::now(),
             stats,

@@ -188,7 +188,7 @@ impl Runtime {
         // Data read for an abandoned plan must not enter a cluster that is already running.
         if self.awaits_snapshot() {
             worker::occupy(|| self.replica.load_part(part, &reading.slots));
-            self.services.libraries.merge(libraries);
+            self.services.libraries.start_with(libraries);
         }
         Ok(())
     }

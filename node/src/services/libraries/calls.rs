@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rumour_crdt::Stamp;
 
-use super::{Catalog, Library, LibraryError, LibraryService};
+use super::{Catalog, Library, LibraryError, LibraryService, Policy, Refusal, State};
 
 /// What is needed to call a function.
 #[derive(Debug, Clone)]
@@ -32,6 +32,15 @@ pub(super) fn index(catalog: &Catalog) -> Callees {
     callees
 }
 
+impl State {
+    /// Returns the policy under which `libraries` are added. An [echo](super::echoes) may replace its original.
+    pub(super) fn policy_for(&self, libraries: &[Library], asked: Policy) -> Policy {
+        let is_echo =
+            |library: &Library| self.own.is_echo(&self.catalog, &library.name, Some(&library.source));
+        if asked == Policy::Append && libraries.iter().all(is_echo) { Policy::Replace } else { asked }
+    }
+}
+
 impl LibraryService {
     /// Returns the function whose name is `name` in lower case.
     pub(crate) fn callee(&self, name: &[u8]) -> Option<Callee> {
@@ -50,6 +59,13 @@ impl LibraryService {
 
     /// Deletes a library on this node. The caller must [`spread`](Self::spread) the change.
     pub(crate) fn delete(&self, name: &str) -> Result<(), LibraryError> {
-        self.change(|catalog| catalog.delete(name, |above| self.peers.replica.clock.mint(above)))
+        self.change(|State { catalog, own, .. }| {
+            if !catalog.has(name) && !own.is_echo(catalog, name, None) {
+                return Err(Refusal::NotFound);
+            }
+            catalog.delete(name, |above| self.peers.replica.clock.mint(above));
+            own.record(name, None);
+            Ok(())
+        })
     }
 }

@@ -166,18 +166,20 @@ impl Catalog {
     }
 
     #[cfg(feature = "scripts")]
-    pub(crate) fn delete(
-        &mut self,
-        name: &str,
-        mint: impl FnOnce(Option<Stamp>) -> Stamp,
-    ) -> Result<(), Refusal> {
-        if !self.has(name) {
-            return Err(Refusal::NotFound);
-        }
+    pub(crate) fn delete(&mut self, name: &str, mint: impl FnOnce(Option<Stamp>) -> Stamp) {
         let stamp = mint(self.latest());
         self.records.insert(name.to_owned(), (stamp, None));
         self.forget_old_deletes();
-        Ok(())
+    }
+
+    /// Returns the latest change of each name: the source that was loaded, or `None` for a delete.
+    pub(super) fn changes(&self) -> impl Iterator<Item = (&str, Option<&Bytes>)> {
+        self.records.iter().map(|(name, (_, library))| (name.as_str(), library.as_ref().map(|it| &it.source)))
+    }
+
+    /// Returns whether this is one of the [`changes`](Self::changes).
+    pub(super) fn is_latest(&self, name: &str, source: Option<&Bytes>) -> bool {
+        self.records.get(name).is_some_and(|(_, library)| library.as_ref().map(|it| &it.source) == source)
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
@@ -279,7 +281,7 @@ mod tests {
         let mint = |above| replica.clock.mint(above);
         left.add(vec![library("deleted", "d"), library("kept", "k")], Policy::Append, mint).unwrap();
         let mut right = left.clone();
-        left.delete("deleted", mint).unwrap();
+        left.delete("deleted", mint);
         right.add(vec![library("new", "n")], Policy::Append, mint).unwrap();
         let outdated = right.clone();
         assert!(left.merge(right.news_for(&left.summary())) && right.merge(left.news_for(&right.summary())));

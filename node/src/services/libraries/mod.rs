@@ -7,6 +7,7 @@
 #[cfg(feature = "scripts")]
 mod calls;
 mod catalog;
+mod echoes;
 mod stored;
 
 use std::sync::Arc;
@@ -55,12 +56,15 @@ pub(crate) enum LibraryError {
 #[derive(Default)]
 struct State {
     catalog: Catalog,
+    own: echoes::OwnChanges,
     #[cfg(feature = "scripts")]
     callees: calls::Callees,
 }
 
 impl State {
+    /// Updates what depends on the catalog.
     fn index(&mut self) {
+        self.own.retain_latest(&self.catalog);
         #[cfg(feature = "scripts")]
         {
             self.callees = calls::index(&self.catalog);
@@ -87,13 +91,21 @@ impl LibraryService {
 
     /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
     pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
-        self.change(|catalog| catalog.add(libraries, policy, |above| self.peers.replica.clock.mint(above)))
+        self.change(move |state| {
+            #[cfg(feature = "scripts")]
+            let policy = state.policy_for(&libraries, policy);
+            state.catalog.add(libraries.clone(), policy, |above| self.peers.replica.clock.mint(above))?;
+            for library in libraries {
+                state.own.record(&library.name, Some(&library.source));
+            }
+            Ok(())
+        })
     }
 
-    fn change(&self, change: impl FnOnce(&mut Catalog) -> Result<(), Refusal>) -> Result<(), LibraryError> {
+    fn change(&self, change: impl FnOnce(&mut State) -> Result<(), Refusal>) -> Result<(), LibraryError> {
         self.peers.replica.clock.check()?;
         let mut state = self.state.write();
-        change(&mut state.catalog)?;
+        change(&mut state)?;
         state.index();
         Ok(())
     }
@@ -140,17 +152,12 @@ impl LibraryService {
     fn accept(&self, news: Catalog) -> Result<bool, PeerError> {
         let Some(latest) = news.latest() else { return Ok(false) };
         self.peers.advance_clock_past(latest.time)?;
-        Ok(self.merge(news))
-    }
-
-    /// Merges changes from a peer or a snapshot, and returns whether any was new.
-    pub(crate) fn merge(&self, news: Catalog) -> bool {
         let mut state = self.state.write();
         let is_new = state.catalog.merge(news);
         if is_new {
             state.index();
         }
-        is_new
+        Ok(is_new)
     }
 }
 

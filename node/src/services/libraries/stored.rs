@@ -39,6 +39,16 @@ impl LibraryService {
         Ok(Some((key(), Entry::value(value.into(), None, stamp, None))))
     }
 
+    /// Merges the libraries of the snapshot from which the cluster starts. No client is still sending those changes.
+    pub(crate) fn start_with(&self, saved: Catalog) {
+        let mut state = self.state.write();
+        for (name, source) in saved.changes() {
+            state.own.record(name, source);
+        }
+        state.catalog.merge(saved);
+        state.index();
+    }
+
     /// Loads the libraries of a snapshot into a running cluster. Existing ones stay unless `overwrites` is set.
     pub(crate) async fn restore(&self, saved: &Catalog, overwrites: bool) -> Result<(), LibraryError> {
         let mut libraries = saved.loadable();

@@ -1,8 +1,11 @@
 //! `SAVE`, `BGSAVE`, `LASTSAVE` and `SHUTDOWN`.
 
+use std::sync::Arc;
+
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::Shutdown;
 use crate::redis::session::Session;
+use crate::snapshot::Activity;
 
 /// Handles `SAVE`, which blocks only the calling connection.
 pub(crate) fn save(session: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
@@ -25,10 +28,19 @@ pub(crate) fn save_in_background(
         return Err(CommandError::Syntax);
     }
     let snapshotter = session.engine.snapshotter()?;
-    if session.engine.status().snapshots.is_some_and(|snapshots| snapshots.progress.is_some()) {
+    // Cluster clients send this command to every node, so the snapshot that another node has begun is no obstacle.
+    let is_repeated = Arc::strong_count(&session.server.background_saves) > 1;
+    let progress = session.engine.status().snapshots.and_then(|snapshots| snapshots.progress);
+    if progress.is_some_and(|progress| is_repeated || progress.activity == Activity::Reading) {
         return Err(CommandError::SaveInProgress);
     }
-    drop(snapshotter.take_snapshot());
+    let saving = Arc::clone(&session.server.background_saves);
+    let snapshot = snapshotter.take_snapshot();
+    session.engine.spawn(async move {
+        // The status reports a failure.
+        let _ = snapshot.await;
+        drop(saving);
+    });
     reply.simple("Background saving started");
     Ok(())
 }
