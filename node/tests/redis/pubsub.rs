@@ -28,6 +28,22 @@ fn messages_until_end(client: &mut Client) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "needs valkey-server"]
+fn client_that_declines_replies_gets_pushes_as_in_valkey() {
+    let nodes = Nodes::start(2, |node| node);
+    let sessions = [
+        "CLIENT REPLY OFF|PING|SUBSCRIBE a b|PING|UNSUBSCRIBE b a|UNSUBSCRIBE|SUBSCRIBE|RESET",
+        "CLIENT REPLY OFF|PSUBSCRIBE p*|SSUBSCRIBE s|PUNSUBSCRIBE|SUNSUBSCRIBE|CLIENT REPLY ON",
+        "CLIENT REPLY OFF|MULTI|PING|SUBSCRIBE a|EXEC|PING",
+        "CLIENT REPLY OFF|MONITOR|PING",
+        "CLIENT REPLY SKIP|SUBSCRIBE a b|PING",
+        "CLIENT REPLY SKIP|PING|SUBSCRIBE a|PING",
+        "CLIENT REPLY SKIP|PUBLISH a m|UNSUBSCRIBE|SUBSCRIBE a|PING",
+    ];
+    assert_same_bytes(&nodes[1], &Server::like_redis("valkey-server", &[]), &sessions);
+}
+
+#[test]
 #[ignore = "needs redis-server"]
 fn subscriptions_are_confirmed_as_in_redis() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
@@ -37,7 +53,12 @@ fn subscriptions_are_confirmed_as_in_redis() {
         "SSUBSCRIBE s|PUBSUB NUMPAT|SUNSUBSCRIBE s t|GET k|SELECT 2|SSUBSCRIBE s|RESET|SPUBLISH s m",
         "MULTI|SUBSCRIBE a|PUBLISH b m|EXEC|UNSUBSCRIBE|PUBSUB|PUBSUB BOGUS|PUBSUB NUMSUB|PUBSUB CHANNELS a b",
     ];
-    for (session, greeting) in sessions.into_iter().flat_map(|it| [(it, "HELLO 2"), (it, "HELLO 3")]) {
+    assert_same_bytes(&door, &redis, &sessions);
+}
+
+/// Sends each session, whose requests are separated by `|`, to both servers in both protocols.
+fn assert_same_bytes(door: &Door, redis: &Server, sessions: &[&str]) {
+    for (session, greeting) in sessions.iter().flat_map(|it| [(it, "HELLO 2"), (it, "HELLO 3")]) {
         let requests = format!("{greeting}\r\nECHO start\r\n{}\r\nQUIT\r\n", session.replace('|', "\r\n"));
         let [ours, theirs] = [door.addr, redis.addr].map(|addr| {
             let replies = exchange(addr, requests.as_bytes()).escape_ascii().to_string();

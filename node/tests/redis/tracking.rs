@@ -11,7 +11,7 @@ use rumour::cache::Change;
 use rumour::placement::Replicas;
 
 use crate::support::cluster::Nodes;
-use crate::support::{Client, Door, PATIENCE, Reply, eventually, line, printed_by};
+use crate::support::{Client, Door, PATIENCE, Reply, Server, bulk, eventually, line, printed_by};
 
 /// Returns a RESP3 client that has enabled tracking with `options`.
 pub(crate) fn listening(door: &Door, options: &str) -> Client {
@@ -173,9 +173,33 @@ fn tracking_options_select_the_reported_keys() {
     eventually("the other one is gone", || door.client().say("CLIENT LIST").text().lines().count() < 6);
     assert!(format!("{:?}", reader.say("CLIENT TRACKINGINFO")).contains("broken_redirect"));
     reader.say("HELLO 3");
+    reader.say("GET user:3");
+    writer.say("SET user:3 newer");
     let broken = reader.reply();
     assert_eq!((broken.items()[0].text(), broken.items()[1].number()), ("tracking-redir-broken", Some(id)));
     assert_eq!(reader.say("PING"), line("+PONG"), "once");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn redirection_breaks_with_the_reply_to_quit_as_in_valkey() {
+    let door = Door::open();
+    let valkey = Server::like_redis("valkey-server", &[]);
+    for addr in [valkey.addr, door.addr] {
+        let [mut target, mut reader, mut writer] = [addr; 3].map(Client::connect);
+        let id = target.say("CLIENT ID").number().unwrap();
+        let redirect = format!("CLIENT TRACKING ON REDIRECT {id}");
+        reader.say_all(&["HELLO 3", &redirect, "MGET a b"]);
+        // The target's socket stays open.
+        assert_eq!(target.say("QUIT"), line("+OK"));
+        assert_eq!(reader.say("PING"), line("+PONG"));
+        writer.say("MSET a 1 b 2");
+        let broken = Reply::Many('>', vec![bulk("tracking-redir-broken"), line(&format!(":{id}"))]);
+        assert_eq!(reader.reply(), broken);
+        assert_eq!(reader.reply(), broken);
+        assert_eq!(reader.say("PING"), line("+PONG"));
+        assert!(writer.say(&redirect).line().starts_with("-ERR"));
+    }
 }
 
 #[test]

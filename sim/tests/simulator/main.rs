@@ -10,6 +10,7 @@ mod determinism;
 mod evicted;
 mod explain;
 mod first_lock;
+mod notifications;
 mod parts;
 mod pause;
 mod pipelines;

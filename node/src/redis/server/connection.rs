@@ -110,6 +110,7 @@ async fn open_and_serve(admitted: &Admitted, stream: TcpStream, tls: Option<Door
         output: BytesMut::new(),
         unsent: Unsent::default(),
         read_bytes: READ_BYTES_SMALL,
+        has_quit: false,
     };
     connection.converse().await
 }
@@ -124,6 +125,8 @@ struct Connection<'a> {
     output: BytesMut,
     unsent: Unsent,
     read_bytes: usize,
+    /// Whether one of the client's own requests has ended the connection.
+    has_quit: bool,
 }
 
 impl Connection<'_> {
@@ -219,8 +222,10 @@ impl Connection<'_> {
                 self.pipeline.drop_unwanted_replies(&mut self.output);
                 self.pipeline.write_pushes(&mut self.output);
                 if batch == Batch::Closing {
-                    // The connection outlives its last reply, and publishers must not count it meanwhile.
+                    // The connection outlives its last reply, and must get no messages or invalidations meanwhile.
                     self.pipeline.unsubscribe();
+                    self.has_quit = !self.admitted.client.closed.is_cancelled();
+                    self.admitted.client.closed.cancel();
                 }
                 self.pipeline.flush_stats(self.output.len());
                 self.send(false)?;
@@ -258,11 +263,11 @@ impl Connection<'_> {
         self.unsent.flush(&self.stream).await?;
         // Do not linger when the server closes the connection: the client needs nothing more, and may be slow
         // to notice.
-        if self.admitted.client.closed.is_cancelled() {
-            Ok(())
-        } else {
-            Box::pin(linger(&mut self.stream)).await
+        if self.admitted.client.closed.is_cancelled() && !self.has_quit {
+            return Ok(());
         }
+        self.admitted.server.clients.remove(self.admitted.client.id);
+        Box::pin(linger(&mut self.stream)).await
     }
 }
 

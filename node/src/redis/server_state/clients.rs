@@ -18,6 +18,9 @@ use crate::redis::acl::{DEFAULT_USER, User};
 use crate::redis::protocol::Protocol;
 use crate::services::pubsub::BacklogGauge;
 
+/// The number of lost invalidations that are reported at once. One report already makes a client drop its whole cache.
+const LOST_INVALIDATIONS_LIMIT: usize = 1024;
+
 /// The open connections by their identifiers.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
@@ -50,6 +53,7 @@ impl Clients {
             local,
             since: now,
             inbox: Arc::default(),
+            lost_invalidations: AtomicUsize::new(0),
             closed: CancellationToken::new(),
             task: OnceLock::new(),
             unsent_bytes: AtomicUsize::new(0),
@@ -80,8 +84,14 @@ impl Clients {
     }
 
     pub(crate) fn remove(&self, id: u64) {
-        let removed = self.open.lock().remove(&id);
-        removed.iter().for_each(|client| client.closed.cancel());
+        let Some(removed) = self.open.lock().remove(&id) else { return };
+        removed.closed.cancel();
+        // Redirected invalidations may have arrived just before the server noticed that the client had left.
+        if removed.inbox.take().is_some() {
+            for client in self.list().iter().filter(|client| client.redirect_id() == Some(id)) {
+                client.note_lost_invalidation();
+            }
+        }
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
@@ -90,7 +100,8 @@ impl Clients {
 
     /// Returns a redirection of invalidations to the client with this identifier.
     pub(crate) fn redirect_to(&self, id: u64) -> Option<Redirect> {
-        self.open.lock().get(&id).map(|client| Redirect { id, client: Arc::downgrade(client) })
+        let client = self.get(id).filter(|client| !client.closed.is_cancelled())?;
+        Some(Redirect { id, client: Arc::downgrade(&client) })
     }
 
     /// Returns all clients, oldest first.
@@ -108,6 +119,8 @@ pub(crate) struct Client {
     pub(crate) since: Instant,
     /// The invalidations waiting to be sent to the client.
     pub(crate) inbox: Arc<Inbox>,
+    /// The number of unreported invalidations that found the client's redirection broken.
+    lost_invalidations: AtomicUsize,
     /// Cancelled to close the connection once its received requests are answered.
     pub(crate) closed: CancellationToken,
     pub(crate) task: OnceLock<AbortHandle>,
@@ -212,6 +225,20 @@ impl Details {
 impl Client {
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Details) -> R) -> R {
         change(&mut self.details.lock())
+    }
+
+    fn redirect_id(&self) -> Option<u64> {
+        Some(self.details.lock().tracking.as_ref()?.redirect.as_ref()?.id)
+    }
+
+    pub(crate) fn note_lost_invalidation(&self) {
+        self.lost_invalidations.fetch_add(1, Ordering::SeqCst);
+        self.inbox.arrive();
+    }
+
+    /// Returns the number of invalidations that were lost since the last call.
+    pub(crate) fn take_lost_invalidations(&self) -> usize {
+        self.lost_invalidations.swap(0, Ordering::SeqCst).min(LOST_INVALIDATIONS_LIMIT)
     }
 
     /// Closes the connection immediately, dropping unanswered requests and unsent replies.

@@ -1,38 +1,30 @@
 //! Delivers the invalidations of one tracking client to the connection that receives them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::caching::tracked_keys::{Inbox, Notices, Reason, Recipient};
-use crate::redis::server_state::Redirect;
+use crate::redis::server_state::{Client, Redirect};
 
 /// The recipient of a tracking client's listener.
 #[derive(Debug)]
 pub(super) struct Invalidations {
-    own: Arc<Inbox>,
+    own: Arc<Client>,
     pub(super) redirect: Option<Redirect>,
-    /// Whether an invalidation found the redirection broken, and the client has not been notified of that.
-    has_lost: AtomicBool,
     /// The invalidations that wait for a [`Hold`] to end.
     held: Mutex<Option<Inbox>>,
 }
 
 impl Invalidations {
-    pub(super) fn new(own: Arc<Inbox>, redirect: Option<Redirect>) -> Self {
-        Self { own, redirect, has_lost: AtomicBool::new(false), held: Mutex::default() }
+    pub(super) fn new(own: Arc<Client>, redirect: Option<Redirect>) -> Self {
+        Self { own, redirect, held: Mutex::default() }
     }
 
     /// Makes the client drop a key, whether or not it has changed.
     pub(super) fn invalidate(&self, key: &[u8]) {
         self.push(Bytes::copy_from_slice(key), Reason::default());
-    }
-
-    /// Returns whether an invalidation was lost since the last call.
-    pub(super) fn take_lost(&self) -> bool {
-        self.has_lost.swap(false, SeqCst)
     }
 
     /// Delays all invalidations until the returned guard is dropped.
@@ -46,12 +38,9 @@ impl Invalidations {
             return push(held);
         }
         match self.redirect.as_ref().map(Redirect::target) {
-            None => push(&self.own),
+            None => push(&self.own.inbox),
             Some(Some(target)) => push(&target.inbox),
-            Some(None) => {
-                self.has_lost.store(true, SeqCst);
-                self.own.arrive();
-            }
+            Some(None) => self.own.note_lost_invalidation(),
         }
     }
 }

@@ -15,7 +15,7 @@ pub(super) const PUSHED_BYTES_LIMIT: usize = 256 * 1024;
 /// What the reply to a command has to do with one of its messages.
 #[derive(Debug, Clone)]
 enum Dependence {
-    /// The reply does not wait for a notification.
+    /// The message is a notification. The reply waits for it at a primary, so that no later subscriber receives it.
     None,
     /// The reply waits until the message is delivered.
     Waits,
@@ -97,7 +97,7 @@ impl Session {
         for (message, dependence) in buffered.drain(..) {
             match (pubsub.submit(message), dependence) {
                 (Receipt::Delivered(_), _) => {}
-                (_, Dependence::None) if !pubsub.is_congested() => {}
+                (_, Dependence::None) if !self.is_routed && !pubsub.is_congested() => {}
                 awaited => submitted.push(awaited),
             }
         }

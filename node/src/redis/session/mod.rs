@@ -15,7 +15,7 @@ mod tracking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use forwarded_writes::ForwardedWrites;
 use long_change::{FIRST_STEP_ELEMENTS, finish_long_change};
 use messages::Outgoing;
@@ -61,6 +61,8 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     pub(crate) protocol: Protocol,
     pub(crate) reply_mode: ReplyMode,
+    /// The pushes that commands of the current batch have written while replies are off.
+    kept_pushes: BytesMut,
     pub(crate) authenticated: bool,
     /// The client's user. Only meaningful if `authenticated` is set.
     pub(crate) user: Arc<User>,
@@ -128,6 +130,7 @@ impl Session {
             client,
             protocol: Protocol::default(),
             reply_mode: ReplyMode::default(),
+            kept_pushes: BytesMut::new(),
             closing: false,
             in_transaction: false,
             in_script: false,

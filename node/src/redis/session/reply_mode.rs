@@ -4,7 +4,7 @@
 use bytes::{Buf, BytesMut};
 
 use super::Session;
-use crate::redis::protocol::try_split_reply;
+use crate::redis::protocol::{Reply, try_split_reply};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ReplyMode {
@@ -29,12 +29,34 @@ impl Session {
         });
     }
 
-    /// Removes the unwanted replies from `output`, which must hold no pushed messages.
+    /// Answers a command with the pushes of `write`, which the client receives even if it has declined replies.
+    pub(crate) fn answer_with_pushes(
+        &mut self,
+        reply: &mut Reply<'_>,
+        write: impl FnOnce(&mut Self, &mut Reply<'_>),
+    ) {
+        if self.reply_mode == ReplyMode::Off {
+            let mut pushes = std::mem::take(&mut self.kept_pushes);
+            write(self, &mut Reply::new(&mut pushes, reply.protocol()));
+            self.kept_pushes = pushes;
+            return;
+        }
+        // `SKIP` applies to the first command of a batch, and this one has no reply to skip.
+        if reply.position() == 0 && self.outgoing.first_missing_reply().is_none() {
+            self.reply_mode = ReplyMode::On;
+        }
+        write(self, reply);
+    }
+
+    /// Removes the unwanted replies from `output`, which must hold only the answers to commands.
     #[inline]
     pub(crate) fn drop_unwanted_replies(&mut self, output: &mut BytesMut) {
         match self.reply_mode {
             ReplyMode::On => {}
-            ReplyMode::Off => output.clear(),
+            ReplyMode::Off => {
+                output.clear();
+                output.extend_from_slice(&std::mem::take(&mut self.kept_pushes));
+            }
             ReplyMode::SkipNext => {
                 if let Some(skipped) = try_split_reply(&mut &output[..]).map(<[u8]>::len) {
                     output.advance(skipped);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Session;
 use super::invalidations::Invalidations;
 use super::messages::PUSHED_BYTES_LIMIT;
+use super::{ReplyMode, Session};
 use crate::base::database::name_of;
 use crate::caching::tracked_keys::{Changed, ListenerGuard};
 use crate::engine::ShownVersion;
@@ -41,8 +41,6 @@ pub(crate) struct Tracking {
     pub(super) invalidations: Arc<Invalidations>,
     /// With `NOLOOP`, the versions at which the client has read foreign keys through their primaries.
     pub(super) foreign_reads: BTreeMap<Bytes, ShownVersion>,
-    /// Whether the client was notified that its redirect target has disconnected.
-    is_told_alone: bool,
     /// The number of change notices received from peers when keys were last fetched for this client.
     fetched_after: Option<u64>,
 }
@@ -56,7 +54,7 @@ impl Session {
         prefixes: Vec<Bytes>,
         skips_own: bool,
     ) {
-        let invalidations = Arc::new(Invalidations::new(Arc::clone(&self.client.inbox), redirect));
+        let invalidations = Arc::new(Invalidations::new(Arc::clone(&self.client), redirect));
         // As in Redis, tracking covers all databases, whichever one is selected.
         let listening = match self.tracking.take() {
             Some(Tracking { listening, .. }) => {
@@ -65,17 +63,17 @@ impl Session {
             }
             None => self.engine.listen(Arc::clone(&invalidations), skips_own, None, prefixes.clone()),
         };
+        // Earlier losses concern another redirection.
+        self.client.take_lost_invalidations();
         self.engine.write_as(Some(&listening));
-        let (caching, is_told_alone) = (false, false);
         let tracking = Tracking {
             mode,
             prefixes,
             skips_own,
-            caching,
+            caching: false,
             listening,
             invalidations,
             foreign_reads: BTreeMap::new(),
-            is_told_alone,
             fetched_after: None,
         };
         self.tracking = Some(tracking);
@@ -131,15 +129,15 @@ impl Session {
         self.tracking.iter().for_each(|tracking| tracking.invalidations.invalidate(key));
     }
 
-    /// Notifies the client that its redirect target has disconnected: at the first opportunity, and after each
-    /// invalidation that is lost. This needs RESP3 push messages.
-    fn write_broken_redirection(&mut self, reply: &mut Reply<'_>) {
-        if self.protocol == Protocol::Resp3
-            && let Some(tracking) = &mut self.tracking
-            && let Some(id) = tracking.redirect().filter(|it| it.is_broken()).map(|redirect| redirect.id)
-            && (tracking.invalidations.take_lost() || !tracking.is_told_alone)
-        {
-            tracking.is_told_alone = true;
+    /// Notifies the client of each invalidation that was lost because its redirect target has disconnected. This needs
+    /// RESP3 push messages.
+    fn write_broken_redirection(&self, reply: &mut Reply<'_>) {
+        let Some(&Redirect { id, .. }) = self.tracking.as_ref().and_then(Tracking::redirect) else { return };
+        let lost = self.client.take_lost_invalidations();
+        if self.protocol == Protocol::Resp2 {
+            return;
+        }
+        for _ in 0..lost {
             reply.push(2);
             reply.bulk("tracking-redir-broken");
             reply.integer(i64::try_from(id).unwrap_or(i64::MAX));
@@ -153,7 +151,10 @@ impl Session {
         let changed = self.client.inbox.take();
         self.write_broken_redirection(reply);
         if self.is_monitor {
-            reply.written(self.server.monitors.take(self.client.id).as_bytes());
+            let lines = self.server.monitors.take(self.client.id);
+            if self.reply_mode != ReplyMode::Off {
+                reply.written(lines.as_bytes());
+            }
         }
         if self.subscribed {
             // The user may have lost a channel since the latest request.

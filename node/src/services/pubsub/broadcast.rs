@@ -84,11 +84,29 @@ impl PubSubService {
         match receipt {
             Receipt::Delivered(receivers) => *receivers,
             Receipt::Queued { number, published } => {
-                let mut complete = self.complete.subscribe();
-                self.peers.stop.run_until_cancelled(complete.wait_for(|next| next > number)).await;
+                self.await_complete(number + 1).await;
                 published.receivers.load(Relaxed)
             }
         }
+    }
+
+    /// Like [`settle`](Self::settle), for all messages that this node has submitted so far.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn settle_all(&self) {
+        if let Some(end) = self.end_of_incomplete() {
+            self.await_complete(end).await;
+        }
+    }
+
+    /// Returns the number after the latest message, unless all messages are complete.
+    fn end_of_incomplete(&self) -> Option<u64> {
+        let log = self.log.lock();
+        (!log.is_idle()).then(|| log.end())
+    }
+
+    async fn await_complete(&self, end: u64) {
+        let mut complete = self.complete.subscribe();
+        self.peers.stop.run_until_cancelled(complete.wait_for(|next| *next >= end)).await;
     }
 
     /// Disconnects the subscribers of all nodes, because a failed primary may not have sent a message.
@@ -121,7 +139,7 @@ impl PubSubService {
                 self.check_relay(&mut relayed_since);
                 next_review = Instant::now() + REVIEW_INTERVAL;
             }
-            let end = Some(self.log.lock()).filter(|log| !log.is_idle()).map(|log| log.end());
+            let end = self.end_of_incomplete();
             let pause = if self.kept.lock().is_empty() { TICK } else { REVIEW_INTERVAL };
             match end {
                 Some(end) => self.broadcast_until(end).await,
