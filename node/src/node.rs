@@ -127,7 +127,7 @@ impl Node {
         self.runtime.engine()
     }
 
-    /// Sets how far this node's subscribers and monitors may fall behind, including the present ones.
+    /// Sets how far this node's subscribers and Redis clients may fall behind, including the present ones.
     #[cfg(feature = "redis")]
     pub fn limit_subscribers(&self, limit: crate::redis::OutputBufferLimit) {
         limit.apply_to(&self.engine());

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use rumour::NamespaceSettings;
 use rumour::redis::LogFilter;
-use rumour::settings::ports::script_limits;
+use rumour::settings::ports::{buffer_limits, script_limits};
 use rumour::settings::watched_files::{CHECK_INTERVAL, WatchedFiles};
 use rumour::settings::written::{Merged, Written};
 use tokio::time::{MissedTickBehavior, interval};
@@ -15,12 +15,14 @@ use super::server::Server;
 use super::signals::Hangups;
 
 /// The settings that can change without a restart, besides namespaces.
-const CHANGEABLE: [&str; 9] = [
+const CHANGEABLE: [&str; 11] = [
     "log",
     "redis_max_clients",
     "redis_max_clients_per_address",
     "redis_rate",
     "redis_rate_per_address",
+    "maxmemory_clients",
+    "client_query_buffer_limit",
     "client_output_buffer_limit",
     "lua_time_limit",
     "lua_step_limit",
@@ -62,6 +64,7 @@ impl Reloader<'_> {
         let mut problems = Vec::from_iter(logged.err().map(|why| format!("log: {why}")));
         if let Some(limits) = &self.server.redis_limits {
             limits.set(files::client_limits(args));
+            limits.set_for_buffers(buffer_limits(args));
             limits.set_for_scripts(script_limits(args));
             self.server.node.limit_subscribers(args.client_output_buffer_limit.unwrap_or_default());
         }

@@ -32,5 +32,6 @@ pub use config::{
     ScriptLimits,
 };
 pub(crate) use execution::QueryExecutor;
+pub use protocol::BufferLimits;
 pub use server::{LimitsHandle, LocalConnection, LocalServer, RedisDoor, RedisError, serve};
 pub use server_state::{RedisStats, Shutdown};

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
+use super::pubsub::BacklogLimits;
 use crate::peers::{Peers, Rpc, Serve, VERSION_4};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,11 +71,13 @@ pub(crate) trait ClientPort: Send + Sync {
 pub(crate) struct ClientService {
     peers: Arc<Peers>,
     ports: Mutex<Vec<Weak<dyn ClientPort>>>,
+    /// The limits on the unread replies of a client that is neither a subscriber nor a monitor.
+    pub(crate) reply_limits: Mutex<BacklogLimits>,
 }
 
 impl ClientService {
     pub(super) fn new(peers: &Arc<Peers>) -> Self {
-        Self { peers: peers.clone(), ports: Mutex::default() }
+        Self { peers: peers.clone(), ports: Mutex::default(), reply_limits: Mutex::new(BacklogLimits::NONE) }
     }
 
     pub(crate) fn add_port(&self, port: Weak<dyn ClientPort>) {

@@ -92,7 +92,15 @@ pub struct RunArgs {
     /// Requests per second above which one client address is throttled [default: no limit]
     #[arg(long, env = "RUMOUR_REDIS_RATE_PER_ADDRESS", value_name = "N")]
     pub redis_rate_per_address: Option<NonZeroU32>,
-    /// How far a subscriber may fall behind, as in Redis: the word pubsub, a hard limit, a soft limit and its
+    /// Memory for the requests, transactions and unread replies of all Redis clients, besides --max-memory; at least
+    /// 1mib, and 0 is no limit [default: 512mib]
+    #[arg(long, env = "RUMOUR_MAXMEMORY_CLIENTS", value_name = "SIZE", value_parser = size)]
+    pub maxmemory_clients: Option<ByteSize>,
+    /// Size of one Redis client's transaction, or of the requests that wait until it reads its replies; at least 1mib,
+    /// and 0 is no limit [default: 256mib]
+    #[arg(long, env = "RUMOUR_CLIENT_QUERY_BUFFER_LIMIT", value_name = "SIZE", value_parser = size)]
+    pub client_query_buffer_limit: Option<ByteSize>,
+    /// How far a client may fall behind, as in Redis: the class normal or pubsub, a hard limit, a soft limit and its
     /// seconds [default: pubsub 32mb 8mb 60]
     #[arg(long, env = "RUMOUR_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "LIMITS")]
     pub client_output_buffer_limit: Option<OutputBufferLimit>,

@@ -27,8 +27,18 @@ impl BoundPorts {
     ) -> Result<Self, SettingsError> {
         let (mut redis, mut admin, mut metrics) = (None, None, None);
         if let Some(setup) = doors.redis {
-            let RedisSetup { config, keys, clients, sentinel, users, tls, limits, subscribers, scripts } =
-                setup;
+            let RedisSetup {
+                config,
+                keys,
+                clients,
+                sentinel,
+                users,
+                tls,
+                limits,
+                subscribers,
+                scripts,
+                buffers,
+            } = setup;
             let mut door = empower(RedisDoor::bind(config).await.map_err(SettingsError::failed)?);
             if let Some((addr, master)) = sentinel {
                 door = door.bind_sentinel(addr, master).await.map_err(SettingsError::failed)?;
@@ -37,6 +47,7 @@ impl BoundPorts {
                 door = door.covering_all_clients();
             }
             door.limits().set(limits);
+            door.limits().set_for_buffers(buffers);
             let door = door.limiting_subscribers(subscribers).limiting_scripts(scripts);
             let door = tls
                 .into_iter()

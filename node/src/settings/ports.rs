@@ -6,12 +6,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytesize::ByteSize;
+
 use super::args::{RedisKeys, RunArgs};
 use super::watched_files::WatchedFiles;
 use super::{SettingsError, text_file};
 use crate::admin::AdminTokens;
 use crate::door::{ClientLimits, DoorTls, TlsPem};
-use crate::redis::{MasterName, OutputBufferLimit, Password, RedisConfig, ScriptLimits, Users, UsersFile};
+use crate::redis::{
+    BufferLimits, MasterName, OutputBufferLimit, Password, RedisConfig, ScriptLimits, Users, UsersFile,
+};
 
 #[derive(Default)]
 pub struct ClientPorts {
@@ -30,6 +34,7 @@ pub struct RedisSetup {
     pub limits: ClientLimits,
     pub subscribers: OutputBufferLimit,
     pub scripts: ScriptLimits,
+    pub buffers: BufferLimits,
 }
 
 pub struct AdminSetup {
@@ -53,6 +58,7 @@ impl RedisSetup {
             tls: None,
             subscribers: OutputBufferLimit::default(),
             scripts: ScriptLimits::default(),
+            buffers: BufferLimits::default(),
         }
     }
 
@@ -76,6 +82,7 @@ impl RedisSetup {
             limits: limits(args),
             subscribers: args.client_output_buffer_limit.unwrap_or_default(),
             scripts: script_limits(args),
+            buffers: buffer_limits(args),
         })
     }
 }
@@ -149,12 +156,23 @@ pub fn limits(args: &RunArgs) -> ClientLimits {
 
 pub fn script_limits(args: &RunArgs) -> ScriptLimits {
     let default = ScriptLimits::default();
-    let memory_bytes = args.lua_memory_limit.map(|size| usize::try_from(size.0).unwrap_or(usize::MAX));
     ScriptLimits {
         time: args.lua_time_limit.map_or(default.time, Duration::from_millis),
         steps: args.lua_step_limit.unwrap_or(default.steps),
-        memory_bytes: memory_bytes.unwrap_or(default.memory_bytes),
+        memory_bytes: args.lua_memory_limit.map_or(default.memory_bytes, bytes_of),
     }
+}
+
+pub fn buffer_limits(args: &RunArgs) -> BufferLimits {
+    let default = BufferLimits::default();
+    BufferLimits {
+        total_bytes: args.maxmemory_clients.map_or(default.total_bytes, bytes_of),
+        query_bytes: args.client_query_buffer_limit.map_or(default.query_bytes, bytes_of),
+    }
+}
+
+fn bytes_of(size: ByteSize) -> usize {
+    usize::try_from(size.0).unwrap_or(usize::MAX)
 }
 
 fn tls(

@@ -1,9 +1,5 @@
 //! Tests of the memory that hostile and slow clients can consume.
 
-use std::io::{ErrorKind, Write};
-use std::net::TcpStream;
-use std::time::Duration;
-
 use stats_alloc::Region;
 
 use crate::ALONE;
@@ -40,38 +36,27 @@ fn garbage_input_is_counted_and_spares_other_clients() {
     assert!(grown < 64 * MIB as u64, "grew by {grown} bytes");
 }
 
-/// Sends requests until the socket blocks for a second or `limit` is reached. Returns the number of bytes
-/// sent.
-fn fill(stream: &mut TcpStream, requests: &[u8], limit: usize) -> usize {
-    stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
-    let mut sent = 0;
-    while sent < limit {
-        match stream.write(&requests[sent % requests.len()..]) {
-            Ok(written) => sent += written,
-            Err(error) if [ErrorKind::WouldBlock, ErrorKind::TimedOut].contains(&error.kind()) => break,
-            Err(error) => panic!("{error}"),
-        }
-    }
-    sent
-}
-
 #[test]
 fn client_that_reads_no_replies_gets_backpressure() {
     let _alone = ALONE.lock();
     let (door, mut bystander) = Door::with_client();
     assert_eq!(bystander.call(&["SET", "large", &"x".repeat(MIB)]), line("+OK"));
-    let requests = encode(&["GET", "large"]).repeat(1_000);
+    let requests = encode(&["GET", "large"]).repeat(100_000);
     let before = resident_bytes(std::process::id());
     let mut greedy: Vec<Client> = (0..4).map(|_| door.client()).collect();
     for client in &mut greedy {
-        // If the server read all requests, it would owe a million replies of 1 MiB each.
-        let sent = fill(client.stream.get_mut(), &requests, 1_000_000 * requests.len() / 1_000);
-        assert!(sent < 16 * MIB, "took {sent} bytes of requests");
+        // If the server executed all requests, it would owe 100,000 replies of 1 MiB each.
+        client.send(&requests);
     }
+    eventually("the requests are read", || {
+        let list = bystander.say("CLIENT LIST");
+        let sizes = list.text().split(' ').filter_map(|field| field.strip_prefix("qbuf=")?.parse().ok());
+        sizes.filter(|bytes: &usize| *bytes > 2 * MIB).count() == greedy.len()
+    });
     assert_eq!(bystander.say("EXISTS large").number(), Some(1));
     let grown = resident_bytes(std::process::id()).saturating_sub(before);
-    // Each client may have about 12 MiB of unread replies.
-    assert!(grown < 64 * MIB as u64, "grew by {grown} bytes");
+    // Each client may have about 12 MiB of unread replies, besides its requests.
+    assert!(grown < (64 * MIB + greedy.len() * requests.len()) as u64, "grew by {grown} bytes");
     // A client that starts reading gets its replies intact.
     let client = &mut greedy[0];
     for _ in 0..100 {

@@ -10,6 +10,7 @@ mod admin;
 mod authority;
 mod bulk_tools;
 mod client;
+mod client_buffers;
 mod cluster;
 mod compression;
 mod configuration;

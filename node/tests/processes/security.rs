@@ -64,8 +64,8 @@ fn tls_clients_authenticate_and_get_redis_acl_errors() {
     let mut client = client.unwrap().get_connection().unwrap();
     // Send more data than the socket buffers hold, in both directions.
     let (long, mut pipeline) = (vec![7_u8; 3_000_000], redis_rs::pipe());
-    (0..4).for_each(|_| _ = pipeline.set("app:long", &long).ignore().get("app:long"));
-    assert!(pipeline.query::<Vec<Vec<u8>>>(&mut client).unwrap() == vec![long; 4]);
+    (0..20).for_each(|_| _ = pipeline.set("app:long", &long).ignore().get("app:long"));
+    assert!(pipeline.query::<Vec<Vec<u8>>>(&mut client).unwrap() == vec![long; 20]);
     let denied = redis_rs::cmd("GET").arg("other").exec(&mut client).unwrap_err();
     assert_eq!((denied.code(), denied.detail()), (Some("NOPERM"), Some(DENIED_KEY)));
     assert_eq!(node.refused("redis_denied"), 3);

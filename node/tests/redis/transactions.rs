@@ -120,11 +120,14 @@ fn disconnect_or_reset_discards_the_transaction() {
 #[test]
 fn oversized_transaction_is_refused_entirely() {
     let (_door, mut client) = Door::with_client();
+    assert_eq!(client.say("CONFIG SET client-query-buffer-limit 16mb"), line("+OK"));
     client.say("MULTI");
     let value = "v".repeat(6 * 1024 * 1024);
-    for (key, reply) in
-        [("a", "+QUEUED"), ("b", "+QUEUED"), ("c", "-ERR the queued commands take more than 16777216")]
-    {
+    for (key, reply) in [
+        ("a", "+QUEUED"),
+        ("b", "+QUEUED"),
+        ("c", "-ERR the client's waiting requests take more than 16777216"),
+    ] {
         let answer = client.call(&["SET", key, &value]);
         assert!(matches!(&answer, Reply::Line(line) if line.starts_with(reply)), "{answer:?}");
     }

@@ -1,4 +1,4 @@
-//! The limits of subscribers and of scripts.
+//! The limits of unread output and of scripts.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -10,17 +10,29 @@ use serde::{Deserialize, Serialize};
 use crate::engine::Engine;
 use crate::services::pubsub::BacklogLimits;
 
-/// How far a subscriber or a monitor may fall behind before it is disconnected.
+/// How far a client may fall behind before it is disconnected.
 ///
 /// It is written like `client-output-buffer-limit` in Redis. The default is `pubsub 32mb 8mb 60`: at most 32 MiB
 /// may wait, and more than 8 MiB for at most 60 seconds. A size of 0 is no limit.
+///
+/// The class `pubsub` applies to subscribers and monitors, and `normal` to other Redis clients. By default a normal client
+/// has no limit, and its requests wait while 12 MiB of replies are unread.
 ///
 /// ```
 /// let limit: rumour::redis::OutputBufferLimit = "pubsub 64mb 16mb 90".parse()?;
 /// # Ok::<_, rumour::redis::InvalidBufferLimit>(())
 /// ```
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct OutputBufferLimit(pub(crate) BacklogLimits);
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OutputBufferLimit {
+    normal: BacklogLimits,
+    pubsub: BacklogLimits,
+}
+
+impl Default for OutputBufferLimit {
+    fn default() -> Self {
+        Self { normal: BacklogLimits::NONE, pubsub: BacklogLimits::default() }
+    }
+}
 
 /// The reason why a text is not an [`OutputBufferLimit`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -35,15 +47,22 @@ pub enum InvalidBufferLimit {
     /// A size or a time cannot be parsed.
     #[error("Error in hard, soft or soft_seconds setting in buffer limit configuration.")]
     Number,
-    /// The text limits the class `normal`.
+    /// Never returned. Release 0.4.0 refused to limit the class `normal`.
     #[error("only the class pubsub can be limited: a normal client that does not read is paused instead")]
     NormalClients,
 }
 
 impl OutputBufferLimit {
-    /// Makes this the limit of a running node's subscribers and monitors, including the present ones.
+    /// Returns the limit of a running node.
+    pub(crate) fn of(engine: &Engine) -> Self {
+        let normal = *engine.clients().reply_limits.lock();
+        Self { normal, pubsub: engine.pubsub().subscribers.limits() }
+    }
+
+    /// Makes this the limit of a running node's clients, including the present ones.
     pub(crate) fn apply_to(self, engine: &Engine) {
-        engine.pubsub().subscribers.set_limits(self.0);
+        engine.pubsub().subscribers.set_limits(self.pubsub);
+        *engine.clients().reply_limits.lock() = self.normal;
     }
 
     /// Applies the groups in `text`. The class of replicas has no effect, because none connects to this port.
@@ -62,11 +81,9 @@ impl OutputBufferLimit {
             };
             let limits = parse().ok_or(InvalidBufferLimit::Number)?;
             match *class {
-                "pubsub" => self.0 = limits,
-                "normal" if limits.hard_bytes > 0 || limits.soft_bytes > 0 => {
-                    return Err(InvalidBufferLimit::NormalClients);
-                }
-                "normal" | "replica" | "slave" => {}
+                "pubsub" => self.pubsub = limits,
+                "normal" => self.normal = limits,
+                "replica" | "slave" => {}
                 _ => return Err(InvalidBufferLimit::Class),
             }
         }
@@ -84,8 +101,10 @@ impl FromStr for OutputBufferLimit {
 
 impl fmt::Display for OutputBufferLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let BacklogLimits { hard_bytes, soft_bytes, soft_time } = self.0;
-        write!(f, "normal 0 0 0 slave 0 0 0 pubsub {hard_bytes} {soft_bytes} {}", soft_time.as_secs())
+        let [normal, pubsub] = [self.normal, self.pubsub].map(|limits| {
+            format!("{} {} {}", limits.hard_bytes, limits.soft_bytes, limits.soft_time.as_secs())
+        });
+        write!(f, "normal {normal} slave 0 0 0 pubsub {pubsub}")
     }
 }
 
@@ -136,13 +155,13 @@ mod tests {
         assert_eq!(limit.to_string(), "normal 0 0 0 slave 0 0 0 pubsub 1048576 2000 3");
         assert_eq!(limit.to_string().parse::<OutputBufferLimit>(), Ok(limit));
         assert_eq!(limit.updated("normal 0 0 0"), Ok(limit));
+        assert!(limit.updated("normal 3 2 1").unwrap().to_string().starts_with("normal 3 2 1 slave"));
         for (text, error) in [
             ("pubsub 1", InvalidBufferLimit::WordCount),
             ("other 0 0 0", InvalidBufferLimit::Class),
             ("pubsub mb 0 0", InvalidBufferLimit::Number),
             ("pubsub 99999999999999gb 0 0", InvalidBufferLimit::Number),
             ("pubsub 0 0 -1", InvalidBufferLimit::Number),
-            ("normal 1 0 0", InvalidBufferLimit::NormalClients),
         ] {
             assert_eq!(text.parse::<OutputBufferLimit>(), Err(error), "{text}");
         }

@@ -17,7 +17,9 @@ use crate::engine::{Engine, Intent, PinGuard};
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
-use crate::redis::protocol::{Args, BufferShare, CommandError, CommandResult, Reply, UNCOUNTED_BYTES};
+use crate::redis::protocol::{
+    Args, BufferShare, CommandError, CommandResult, Overflow, Reply, UNCOUNTED_BYTES,
+};
 use crate::redis::server_state::{Client, RedisStats, ServerState, TransactionDetails};
 use crate::redis::session::{ReplyMode, Session};
 
@@ -41,6 +43,7 @@ pub(crate) struct Executor {
     backlog: usize,
     /// The share of the global buffer budget used by the backlog and the current replies.
     unsent: BufferShare,
+    has_logged_overflow: bool,
 }
 
 impl Executor {
@@ -55,6 +58,7 @@ impl Executor {
             is_repeating: false,
             finder: CommandFinder::default(),
             backlog: 0,
+            has_logged_overflow: false,
         }
     }
 
@@ -106,7 +110,7 @@ impl Executor {
             && !self.unsent.resize(self.backlog + output.len())
         {
             output.truncate(start);
-            RedisStats::add(&self.session.server.stats.refused_for_memory, 1);
+            self.report_refusal(Overflow::Total);
             self.reply_error(&CommandError::NoRoomForReply.to_string(), output);
         }
         true
@@ -141,7 +145,7 @@ impl Executor {
         guard: &mut ExecutionGuard<'_>,
     ) -> CommandResult {
         self.session.last_command = command.name;
-        if !command.never_queued && self.transaction.queue(command, args)? {
+        if !command.never_queued && self.queue(command, args)? {
             reply.simple("QUEUED");
             return Ok(());
         }
@@ -157,6 +161,26 @@ impl Executor {
             return self.run_on_snapshots(command, args, reply, guard);
         }
         guard.exclusive(|| self.run(command, args, reply))
+    }
+
+    /// Queues a command. Returns `false` if no transaction is open.
+    #[inline]
+    fn queue(&mut self, command: &'static Command, args: Args<'_>) -> Result<bool, CommandError> {
+        let queued = self.transaction.queue(command, args);
+        if let Err(CommandError::TransactionTooLong(overflow)) = queued {
+            self.report_refusal(overflow);
+        }
+        queued
+    }
+
+    /// Counts a request that exceeds a buffer limit. Only a connection's first is logged, because many may follow.
+    #[cold]
+    pub(super) fn report_refusal(&mut self, overflow: Overflow) {
+        let Session { server, client, .. } = &self.session;
+        RedisStats::add(&server.stats.refused_for_memory, 1);
+        if !std::mem::replace(&mut self.has_logged_overflow, true) {
+            tracing::warn!(client = client.id, peer = %client.peer, "refusing a Redis request: {overflow}");
+        }
     }
 
     /// Runs an exclusive command on large keys. The slow work uses snapshots of the keys, so that other
@@ -345,7 +369,7 @@ impl Executor {
     /// Executes a command that changes how later requests are executed.
     fn control(&mut self, control: Control, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
         match control {
-            Control::Multi => self.transaction.multi()?,
+            Control::Multi => self.transaction.multi(&self.session.server.buffer_budget)?,
             Control::Exec if strong::is_strong_transaction(&self.session, &self.transaction) => {
                 return strong::exec(&mut self.session, &mut self.transaction);
             }
@@ -414,8 +438,8 @@ impl Executor {
         Reply::new(output, self.session.protocol).error(text);
     }
 
-    /// Sets the bytes of replies that the client has not read yet. Returns whether the client may send more
-    /// requests, which requires the buffers of all clients to be within their shared limit.
+    /// Sets the bytes of replies that the client has not read yet. Returns whether more of its requests may
+    /// be executed, which requires the buffers of all clients to be within their shared limit.
     pub(crate) fn set_backlog(&mut self, bytes: usize) -> bool {
         self.backlog = bytes;
         self.session.client.unsent_bytes.store(bytes, Relaxed);

@@ -1,6 +1,7 @@
 //! Transactions: the commands that a connection has queued since `MULTI`, and the keys that it watches.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -8,11 +9,13 @@ use crate::engine::{Engine, Version};
 use crate::error::CacheError;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::database_index;
-use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, REQUEST_BYTES_LIMIT};
+use crate::redis::protocol::{
+    Args, BufferBudget, BufferShare, CommandError, CommandResult, OwnedArgs, REQUEST_BYTES_LIMIT,
+};
 use crate::redis::server_state::TransactionDetails;
 
-/// The maximum size in bytes of a transaction's commands and, separately, of its watched keys.
-const BYTES_LIMIT: usize = REQUEST_BYTES_LIMIT;
+/// The maximum size in bytes of the watched keys.
+const WATCHED_BYTES_LIMIT: usize = REQUEST_BYTES_LIMIT;
 
 /// The transaction and the watched keys of one connection.
 #[derive(Debug, Default)]
@@ -78,11 +81,17 @@ impl TransactionState {
         *self = Self::default();
     }
 
-    pub(crate) fn multi(&mut self) -> CommandResult {
+    pub(crate) fn multi(&mut self, budget: &Arc<BufferBudget>) -> CommandResult {
         if self.open.is_some() {
             return Err(CommandError::NestedMulti);
         }
-        self.open = Some(Transaction { failed: self.watched.is_incomplete, ..Transaction::default() });
+        self.open = Some(Transaction {
+            queue: Vec::new(),
+            bytes: 0,
+            share: BufferShare::of(budget),
+            failed: self.watched.is_incomplete,
+            database: None,
+        });
         Ok(())
     }
 
@@ -131,6 +140,7 @@ impl TransactionState {
 pub(crate) struct Transaction {
     queue: Vec<Queued>,
     bytes: usize,
+    share: BufferShare,
     failed: bool,
     /// The database chosen by the last queued `SELECT`.
     database: Option<u8>,
@@ -150,9 +160,9 @@ impl Transaction {
             return Ok(());
         }
         let bytes = self.bytes + args.bytes() + size_of::<Queued>();
-        if bytes > BYTES_LIMIT {
+        if let Err(overflow) = self.share.resize_for_requests(bytes) {
             self.fail();
-            return Err(CommandError::TransactionTooLong { limit: BYTES_LIMIT });
+            return Err(CommandError::TransactionTooLong(overflow));
         }
         self.bytes = bytes;
         if command.has(flag::SELECTS_DATABASE) {
@@ -196,8 +206,8 @@ impl Watched {
             return Ok(());
         }
         let bytes = self.bytes + key.len() + size_of::<(Bytes, Version)>();
-        if bytes > BYTES_LIMIT {
-            return Err(CommandError::WatchesTooMany { limit: BYTES_LIMIT });
+        if bytes > WATCHED_BYTES_LIMIT {
+            return Err(CommandError::WatchesTooMany { limit: WATCHED_BYTES_LIMIT });
         }
         self.versions.insert(Bytes::copy_from_slice(key), version()?);
         self.bytes = bytes;

@@ -1,23 +1,91 @@
-//! A limit on the total buffer memory of all connections.
+//! The limits on the buffer memory of each connection, and of all together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The maximum total size of all connections' long requests and unread replies, in bytes.
-const BYTES_LIMIT: usize = 512 * 1024 * 1024;
+/// The lowest effective limit. A lower one would refuse ordinary requests.
+const LIMIT_BYTES_MIN: usize = 1024 * 1024;
 /// The size in bytes up to which a buffer does not count against the budget.
 pub(crate) const UNCOUNTED_BYTES: usize = 64 * 1024;
 
-/// The memory used by all buffers, and its limit.
+/// The limits on the memory that a Redis port uses for its clients. Zero is no limit, and less than 1 MiB counts as 1 MiB.
+///
+/// A request that exceeds a limit is refused. A client that exceeds one while it reads no replies is disconnected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BufferLimits {
+    /// The requests, transactions and unread replies of all clients, without buffers of up to 64 KiB. Default 512 MiB.
+    pub total_bytes: usize,
+    /// One client's transaction, and separately the requests that wait until it reads its replies. Default 256 MiB.
+    pub query_bytes: usize,
+}
+
+impl Default for BufferLimits {
+    fn default() -> Self {
+        Self { total_bytes: 512 << 20, query_bytes: 256 << 20 }
+    }
+}
+
+/// The limit that a client has exceeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Overflow {
+    #[error(
+        "the client's waiting requests take more than {0} bytes; send fewer at a time, or raise client-query-buffer-limit"
+    )]
+    Query(usize),
+    #[error("the memory for client requests and replies is full; try again, or raise maxmemory-clients")]
+    Total,
+    #[error("the client's unread replies exceed client-output-buffer-limit")]
+    Output,
+    #[error("the client reads no replies, and has not authenticated")]
+    Unauthenticated,
+}
+
+impl Overflow {
+    /// Returns the code of the error reply.
+    pub(crate) fn code(self) -> &'static str {
+        if self == Self::Total { "OOM" } else { "ERR" }
+    }
+}
+
+/// The memory used by all buffers, and the [`BufferLimits`].
 #[derive(Debug)]
 pub(crate) struct BufferBudget {
     taken: AtomicUsize,
-    limit: usize,
+    total_bytes: AtomicUsize,
+    query_bytes: AtomicUsize,
 }
 
 impl Default for BufferBudget {
     fn default() -> Self {
-        Self { taken: AtomicUsize::new(0), limit: BYTES_LIMIT }
+        let BufferLimits { total_bytes, query_bytes } = BufferLimits::default();
+        Self { taken: AtomicUsize::new(0), total_bytes: total_bytes.into(), query_bytes: query_bytes.into() }
+    }
+}
+
+impl BufferBudget {
+    pub(crate) fn limits(&self) -> BufferLimits {
+        BufferLimits {
+            total_bytes: self.total_bytes.load(Relaxed),
+            query_bytes: self.query_bytes.load(Relaxed),
+        }
+    }
+
+    pub(crate) fn set_limits(&self, limits: BufferLimits) {
+        self.total_bytes.store(limits.total_bytes, Relaxed);
+        self.query_bytes.store(limits.query_bytes, Relaxed);
+    }
+
+    /// Returns the size that all buffers together may have.
+    pub(crate) fn capacity(&self) -> usize {
+        effective(&self.total_bytes)
+    }
+}
+
+fn effective(limit: &AtomicUsize) -> usize {
+    match limit.load(Relaxed) {
+        0 => usize::MAX,
+        bytes => bytes.max(LIMIT_BYTES_MIN),
     }
 }
 
@@ -40,7 +108,19 @@ impl BufferShare {
         let taken = self.budget.taken.fetch_add(bytes, Relaxed).saturating_add(bytes) - self.bytes;
         self.budget.taken.fetch_sub(self.bytes, Relaxed);
         self.bytes = bytes;
-        bytes == 0 || taken <= self.budget.limit
+        bytes == 0 || taken <= self.budget.capacity()
+    }
+
+    /// Like [`resize`](Self::resize), for requests, to which the limit of one client applies as well.
+    #[inline]
+    pub(crate) fn resize_for_requests(&mut self, bytes: usize) -> Result<(), Overflow> {
+        if bytes > LIMIT_BYTES_MIN {
+            let limit = effective(&self.budget.query_bytes);
+            if bytes > limit {
+                return Err(Overflow::Query(limit));
+            }
+        }
+        if self.resize(bytes) { Ok(()) } else { Err(Overflow::Total) }
     }
 
     /// Reserves this size for a buffer. Returns `false` if the limit does not allow the buffer to grow.
@@ -48,7 +128,7 @@ impl BufferShare {
         let bytes = if bytes <= UNCOUNTED_BYTES { 0 } else { bytes };
         if bytes > self.bytes {
             let more = bytes - self.bytes;
-            if self.budget.taken.fetch_add(more, Relaxed).saturating_add(more) > self.budget.limit {
+            if self.budget.taken.fetch_add(more, Relaxed).saturating_add(more) > self.budget.capacity() {
                 self.budget.taken.fetch_sub(more, Relaxed);
                 return false;
             }
@@ -72,11 +152,12 @@ mod tests {
 
     #[test]
     fn total_buffer_memory_is_bounded_and_released() {
-        let budget = Arc::new(BufferBudget { limit: 10 * UNCOUNTED_BYTES, ..BufferBudget::default() });
+        let budget =
+            Arc::new(BufferBudget { total_bytes: (16 * UNCOUNTED_BYTES).into(), ..BufferBudget::default() });
         let mut shares: Vec<BufferShare> = (0..20).map(|_| BufferShare::of(&budget)).collect();
         assert!(shares.iter_mut().all(|share| share.resize(UNCOUNTED_BYTES)), "small ones are free");
         let taken = shares.iter_mut().filter_map(|share| share.resize(3 * UNCOUNTED_BYTES).then_some(()));
-        assert_eq!(taken.count(), 3);
+        assert_eq!(taken.count(), 5);
         assert!(shares[0].resize(UNCOUNTED_BYTES * 2) && !shares[9].resize(3 * UNCOUNTED_BYTES));
         assert!(shares[0].resize(0) && shares[9].resize(3 * UNCOUNTED_BYTES));
         assert!(!shares[0].take(9 * UNCOUNTED_BYTES) && shares[0].take(0));

@@ -1,5 +1,6 @@
 //! Command errors, worded as in Redis 7.
 
+use super::Overflow;
 use crate::engine::StrongError;
 use crate::error::{CacheError, LockError};
 use crate::snapshot::SnapshotError;
@@ -90,8 +91,8 @@ pub(crate) enum CommandError {
     #[error("EXECABORT Transaction discarded because of: {}", without_code(.0))]
     ExecRefused(Box<CommandError>),
     /// `EXEC` will refuse the transaction.
-    #[error("ERR the queued commands take more than {limit} bytes; execute fewer at a time")]
-    TransactionTooLong { limit: usize },
+    #[error("{} {}", .0.code(), .0)]
+    TransactionTooLong(Overflow),
     #[error("ERR the watched keys take more than {limit} bytes; watch fewer at a time")]
     WatchesTooMany { limit: usize },
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]

@@ -14,7 +14,8 @@ mod split;
 #[cfg(feature = "scripts")]
 pub(crate) use args::Span;
 pub(crate) use args::{Args, OwnedArgs};
-pub(crate) use buffer_budget::{BufferBudget, BufferShare, UNCOUNTED_BYTES};
+pub use buffer_budget::BufferLimits;
+pub(crate) use buffer_budget::{BufferBudget, BufferShare, Overflow, UNCOUNTED_BYTES};
 pub(crate) use command_error::{CommandError, CommandResult};
 pub(crate) use number::{format_f64, parse_f64, parse_i64, parse_score_bound};
 pub(crate) use parser::Parser;

@@ -1,5 +1,7 @@
 //! Request size limits, and the errors for requests that violate them or the protocol, worded as in Redis.
 
+use super::Overflow;
+
 /// The maximum number of arguments in one request, including the command name.
 pub(crate) const ARGUMENTS_LIMIT: usize = 1024 * 1024;
 /// The maximum length of an argument, in bytes.
@@ -36,13 +38,13 @@ pub(crate) enum ProtocolError {
     ArgumentTooLong { bytes: usize },
     #[error("the request has over {REQUEST_BYTES_LIMIT} bytes, which is the limit: send less at a time")]
     RequestTooLong,
-    #[error("the memory for client requests and replies is full; try again")]
-    NoRoom,
+    #[error(transparent)]
+    NoRoom(Overflow),
 }
 
 impl ProtocolError {
     /// Returns whether only this request fails: the parser skips it and continues with the next.
     pub(crate) fn is_skipped(self) -> bool {
-        matches!(self, Self::ArgumentTooLong { .. } | Self::RequestTooLong | Self::NoRoom)
+        matches!(self, Self::ArgumentTooLong { .. } | Self::RequestTooLong | Self::NoRoom(_))
     }
 }

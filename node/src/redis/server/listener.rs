@@ -17,6 +17,7 @@ use crate::engine::Engine;
 use crate::redis::acl::Users;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::config::{LogFilter, MasterName, OutputBufferLimit, RedisConfig, ScriptLimits};
+use crate::redis::protocol::{BufferBudget, BufferLimits};
 use crate::redis::server_state::{RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
 
 /// An error that prevented the server from starting. No port is left open.
@@ -49,6 +50,7 @@ pub struct RedisDoor {
     log_filter: Option<Arc<dyn LogFilter>>,
     buffer_limit: Option<OutputBufferLimit>,
     script_limits: Arc<Mutex<ScriptLimits>>,
+    buffer_budget: Arc<BufferBudget>,
 }
 
 /// A handle for changing the limits of a Redis port, even while it is serving.
@@ -56,12 +58,18 @@ pub struct RedisDoor {
 pub struct LimitsHandle {
     admission: Arc<Admission>,
     scripts: Arc<Mutex<ScriptLimits>>,
+    buffers: Arc<BufferBudget>,
 }
 
 impl LimitsHandle {
     /// Replaces the connection and rate limits, including the configured `max_clients`. Open connections stay open.
     pub fn set(&self, limits: ClientLimits) {
         self.admission.set_limits(limits);
+    }
+
+    /// Replaces the limits of the clients' buffers. A buffer that exceeds them stays, but cannot grow.
+    pub fn set_for_buffers(&self, limits: BufferLimits) {
+        self.buffers.set_limits(limits);
     }
 
     /// Replaces the limits of scripts. Those that are running keep theirs.
@@ -95,6 +103,7 @@ impl RedisDoor {
             log_filter: None,
             buffer_limit: None,
             script_limits: Arc::default(),
+            buffer_budget: Arc::default(),
             config,
         })
     }
@@ -127,7 +136,7 @@ impl RedisDoor {
         Self { log_filter: Some(filter), ..self }
     }
 
-    /// Sets how far the node's subscribers and monitors may fall behind, including subscribers of the Rust API.
+    /// Sets how far the node's clients may fall behind, including subscribers of the Rust API.
     #[must_use]
     pub fn limiting_subscribers(self, limit: OutputBufferLimit) -> Self {
         Self { buffer_limit: Some(limit), ..self }
@@ -140,10 +149,14 @@ impl RedisDoor {
         self
     }
 
-    /// Returns a handle for changing the limits of connections, rates and scripts.
+    /// Returns a handle for changing the limits of connections, rates, buffers and scripts.
     #[must_use]
     pub fn limits(&self) -> LimitsHandle {
-        LimitsHandle { admission: Arc::clone(&self.admission), scripts: Arc::clone(&self.script_limits) }
+        LimitsHandle {
+            admission: Arc::clone(&self.admission),
+            scripts: Arc::clone(&self.script_limits),
+            buffers: Arc::clone(&self.buffer_budget),
+        }
     }
 
     /// Makes `SCAN`, `KEYS` and `RANDOMKEY` return only keys that this node holds, for clients that ask every
@@ -213,6 +226,7 @@ impl RedisDoor {
         server.sentinel.name = self.master_name;
         server.shutdown = self.shutdown;
         server.script_limits = self.script_limits;
+        server.buffer_budget = self.buffer_budget;
         let (server, tls) = (Arc::new(server), self.tls.as_ref());
         server.engine.clients().add_port(Arc::<ServerState>::downgrade(&server));
         let redis = self.port.serve(&server, tls, Box::pin(stop.cancelled()));

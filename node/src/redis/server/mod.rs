@@ -5,6 +5,7 @@ mod encryption;
 mod listener;
 mod local;
 mod port;
+mod unparsed;
 mod unsent;
 
 pub use listener::{LimitsHandle, RedisDoor, RedisError, serve};

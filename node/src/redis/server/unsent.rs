@@ -9,12 +9,17 @@ use bytes::{Buf, BytesMut};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-/// The time after which a client that reads no replies is disconnected.
+/// The time after which a client with unread replies is disconnected, unless it reads or sends something.
 const WRITE_LIMIT: Duration = Duration::from_secs(60);
 /// The maximum capacity that an empty buffer keeps, in bytes.
 pub(super) const BUFFER_BYTES_KEPT: usize = 256 * 1024;
 /// The size up to which small batches of replies are joined, so that each does not need its own write.
 const CHUNK_BYTES: usize = 64 * 1024;
+
+/// The error that ends a connection after the [`WRITE_LIMIT`].
+#[derive(Debug, thiserror::Error)]
+#[error("the client has read none of its replies for {} s", WRITE_LIMIT.as_secs())]
+pub(super) struct Stalled;
 
 /// The replies that the socket has not accepted yet.
 #[derive(Default)]
@@ -60,6 +65,13 @@ impl Unsent {
         Ok(())
     }
 
+    /// Gives the client more time, because it is still sending its pipeline.
+    pub(super) fn extend_deadline(&mut self) {
+        if let Some(deadline) = &mut self.deadline {
+            *deadline = Instant::now() + WRITE_LIMIT;
+        }
+    }
+
     fn keep(&mut self, replies: &mut BytesMut) {
         self.len += replies.len();
         match self.chunks.back_mut() {
@@ -73,7 +85,7 @@ impl Unsent {
     pub(super) async fn write(&mut self, stream: &TcpStream) -> io::Result<()> {
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + WRITE_LIMIT);
         while let Some(first) = self.chunks.front_mut() {
-            timeout_at(deadline, stream.writable()).await.map_err(|_| io::ErrorKind::TimedOut)??;
+            timeout_at(deadline, stream.writable()).await.map_err(|_| io::Error::other(Stalled))??;
             let written = try_write(stream, first)?;
             if written == 0 {
                 continue;

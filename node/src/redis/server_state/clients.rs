@@ -57,6 +57,7 @@ impl Clients {
             closed: CancellationToken::new(),
             task: OnceLock::new(),
             unsent_bytes: AtomicUsize::new(0),
+            unparsed_bytes: AtomicUsize::new(0),
             unblocked: Notify::new(),
             details: Mutex::new(Details {
                 name: String::new(),
@@ -126,6 +127,8 @@ pub(crate) struct Client {
     pub(crate) task: OnceLock<AbortHandle>,
     /// The size of the replies that the socket has not accepted yet.
     pub(crate) unsent_bytes: AtomicUsize,
+    /// The size of the requests that wait until the client reads those replies.
+    pub(crate) unparsed_bytes: AtomicUsize,
     unblocked: Notify,
     details: Mutex<Details>,
 }
@@ -315,6 +318,7 @@ impl Client {
         let [channels, patterns, shard_channels] = details.subscriptions;
         let redirect = tracking.map_or(-1, |_| redirect.map_or(0, |redirect| i128::from(redirect.id)));
         let InputDetails { used_bytes, free_bytes } = details.input;
+        let used_bytes = used_bytes + self.unparsed_bytes.load(Ordering::Relaxed);
         let unsent_bytes = self.unsent_bytes.load(Ordering::Relaxed);
         let events = if unsent_bytes > 0 { "rw" } else { "r" };
         let output_bytes = unsent_bytes + details.backlog.bytes();

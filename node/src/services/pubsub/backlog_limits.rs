@@ -21,6 +21,8 @@ impl Default for BacklogLimits {
 }
 
 impl BacklogLimits {
+    pub(crate) const NONE: Self = Self { hard_bytes: 0, soft_bytes: 0, soft_time: Duration::ZERO };
+
     /// Returns whether a receiver with a backlog of `bytes` must be disconnected. Call it before each message is
     /// added, with the receiver's own `above_soft_since`.
     pub(crate) fn are_exceeded(

@@ -192,9 +192,11 @@ fn settings_are_checked_printed_and_reloaded() {
     };
     reload("redis_max_client = 60", "did you mean `redis_max_clients`?");
     let more = "log = 'warn'\nzone = 'z'\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
-    let limits = "lua_time_limit = 7\nclient_output_buffer_limit = 'pubsub 3000 2000 9'\n";
+    let limits =
+        "lua_time_limit = 7\nmaxmemory_clients = '2mb'\nclient_output_buffer_limit = 'pubsub 3000 2000 9'\n";
     reload(&format!("{}{limits}{more}", settings.replace("50", "60")), "changing zone requires a restart");
     assert_eq!(get("lua-time-limit"), pair("lua-time-limit", "7"));
+    assert_eq!(get("maxmemory-clients"), pair("maxmemory-clients", "2000000"));
     let Reply::Many(buffer) = get("client-output-buffer-limit") else { panic!("the reply is an array") };
     assert_eq!(buffer[1], Reply::bulk("normal 0 0 0 slave 0 0 0 pubsub 3000 2000 9"));
     assert_eq!((get("maxclients"), get("loglevel")), (pair("maxclients", "60"), pair("loglevel", "warn")));

@@ -11,9 +11,7 @@ use crate::base::process::{self, RESERVED_FILES};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
 use crate::redis::config::{OutputBufferLimit, parse_size};
-use crate::redis::protocol::{
-    Args, BULK_BYTES_LIMIT, CommandError, CommandResult, REQUEST_BYTES_LIMIT, Reply,
-};
+use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, CommandResult, Reply};
 use crate::redis::server_state::{ENTRIES_LIMIT, TCP_KEEPALIVE};
 use crate::redis::session::Session;
 
@@ -23,12 +21,13 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
     let addr = session.server.local_addr;
     let (memory, limits) = (session.engine.memory(), session.server.admission.limits());
     let scripts = session.script_limits();
+    let buffers = session.server.buffer_budget.limits();
     let mut settings = vec![
         ("appendonly", "no".into()),
         ("bind", addr.ip().to_string()),
         ("busy-reply-threshold", scripts.time.as_millis().to_string()),
-        ("client-output-buffer-limit", buffer_limit(session).to_string()),
-        ("client-query-buffer-limit", REQUEST_BYTES_LIMIT.to_string()),
+        ("client-output-buffer-limit", OutputBufferLimit::of(&session.engine).to_string()),
+        ("client-query-buffer-limit", buffers.query_bytes.to_string()),
         ("cluster-enabled", "no".into()),
         ("databases", DATABASES.to_string()),
         ("hash-max-listpack-entries", COMPACT_ELEMENTS_LIMIT.to_string()),
@@ -39,6 +38,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
         ("maxclients", limits.connections.to_string()),
         ("maxclients-per-address", limits.connections_per_address.map_or(0, NonZeroUsize::get).to_string()),
         ("maxmemory", memory.max_bytes.to_string()),
+        ("maxmemory-clients", buffers.total_bytes.to_string()),
         ("maxmemory-policy", memory.policy.to_string()),
         ("notify-keyspace-events", session.engine.pubsub().events().to_string()),
         ("port", addr.port().to_string()),
@@ -58,10 +58,6 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
     settings
 }
 
-fn buffer_limit(session: &Session) -> OutputBufferLimit {
-    OutputBufferLimit(session.engine.pubsub().subscribers.limits())
-}
-
 /// `CONFIG SET name value ...` applies all changes or none. They affect only this node, until it stops or
 /// reloads its settings. The exception is `notify-keyspace-events`, which spreads to all nodes.
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -73,9 +69,13 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let server = &session.server;
     let (mut limits, mut slow_us, mut filter) =
         (server.admission.limits(), server.slow_us.load(Relaxed), None);
-    let (mut events, mut buffer, mut scripts) = (None, buffer_limit(session), session.script_limits());
+    let mut events = None;
+    let mut output = OutputBufferLimit::of(&session.engine);
+    let mut buffers = server.buffer_budget.limits();
+    let mut scripts = session.script_limits();
     for (at, [name, value]) in pairs.iter().enumerate() {
         let wrong = |_| failed(name, "argument couldn't be parsed into an integer");
+        let size = || parse_size(value).ok_or_else(|| failed(name, "argument must be a memory value"));
         match name.as_str() {
             "maxclients" => {
                 limits.connections = value.parse::<NonZeroUsize>().map_err(wrong)?.get();
@@ -97,16 +97,15 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             "rate-per-address" => limits.rate_per_address = NonZeroU32::new(value.parse().map_err(wrong)?),
             "slowlog-log-slower-than" => slow_us = value.parse().map_err(wrong)?,
             "client-output-buffer-limit" => {
-                buffer = buffer.updated(value).map_err(|error| failed(name, &error.to_string()))?;
+                output = output.updated(value).map_err(|error| failed(name, &error.to_string()))?;
             }
             "lua-time-limit" | "busy-reply-threshold" => {
                 scripts.time = Duration::from_millis(value.parse().map_err(wrong)?);
             }
             "lua-step-limit" => scripts.steps = value.parse().map_err(wrong)?,
-            "lua-memory-limit" => {
-                scripts.memory_bytes =
-                    parse_size(value).ok_or_else(|| failed(name, "argument must be a memory value"))?;
-            }
+            "lua-memory-limit" => scripts.memory_bytes = size()?,
+            "client-query-buffer-limit" => buffers.query_bytes = size()?,
+            "maxmemory-clients" => buffers.total_bytes = size()?,
             "notify-keyspace-events" => {
                 // The case of the letters matters.
                 let parsed = text(args.at(3 + 2 * at)).parse::<KeyspaceEvents>();
@@ -132,7 +131,8 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     server.admission.set_limits(limits);
     server.slow_us.store(slow_us, Relaxed);
     *server.script_limits.lock() = scripts;
-    buffer.apply_to(&session.engine);
+    server.buffer_budget.set_limits(buffers);
+    output.apply_to(&session.engine);
     match events.map(|events| session.engine.pubsub().set_events(events)) {
         Some(spread) => session.confirm_after(spread, reply),
         None => reply.ok(),

@@ -22,7 +22,9 @@ use crate::engine::{Engine, Intent, Outcome, PinGuard};
 use crate::error::CacheError;
 use crate::redis::command::{Command, KeyUse, category, flag};
 use crate::redis::command_table::COMMANDS;
-use crate::redis::protocol::{Args, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES};
+use crate::redis::protocol::{
+    Args, BufferLimits, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES,
+};
 use crate::redis::server_state::ServerState;
 use crate::services::reads::Forward;
 use crate::services::routing::{Job, JobResult};
@@ -60,6 +62,8 @@ impl QueryExecutor {
         // No client connects to this server state, so it needs no real address.
         let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let server = Arc::new(ServerState::new(engine, nowhere, Arc::default(), COMMANDS.names()));
+        // The client's node has applied its own limit to a routed transaction.
+        server.buffer_budget.set_limits(BufferLimits { query_bytes: 0, ..BufferLimits::default() });
         Self { server, update_queues: Default::default() }
     }
 

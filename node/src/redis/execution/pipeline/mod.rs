@@ -154,8 +154,8 @@ impl Pipeline {
         std::mem::take(&mut self.requests)
     }
 
-    /// Sets the bytes of replies that the client has not read yet. Returns whether the client may send more
-    /// requests.
+    /// Sets the bytes of replies that the client has not read yet. Returns whether more of its requests may
+    /// be executed.
     pub(crate) fn set_backlog(&mut self, bytes: usize) -> bool {
         self.executor.set_backlog(bytes)
     }

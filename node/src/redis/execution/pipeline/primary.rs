@@ -84,7 +84,7 @@ impl Pipeline {
         self.turns.ticket = job.extension.waiter;
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());
-            transaction.multi().ok()?;
+            transaction.multi(&session.server.buffer_budget).ok()?;
             self.routing.held.push_back(OwnedArgs::of(&["exec"]));
         }
         let mut rest = &job.commands[..];

@@ -162,9 +162,9 @@ impl Pipeline {
         }
         self.executor.transaction.fail();
         let code = match error {
-            ProtocolError::NoRoom => {
-                RedisStats::add(&self.executor.session.server.stats.refused_for_memory, 1);
-                "OOM"
+            ProtocolError::NoRoom(overflow) => {
+                self.executor.report_refusal(overflow);
+                overflow.code()
             }
             _ => "ERR",
         };

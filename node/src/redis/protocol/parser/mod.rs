@@ -285,8 +285,10 @@ impl Parser {
                 if bytes > REQUEST_BYTES_LIMIT {
                     return Err(self.pass_over(length, ProtocolError::RequestTooLong));
                 }
-                if bytes > UNCOUNTED_BYTES && !self.share.resize(bytes) {
-                    return Err(self.pass_over(length, ProtocolError::NoRoom));
+                if bytes > UNCOUNTED_BYTES
+                    && let Err(overflow) = self.share.resize_for_requests(bytes)
+                {
+                    return Err(self.pass_over(length, ProtocolError::NoRoom(overflow)));
                 }
                 self.bulk = Some(length);
                 length

@@ -2,7 +2,9 @@
 //! together.
 //!
 //! The task keeps reading while replies are unsent, because many clients write all their requests before they
-//! read. If a client leaves too many replies unread, its requests are paused.
+//! read. If a client leaves too many replies unread, its requests are [paused](backpressure).
+
+mod backpressure;
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,14 +20,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::encryption::Encryption;
-use super::unsent::{BUFFER_BYTES_KEPT, Unsent};
+use super::unparsed::Unparsed;
+use super::unsent::{BUFFER_BYTES_KEPT, Stalled, Unsent};
 use crate::door::{ConnectionPermit, DoorTls};
 use crate::redis::execution::{Batch, Pipeline, Waited};
-use crate::redis::protocol::Parser;
+use crate::redis::protocol::{Overflow, Parser};
 use crate::redis::server_state::{Client, RedisStats, ServerState, TCP_KEEPALIVE};
 
-/// The bytes of unsent replies at which further requests are paused. The last reply may exceed it.
-const UNSENT_BYTES_LIMIT: usize = 12 * 1024 * 1024;
 /// The initial read size in bytes. It is small because there may be ten thousand clients, and most send
 /// little.
 const READ_BYTES_SMALL: usize = 4 * 1024;
@@ -75,8 +76,16 @@ impl Drop for Admitted {
 
 /// Serves one connection until it closes.
 pub(super) async fn serve(admitted: Admitted, stream: TcpStream, tls: Option<DoorTls>) {
-    if let Err(error) = open_and_serve(&admitted, stream, tls).await {
-        tracing::trace!(client = admitted.client.id, %error, "a Redis connection broke");
+    let Err(error) = open_and_serve(&admitted, stream, tls).await else { return };
+    let Admitted { server, client, .. } = &admitted;
+    let is_overflow = error.get_ref().is_some_and(|cause| cause.is::<Overflow>());
+    if is_overflow {
+        RedisStats::add(&server.stats.refused_for_memory, 1);
+    }
+    if is_overflow || error.get_ref().is_some_and(|cause| cause.is::<Stalled>()) {
+        tracing::warn!(client = client.id, peer = %client.peer, "disconnecting a Redis client: {error}");
+    } else {
+        tracing::trace!(client = client.id, %error, "a Redis connection broke");
     }
 }
 
@@ -109,6 +118,8 @@ async fn open_and_serve(admitted: &Admitted, stream: TcpStream, tls: Option<Door
         input: BytesMut::new(),
         output: BytesMut::new(),
         unsent: Unsent::default(),
+        unparsed: Unparsed::new(&admitted.server.buffer_budget),
+        above_soft_limit_since: None,
         read_bytes: READ_BYTES_SMALL,
         has_quit: false,
     };
@@ -124,6 +135,8 @@ struct Connection<'a> {
     input: BytesMut,
     output: BytesMut,
     unsent: Unsent,
+    unparsed: Unparsed,
+    above_soft_limit_since: Option<Instant>,
     read_bytes: usize,
     /// Whether one of the client's own requests has ended the connection.
     has_quit: bool,
@@ -156,6 +169,10 @@ impl Connection<'_> {
         }
         // Small reads reuse the buffer. The space for a long request is reserved all at once.
         self.input.reserve(self.parser.lacks(&self.input).max(self.read_bytes));
+        if let Some(chunk) = self.unparsed.pop() {
+            Box::pin(self.resume_with(&chunk)).await?;
+            return Ok(!self.admitted.client.closed.is_cancelled());
+        }
         loop {
             let Self { admitted, stream, encryption, pipeline, input, unsent, .. } = self;
             let buffer = encryption.as_mut().map_or(input, |encryption| {
@@ -188,6 +205,7 @@ impl Connection<'_> {
             if self.encryption.is_none() {
                 self.pipeline.count_received(read);
             }
+            self.unsent.extend_deadline();
             if read == room {
                 self.read_bytes = READ_BYTES;
             }
@@ -229,9 +247,8 @@ impl Connection<'_> {
                 }
                 self.pipeline.flush_stats(self.output.len());
                 self.send(false)?;
-                while !self.pipeline.set_backlog(self.unsent.len()) || self.unsent.len() >= UNSENT_BYTES_LIMIT
-                {
-                    self.unsent.write(&self.stream).await?;
+                if self.must_pause()? {
+                    Box::pin(self.pause()).await?;
                 }
                 if matches!(batch, Batch::Drained | Batch::Closing) {
                     return Ok(batch == Batch::Drained);
@@ -260,7 +277,7 @@ impl Connection<'_> {
 
     async fn close(&mut self) -> io::Result<()> {
         self.send(true)?;
-        self.unsent.flush(&self.stream).await?;
+        Box::pin(self.flush_and_discard_input()).await?;
         // Do not linger when the server closes the connection: the client needs nothing more, and may be slow
         // to notice.
         if self.admitted.client.closed.is_cancelled() && !self.has_quit {
