@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 
 use super::args::{RedisKeys, RunArgs};
 use super::watched_files::WatchedFiles;
@@ -284,7 +286,9 @@ impl UsersOnDisk {
     /// Writes a temporary file and renames it over the original, so that a full disk cannot corrupt the file.
     fn replace(&self, text: &str) -> std::io::Result<()> {
         let path = fs::canonicalize(&self.0)?;
-        let new = path.with_added_extension("new");
+        // Nodes may share the file, and cluster clients make all of them save it at once.
+        let unique: u64 = rand::make_rng::<SmallRng>().random();
+        let new = path.with_added_extension(format!("{unique:x}.new"));
         let written = text_file::private(OpenOptions::new().write(true).create(true).truncate(true))
             .open(&new)
             .and_then(|mut file| {

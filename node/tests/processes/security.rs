@@ -299,3 +299,20 @@ fn the_cluster_key_is_changed_while_the_cluster_runs() {
     let stranger = Spec::new(&dir, "e", &dir.write("old.key", &old)).seed(nodes[0].spec.peer()).start();
     stranger.wait_status(PATIENCE, |status| status["seeds"][0]["failures"].as_u64() > Some(0));
 }
+
+/// Cluster clients send `ACL SAVE` to all nodes at once.
+#[test]
+fn nodes_save_a_shared_users_file_at_the_same_time() {
+    const SAVES: usize = 30;
+    let dir = TempDir::new();
+    dir.write("users.acl", USERS);
+    let nodes =
+        ["a", "b"].map(|name| Spec::keyed(&dir, name).with("--redis-users-file", "users.acl").serve());
+    let mut clients = nodes.each_ref().map(|node| node.client_with("AUTH operator master"));
+    for client in &mut clients {
+        client.send(&b"ACL SAVE\r\n".repeat(SAVES));
+    }
+    for client in &mut clients {
+        (0..SAVES).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
+    }
+}
