@@ -11,12 +11,15 @@ fn node_with(flag: &str, value: &str) -> Node {
     Spec::keyed(&TempDir::new(), "a").with(flag, value).serve()
 }
 
-/// Sends a transaction of 1 kB values without its `EXEC`, and returns the errors.
-fn queue(client: &mut Client, values: usize) -> String {
-    let value = "v".repeat(1_000);
+/// Sends a transaction without its `EXEC`, and returns the errors.
+pub(crate) fn queue_values(client: &mut Client, values: usize, value_bytes: usize) -> String {
+    let value = "v".repeat(value_bytes);
     assert_eq!(client.say("MULTI"), Reply::ok());
-    let replies = client.say_all(&Vec::from_iter((0..values).map(|key| format!("SET {{t}}{key} {value}"))));
-    replies.into_iter().filter(|reply| reply.is_error("")).map(Reply::error).collect()
+    for key in 0..values {
+        client.send(&encode(&["SET", &format!("{{t}}{key}"), &value]));
+    }
+    let replies = (0..values).map(|_| client.reply());
+    replies.filter(|reply| reply.is_error("")).map(Reply::error).collect()
 }
 
 /// Sends requests without reading a reply, until the node closes the connection.
@@ -32,18 +35,21 @@ fn assert_disconnected(node: &Node, request: &[u8], reason: &str) {
 /// One node owns the key, so the other forwards or routes the requests.
 #[test]
 fn pipeline_beyond_the_socket_buffers_is_answered_once_and_in_order() {
-    const READS: usize = 4_000;
+    const READS: usize = 2_500;
+    const FILLERS: usize = 40;
     let nodes = cluster_with(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
-    let key = "k".repeat(10_000);
     let value = "v".repeat(10_000);
     let increment = encode(&["INCR", "n"]);
-    let requests = [&increment[..], &encode(&["GET", &key]).repeat(READS), &increment].concat();
+    // These requests fill the socket once the replies to the reads have paused the connection.
+    let filler = encode(&["ECHO", &"x".repeat(MIB)]).repeat(FILLERS);
+    let requests = [&increment[..], &encode(&["GET", "k"]).repeat(READS), &filler, &increment].concat();
     for (node, route) in nodes.iter().flat_map(|node| [(node, "LOCAL"), (node, "ALL")]) {
         let mut client = node.client_with(&format!("RUMOUR.ROUTE {route}"));
-        client.say_all(&["SET n 0", &format!("SET {key} {value}")]);
+        client.say_all(&["SET n 0", &format!("SET k {value}")]);
         client.send(&requests);
         assert_eq!(client.reply(), Reply::Number(1));
         assert!((0..READS).all(|_| client.reply() == Reply::bulk(&value)));
+        assert!((0..FILLERS).all(|_| client.reply().bytes().len() == MIB));
         assert_eq!(client.reply(), Reply::Number(2));
     }
 }
@@ -61,16 +67,25 @@ fn requests_after_quit_do_not_hold_up_the_replies_before_it() {
 
 #[test]
 fn transaction_of_20_megabytes_runs_at_any_node() {
-    const VALUES: usize = 20_000;
+    assert_transaction_runs_at_any_node(200, 100_000);
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn release_only_transaction_of_20_000_values_runs_at_any_node() {
+    assert_transaction_runs_at_any_node(20_000, 1_000);
+}
+
+fn assert_transaction_runs_at_any_node(values: usize, value_bytes: usize) {
     let nodes = cluster_with(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
     for (node, route) in nodes.iter().flat_map(|node| [(node, "LOCAL"), (node, "ALL")]) {
         let mut client = node.client_with(&format!("RUMOUR.ROUTE {route}"));
         let mark = format!("{}{route}", node.spec.name);
-        assert_eq!(queue(&mut client, VALUES), "");
+        assert_eq!(queue_values(&mut client, values, value_bytes), "");
         client.say(&format!("SET {{t}}last {mark}"));
         assert_eq!(
             client.say("EXEC").items().iter().filter(|reply| **reply == Reply::ok()).count(),
-            VALUES + 1
+            values + 1
         );
         for reader in &nodes {
             reader.client().wait_reply("GET {t}last", &Reply::bulk(&mark));
@@ -89,7 +104,7 @@ fn client_that_reads_nothing_is_disconnected_at_each_limit() {
     ] {
         let node = node_with(&format!("--{setting}"), value);
         assert_disconnected(&node, &echo, setting);
-        assert_eq!(queue(&mut node.client(), 1_000), "", "the memory is released");
+        assert_eq!(queue_values(&mut node.client(), 1_000, 1_000), "", "the memory is released");
     }
 }
 
@@ -107,15 +122,15 @@ fn transactions_share_the_total_which_can_change_at_runtime() {
     let node = node_with("--maxmemory-clients", "3mib");
     let mut first = node.client();
     let mut second = node.client();
-    assert_eq!(queue(&mut first, 2_000), "");
-    assert_contains(&queue(&mut second, 2_000), &["OOM", "maxmemory-clients"]);
+    assert_eq!(queue_values(&mut first, 2_000, 1_000), "");
+    assert_contains(&queue_values(&mut second, 2_000, 1_000), &["OOM", "maxmemory-clients"]);
     node.wait_log("maxmemory-clients");
     assert!(second.say("EXEC").is_error("EXECABORT"));
     assert_eq!(first.say("DISCARD"), Reply::ok());
-    assert_eq!(queue(&mut second, 2_000), "");
+    assert_eq!(queue_values(&mut second, 2_000, 1_000), "");
 
     assert!(first.say("CONFIG SET maxmemory-clients much").is_error("ERR"));
     assert_eq!(first.say("CONFIG SET maxmemory-clients 0"), Reply::ok());
     assert_eq!(first.say("CONFIG GET maxmemory-clients"), Reply::bulks(&["maxmemory-clients", "0"]));
-    assert_eq!(queue(&mut first, 2_000), "");
+    assert_eq!(queue_values(&mut first, 2_000, 1_000), "");
 }

@@ -41,6 +41,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     let amiss = difference(&cluster, &expected).await;
     require(&cluster, amiss.is_none(), "every node has a library once it is loaded", || format!("{amiss:?}"));
 
+    change_at_every_node(&cluster).await;
+
     cluster.isolate(0);
     for version in 1..=CHANGES {
         // The clocks agree, so the later change wins on whichever side it is made.
@@ -64,6 +66,20 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.end().await;
     Figures { acked_writes: CHANGES, ..Figures::default() }
+}
+
+/// Loads and deletes a library as a cluster client does, and then repeats each command.
+async fn change_at_every_node(cluster: &Cluster) {
+    for request in [["FUNCTION", "LOAD", &source("everywhere", 0)], ["FUNCTION", "DELETE", "everywhere"]] {
+        for is_first in [true, false] {
+            for node in cluster.running() {
+                let reply = call_once(cluster, node, "local", &request).await;
+                require(cluster, reply.is_ok() == is_first, "each node accepts a change once", || {
+                    format!("{reply:?}")
+                });
+            }
+        }
+    }
 }
 
 fn source(name: &str, version: u64) -> String {

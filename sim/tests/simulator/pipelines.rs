@@ -57,6 +57,8 @@ fn compare(case: Case) -> f64 {
             Vec::from_iter(tags.iter().map(|tag| request.replace('#', &format!("{tag}{name}"))))
         };
         send(&server, case.setting, &requests("MSET #a 41 #b 41", "")).await;
+        // The node drops its copies of foreign keys meanwhile.
+        sleep(Duration::from_secs(5)).await;
 
         cluster.crash(3);
         cluster.crash(4);

@@ -27,6 +27,7 @@ mod sources;
 mod strong;
 mod transaction;
 mod unknown_command;
+mod version_4;
 
 pub(crate) use answerer::QueryExecutor;
 pub(crate) use pipeline::{Batch, Pipeline, Waited};

@@ -7,6 +7,7 @@ mod full_cache;
 mod locks_and_queues;
 mod quorum_writes;
 mod reused_keys;
+mod transactions;
 
 use std::path::PathBuf;
 use std::sync::Mutex;

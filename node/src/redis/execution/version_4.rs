@@ -1,0 +1,18 @@
+//! What a primary with wire version 4 cannot execute.
+
+use rumour_transport::Peer;
+
+use super::transaction::TransactionState;
+use crate::error::CacheError;
+use crate::peers::VERSION_5;
+
+/// Such a primary returns a longer transaction unexecuted, without giving a reason.
+const TRANSACTION_BYTES_LIMIT: usize = 16 * 1024 * 1024;
+
+pub(super) fn check_transaction(primary: &Peer, transaction: &TransactionState) -> Result<(), CacheError> {
+    if primary.protocol_version() < VERSION_5 && transaction.details().queued_bytes > TRANSACTION_BYTES_LIMIT
+    {
+        return Err(CacheError::Outdated { node: primary.node().clone() });
+    }
+    Ok(())
+}
