@@ -65,7 +65,9 @@ pub enum LockError {
     Contended,
     /// Leases of a lost or unknown state may still be running.
     #[error(
-        "locks are in quarantine, because earlier leases may still be running; try again in {remaining:?}"
+        "locks are in quarantine for another {} s, because the cluster is new or has lost its locks, and earlier \
+         leases may still be running; try again then",
+        remaining.as_millis().div_ceil(1_000)
     )]
     Quarantine {
         /// The time until the quarantine ends.

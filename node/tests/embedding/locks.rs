@@ -157,6 +157,30 @@ async fn cluster_with_a_used_key_is_in_quarantine_unless_all_its_nodes_are_membe
     assert!(node.cache().lock("k").wait(Duration::ZERO).await.is_ok());
 }
 
+#[tokio::test]
+async fn request_whose_wait_ends_during_the_quarantine_reports_the_quarantine() {
+    const LEASE_LIMIT: Duration = Duration::from_secs(600);
+    let key = new_key();
+    member(Node::builder(), "a", &key, None).start().await.unwrap().stop().await.unwrap();
+    let builder = || Node::builder().lease_limit(LEASE_LIMIT);
+    let a = member(builder(), "a", &key, None).start().await.unwrap();
+    let b = member(builder(), "b", &key, [&a]).start().await.unwrap();
+    let cache = b.cache();
+    eventually(async || cache.leader("e").await.is_ok()).await;
+
+    let requests = [
+        a.cache().lock("k"),
+        cache.lock("k"),
+        cache.read_lock("k"),
+        cache.lock_all(["k", "l"]),
+        cache.elect("e", "b").wait(Duration::from_millis(5_100)),
+    ];
+    for refused in futures_util::future::join_all(requests.map(IntoFuture::into_future)).await {
+        let Err(LockError::Quarantine { remaining }) = refused else { panic!("{refused:?}") };
+        assert!(remaining > LEASE_LIMIT / 2, "{remaining:?}");
+    }
+}
+
 /// The log of a service with its own subscriber, which sees the nodes on the current thread.
 #[cfg(feature = "cli")]
 mod host_log {

@@ -75,6 +75,9 @@ fn status_names_what_is_in_quarantine_and_counts_keys_without_an_expiry() {
     for set in ["SET lock:job a", "SET lock:timed a PX 1000", "SET data:k v"] {
         node.client().wait_reply(set, &Reply::ok());
     }
+    for write in ["SET slow:a v NX PX 1000", "INCR slow:n", "EVAL redis.call('SET',KEYS[1],1) 1 slow:a"] {
+        assert_contains(&say(&node, write).error(), &["TRYAGAIN", "quarantine for another 3"]);
+    }
     let shown = wait_for("the group is listed", PATIENCE, || command(&node, &["locks"]));
     let quarantined = Vec::from_iter(shown.lines().filter(|line| line.contains("in quarantine")));
     assert!(matches!(quarantined[..], [line] if line.contains("\"slow:\"")), "{shown}");

@@ -108,21 +108,32 @@ impl LockService {
         let (began, wait) = (Instant::now(), wanted.wait);
         let request = self.validate(wanted)?;
         let (waits_until, tries_until) = (after(began, wait), after(began, wait.max(PATIENCE)));
+        let mut quarantine_ends = None;
         let result = loop {
             let attempt = self.attempt(request.clone(), waits_until, tries_until).await;
             let now = Instant::now();
+            let previous_quarantine = quarantine_ends.take();
             match attempt {
                 Ok(Some(held)) => break Ok(held),
                 Ok(None) if now < waits_until => {}
                 Ok(None) => break Err(LockError::Timeout { waited: wait }),
                 // More members may end the quarantine early.
                 Err(LockError::Quarantine { remaining }) if now < waits_until => {
+                    quarantine_ends = Some(after(now, remaining));
                     sleep_until((now + remaining.min(3 * TICK)).min(waits_until)).await;
                 }
                 Err(LockError::NoQuorum | LockError::Unconfirmed | LockError::TooFewMembers { .. })
                     if now < tries_until => {}
                 // The claim has been withdrawn, so it does not matter whether it took effect.
-                Err(LockError::Unconfirmed) => break Err(LockError::NoQuorum),
+                Err(LockError::NoQuorum | LockError::Unconfirmed) => {
+                    // The deadline cuts the last attempt short, so the group's previous reply is the real cause.
+                    break Err(match previous_quarantine {
+                        Some(ends) => {
+                            LockError::Quarantine { remaining: ends.saturating_duration_since(now) }
+                        }
+                        None => LockError::NoQuorum,
+                    });
+                }
                 Err(error) => break Err(error),
             }
         };
