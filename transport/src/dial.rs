@@ -62,6 +62,9 @@ async fn handshake(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Peer, DialE
         error
     };
     let connection = connecting.await.map_err(|error| lost(&error))?;
+    if shared.tls.agreed_version(&connection).is_none() {
+        return Err(refuse(shared, &connection, DialError::RetiredVersion, Reason::WrongVersion));
+    }
     let Some(certified) = certified_node(&connection) else {
         // This should be unreachable, because the verifier rejects certificates that name no node.
         return Err(refuse(shared, &connection, DialError::UnknownCertificate, Reason::UnknownCertificate));

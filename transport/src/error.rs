@@ -123,7 +123,7 @@ pub enum DialError {
         them", .0.node, .0.addr, .0.started_ms)]
     SameName(PeerInfo),
     /// The dial timed out.
-    #[error("no answer in time: check the address, and that UDP is not blocked")]
+    #[error("no answer in time: check that a node runs at this address, and that UDP is not blocked")]
     Timeout,
     /// The peer's certificate was not issued by an authority that this node trusts.
     #[error(
@@ -133,10 +133,8 @@ pub enum DialError {
     /// The peer does not trust this node's certificate.
     #[error("the peer does not accept this node's certificate: check the cluster key or CA")]
     NotTrusted,
-    /// The peer has a different cluster name or no protocol version in common with this node.
-    #[error(
-        "the peer has another cluster name or speaks another protocol version; a node of 0.3.0 or older must be upgraded to 0.4.0 first"
-    )]
+    /// The peer has a different cluster name, or is another program that uses QUIC.
+    #[error("the peer has another cluster name: give all nodes the same `cluster` setting")]
     WrongProtocol,
     /// The name that the peer claims does not match its certificate.
     #[error("the peer calls itself {claimed} but its certificate is for {}", .certified.as_ref().map_or("no node", NodeId::as_str))]
@@ -167,6 +165,9 @@ pub enum DialError {
     /// This node's certificate has expired, or is not valid yet, by the peer's clock.
     #[error("this node's certificate has expired or is not valid yet: renew it, or correct the peer's clock")]
     OwnCertificateExpired,
+    /// The peer speaks only protocol versions that this node no longer does.
+    #[error("the peer runs rumour 0.3.0 or older: upgrade every node to 0.4.0 first, one release at a time")]
+    RetiredVersion,
 }
 
 /// A request failed. Use [`RequestError::may_have_run`] to check whether the peer may still have acted on it.

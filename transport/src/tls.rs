@@ -52,8 +52,8 @@ struct Configs {
 pub(crate) struct Protocols {
     cluster_prefix: Vec<u8>,
     offered: Vec<(u16, Vec<u8>)>,
-    /// The versions before the offered ones. They pass the handshake and are refused in the greeting,
-    /// because a TLS alert cannot carry upgrade instructions.
+    /// The versions before the offered ones. They pass the handshake and are refused afterwards, because
+    /// a TLS alert cannot tell an old release from another cluster name.
     retired: Vec<Vec<u8>>,
 }
 
@@ -174,8 +174,9 @@ impl Protocols {
         Protocols { cluster_prefix, offered, retired: versions.map(|(_, name)| name).collect() }
     }
 
+    /// Returns the names for a handshake, with the retired ones last.
     fn names(&self) -> Vec<Vec<u8>> {
-        self.offered.iter().map(|(_, name)| name.clone()).collect()
+        self.offered.iter().map(|(_, name)| name).chain(&self.retired).cloned().collect()
     }
 
     fn version(&self, name: &[u8]) -> Option<u16> {
@@ -296,7 +297,6 @@ fn server(
         .with_client_cert_verifier(Arc::new(verifier(identity)?))
         .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = protocols.names();
-    config.alpn_protocols.extend(protocols.retired.clone());
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
@@ -393,13 +393,13 @@ mod tests {
     }
 
     #[test]
-    fn the_current_and_the_previous_version_are_offered() {
+    fn later_versions_are_preferred() {
         let names = |version| {
             let names = Protocols::new(&ClusterName::default(), version).names();
             names.into_iter().map(|name| String::from_utf8(name).unwrap()).collect::<Vec<_>>()
         };
         assert_eq!(names(1), ["rumour/rumour/1"]);
-        assert_eq!(names(7), ["rumour/rumour/7", "rumour/rumour/6"]);
+        assert_eq!(names(3), ["rumour/rumour/3", "rumour/rumour/2", "rumour/rumour/1"]);
     }
 
     #[test]

@@ -266,7 +266,10 @@ async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Resp
     let majority = if has("majority") { engine.check_majority() } else { Ok(()) };
     match caught_up.and_then(|()| engine.check_ready()).and(majority) {
         Ok(()) => "ok\n".into_response(),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
+        Err(error) => {
+            let failures = engine.dial_failures().map(|failures| format!("; {failures}")).unwrap_or_default();
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{error}{failures}\n")).into_response()
+        }
     }
 }
 

@@ -16,6 +16,10 @@ pub(crate) trait Control: Send + Sync {
     /// Adds what only the node's tasks know to a status.
     fn fill_status(&self, status: &mut Status);
 
+    /// Describes why seeds and members are not connected, if attempts have failed.
+    #[cfg(feature = "admin")]
+    fn dial_failures(&self) -> Option<String>;
+
     fn forget(self: Arc<Self>, node: &NodeId) -> Result<(), ForgetError>;
 
     fn maintain(

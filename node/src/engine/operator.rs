@@ -66,6 +66,12 @@ impl Engine {
         place.unwrap_or_default()
     }
 
+    /// Describes why seeds and members are not connected, if attempts have failed.
+    #[cfg(feature = "admin")]
+    pub(crate) fn dial_failures(&self) -> Option<String> {
+        self.control()?.dial_failures()
+    }
+
     /// Returns the figures of this node and of the peers that respond.
     #[cfg(feature = "admin")]
     pub(crate) async fn cluster_figures(&self) -> BTreeMap<NodeId, Figures> {

@@ -30,8 +30,8 @@ pub enum NotReady {
     CatchingUp,
     /// The node does not know of any cluster.
     #[error(
-        "this node has not joined a cluster: no seed that belongs to one answers; start the first node \
-         without seeds, or all nodes with --bootstrap-expect"
+        "this node has not joined a cluster: it is connected to no seed that belongs to one (to found \
+         a cluster, start the first node without seeds, or all nodes with --bootstrap-expect)"
     )]
     NoCluster,
     /// The group that keeps locks is about to make this node a voter.

@@ -1,12 +1,13 @@
 //! Dials peers and sets up established connections.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rand::seq::IteratorRandom;
 use rumour_crdt::{ActorId, Hlc, Stamp};
-use rumour_transport::{DialError, NodeId, Peer, PeerInfo, Refusal, RequestRefused};
+use rumour_transport::{DialError, NodeId, Peer, PeerInfo, Refusal, RefusalCode, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -27,6 +28,8 @@ const GREET_TIMEOUT: Duration = Duration::from_secs(3);
 const DUPLICATE_NAME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of members listed in a greeting.
 const GREETING_MEMBERS_LIMIT: usize = 1024;
+/// Maximum number of addresses that are named for one cause of failed dials.
+const NAMED_ADDRESSES_LIMIT: usize = 3;
 
 impl Runtime {
     /// Keeps dialing the nodes that should be connected but are not: seeds, members, and peers that the join
@@ -61,6 +64,29 @@ impl Runtime {
         addrs
     }
 
+    /// Describes why seeds and members are not connected, or returns `None` if no attempt has failed.
+    pub(super) fn describe_dial_failures(&self) -> Option<String> {
+        let mut by_cause: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for seed in self.seeds.iter().filter(|seed| !self.is_reached(seed)) {
+            if let Some(cause) = seed.error.lock().clone() {
+                by_cause.entry(cause).or_default().push(seed.text.clone());
+            }
+        }
+        for addr in self.wanted_addrs() {
+            if let Some((_, cause)) = self.dial_plan.lock().trouble(addr) {
+                by_cause.entry(cause).or_default().push(addr.to_string());
+            }
+        }
+
+        let mut failures = Vec::new();
+        for (cause, mut addrs) in by_cause {
+            let others = if addrs.len() > NAMED_ADDRESSES_LIMIT { " and others" } else { "" };
+            addrs.truncate(NAMED_ADDRESSES_LIMIT);
+            failures.push(format!("cannot connect to {}{others} ({cause})", addrs.join(", ")));
+        }
+        (!failures.is_empty()).then(|| failures.join("; "))
+    }
+
     /// Dials an address unless a dial is in progress or the address is in backoff after a failure.
     pub(super) fn dial(self: &Arc<Self>, addr: SocketAddr) {
         if !self.dial_plan.lock().begin(addr, Instant::now()) {
@@ -87,10 +113,14 @@ impl Runtime {
             return;
         }
         self.joining.lock().unreachable(addr);
-        tracing::debug!(%addr, %error, "cannot connect to a peer");
         let mut rng = self.peers.rng.lock();
-        self.dial_plan.lock().failed(addr, error.to_string(), Instant::now(), &mut *rng);
+        let is_new = self.dial_plan.lock().failed(addr, error.to_string(), Instant::now(), &mut *rng);
         drop(rng);
+        if is_new && !is_expected_at_stop(error) {
+            tracing::warn!(%addr, "cannot connect to a peer: {error}");
+        } else {
+            tracing::debug!(%addr, "cannot connect to a peer: {error}");
+        }
         match error {
             DialError::SameName(other) => self.resolve_duplicate_name(addr, other),
             DialError::Refused(Refusal { holder: Some(holder), .. }) => {
@@ -259,6 +289,16 @@ impl Runtime {
         let nodes = nodes.filter(|node| nobody_serves || serving.get(*node) == Some(&true));
         nodes.choose(&mut *self.peers.rng.lock()).cloned()
     }
+}
+
+/// Returns whether a dial may fail in this way only because one of the two nodes is stopping.
+fn is_expected_at_stop(error: &DialError) -> bool {
+    matches!(
+        error,
+        DialError::Closed
+            | DialError::Broken(_)
+            | DialError::Refused(Refusal { code: RefusalCode::Leaving, .. })
+    )
 }
 
 /// The first message that two nodes exchange, with the sender's clock and the members that it knows to be

@@ -23,6 +23,11 @@ impl Control for Runtime {
         self.report_status(status);
     }
 
+    #[cfg(feature = "admin")]
+    fn dial_failures(&self) -> Option<String> {
+        self.describe_dial_failures()
+    }
+
     fn forget(self: Arc<Self>, node: &NodeId) -> Result<(), ForgetError> {
         self.forget_member(node)
     }

@@ -63,14 +63,9 @@ impl Runtime {
                 "joining timed out: serving before all peers have responded or the store is filled"
             );
         }
-        let silent = self.seeds.iter().filter(|seed| !self.is_reached(seed)).map(|seed| &*seed.text);
-        let silent: Vec<&str> = silent.collect();
-        if !silent.is_empty() && silent.len() == self.seeds.len() {
-            tracing::warn!(
-                seeds = ?silent,
-                "no seed responds: this node serves alone until one does; check the addresses, and that UDP \
-                 is not blocked"
-            );
+        let is_alone = self.joining.lock().is_alone();
+        if is_alone && let Some(failures) = self.describe_dial_failures() {
+            tracing::warn!("this node serves alone, and keeps trying its seeds: {failures}");
         }
         self.initialize_clock();
         let joined = Instant::now();

@@ -103,13 +103,19 @@ impl Seed {
                 }
                 addrs => (addrs, None),
             },
-            Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
+            Ok(Err(error)) => (Vec::new(), Some(format!("the name cannot be resolved: {error}"))),
             Err(_) => (Vec::new(), Some("the name lookup timed out".to_owned())),
         };
         if !addrs.is_empty() {
             *self.addrs.lock() = addrs;
         }
-        *self.error.lock() = error;
+        let mut last_error = self.error.lock();
+        if error != *last_error
+            && let Some(error) = &error
+        {
+            tracing::warn!(seed = self.text, "cannot find a seed: {error}");
+        }
+        *last_error = error;
     }
 }
 

@@ -1,9 +1,13 @@
-//! Tests of seeds given as host names, with changing addresses and an unresponsive name server.
+//! Tests of seeds whose addresses change, and of the reports about seeds that cannot be reached.
 
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Node, PATIENCE, Spec, TempDir, free_ports, printed_by, wait_for};
+use crate::admin::get;
+use crate::support::{
+    Node, PATIENCE, Spec, TempDir, free_ports, keygen, local, printed_by, wait_for, wait_value,
+};
 
 /// A fake resolver that controls the results of the nodes' name lookups.
 struct Names {
@@ -63,4 +67,47 @@ fn a_node_stops_in_time_although_no_name_server_answers() {
     let mut node = names.start(&Spec::keyed(&dir, "a").with("--seed", "peers.test:7400"));
     wait_for("its admin door is open", PATIENCE, || node.try_status());
     assert_eq!(node.terminate(), Some(0));
+}
+
+/// Waits until the log and `/readyz` both name `cause`, and returns their texts.
+fn wait_cause(node: &Node, cause: &str) -> String {
+    let ask = || get(node, "/readyz").map(|(_, body)| body).unwrap_or_default();
+    let body = wait_value("/readyz names the cause", ask, |body| body.contains(cause));
+    node.wait_log(cause);
+    body + &node.log()
+}
+
+#[test]
+fn blocked_udp_is_named_although_the_node_is_its_own_seed() {
+    let silent = UdpSocket::bind(local(0)).unwrap();
+    let spec = Spec::keyed(&TempDir::new(), "a").with("--bootstrap-expect", "2");
+    let own = spec.peer();
+    let node = spec.seed(own).seed(silent.local_addr().unwrap().port()).start();
+    wait_cause(&node, "UDP is not blocked");
+}
+
+#[test]
+fn wrong_cluster_name_or_key_is_named_once_and_not_blamed_on_udp() {
+    let dir = TempDir::new();
+    let seed = Spec::keyed(&dir, "a").serve();
+    for (spec, cause) in [
+        (Spec::keyed(&dir, "b").with("--cluster", "other"), "another cluster name"),
+        (Spec::new(&dir, "c", &keygen(&dir, "other.key")), "check the cluster key"),
+    ] {
+        let node = spec.seed(seed.spec.peer()).serve();
+        node.wait_log("serves alone");
+        let said = wait_cause(&node, cause);
+        assert!(!said.contains("UDP is not blocked") && !said.contains("upgrade"), "{said}");
+        assert_eq!(said.matches("cannot connect to a peer").count(), 1, "{said}");
+    }
+}
+
+#[test]
+fn unknown_host_name_is_named() {
+    let dir = TempDir::new();
+    let names = Names::new(&dir);
+    names.lead_to(&[]);
+    let node = names.start(&Spec::keyed(&dir, "a").with("--seed", "peers.test:7400"));
+    let said = wait_cause(&node, "cannot be resolved");
+    assert!(said.contains("cannot connect to peers.test:7400"), "{said}");
 }

@@ -76,12 +76,13 @@ pub async fn another_cluster_s_name_is_refused(network: &impl Network) {
     ours.assert_still_serves(network, 2).await;
 }
 
-/// A node with no protocol version in common cannot connect.
+/// A node with no protocol version in common cannot connect. The later release refuses the earlier one.
 pub async fn another_protocol_version_is_refused(network: &impl Network) {
     let ours = start(network, 0, "a").await;
     let theirs = start_as(network, 1, "b", &speaking(PROTOCOL_VERSION + 2)).await;
-    assert_eq!(theirs.dial_error(&ours).await, DialError::WrongProtocol);
-    assert_one_refusal(&ours, |refused| refused.wrong_version).await;
+    assert_eq!(theirs.dial_error(&ours).await, DialError::RetiredVersion);
+    assert_one_refusal(&theirs, |refused| refused.wrong_version).await;
+    assert!(ours.transport.peers().is_empty() && theirs.transport.peers().is_empty());
     ours.assert_still_serves(network, 2).await;
 }
 
@@ -111,7 +112,7 @@ pub async fn the_retired_protocol_version_is_refused_with_upgrade_advice(network
         );
         assert_one_refusal(&ours, |refused| refused.wrong_version).await;
         assert!(ours.transport.peers().is_empty());
-        assert_eq!(ours.dial_error(&theirs).await, DialError::WrongProtocol);
+        assert_eq!(ours.dial_error(&theirs).await, DialError::RetiredVersion);
         ours.assert_still_serves(network, first + 2).await;
     }
 }

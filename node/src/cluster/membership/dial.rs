@@ -54,14 +54,22 @@ impl DialPlan {
         self.attempts.remove(&addr);
     }
 
-    /// Records a failed attempt and increases the backoff.
-    pub(crate) fn failed(&mut self, addr: SocketAddr, error: String, now: Instant, rng: &mut impl RngExt) {
-        let Some(attempt) = self.attempts.get_mut(&addr) else { return };
+    /// Records a failed attempt and increases the backoff. Returns whether the error differs from the previous one.
+    pub(crate) fn failed(
+        &mut self,
+        addr: SocketAddr,
+        error: String,
+        now: Instant,
+        rng: &mut impl RngExt,
+    ) -> bool {
+        let Some(attempt) = self.attempts.get_mut(&addr) else { return false };
+        let is_new = attempt.last_error.as_ref() != Some(&error);
         let pause = BACKOFF_MIN.saturating_mul(1 << attempt.failures.min(8)).min(BACKOFF_MAX);
         attempt.dialing = false;
         attempt.failures += 1;
         attempt.not_before = now + pause.mul_f64(rng.random_range(0.5..1.0));
         attempt.last_error = Some(error);
+        is_new
     }
 
     /// Records that the peer at `addr` connected but belongs to another cluster. The next attempt uses the

@@ -15,6 +15,7 @@ struct found {
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **first) {
     char text[INET_ADDRSTRLEN];
     FILE *addresses;
+    int count = 0;
     (void)name, (void)service;
     while (!(addresses = fopen(getenv("ADDRESSES"), "r")))
         sleep(1);
@@ -29,9 +30,10 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
         found->info.ai_addrlen = sizeof found->addr;
         *first = &found->info;
         first = &found->info.ai_next;
+        count++;
     }
     fclose(addresses);
-    return 0;
+    return count ? 0 : EAI_NONAME;
 }
 
 void freeaddrinfo(struct addrinfo *info) {
