@@ -11,6 +11,7 @@ use crate::base::env::Environment;
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::base::secrets;
 use crate::base::traces::SpanSink;
 use crate::caching::namespace::{
     DEFAULT_NAMESPACE, LEASE_LIMIT, LEASE_LIMIT_MAX, NamespaceSettings, Namespaces, enable_loading,
@@ -351,7 +352,7 @@ impl NodeBuilder {
 
     pub(crate) fn finish(mut self) -> Result<(Config, Environment), NodeError> {
         let invalid = |what: &str, value: &str, why: &dyn std::fmt::Display| {
-            NodeError::Config(format!("{what} {value:?}: {why}"))
+            NodeError::Config(secrets::redact(&format!("{what} {value:?}: {why}")))
         };
         let name = self.name.ok_or_else(|| NodeError::Config("the node needs a name".into()))?;
         let name = name.parse::<NodeId>().map_err(|error| invalid("name", &name, &error))?;

@@ -89,11 +89,11 @@ pub use base::keyspace_events::{KeyspaceEvents, UnknownEventClass};
 pub use base::partition::{Partition, UnknownPartition};
 pub use base::route::{Route, UnknownRoute};
 pub use base::shutdown::shutdown_signal;
-#[doc(hidden)]
-pub use base::text;
 #[doc(inline)]
 pub use base::traces;
 pub use base::version::{COMMIT, VERSION};
+#[doc(hidden)]
+pub use base::{secrets, text};
 pub use builder::NodeBuilder;
 #[doc(no_inline)]
 pub use bytes::Bytes;

@@ -19,6 +19,7 @@ pub(crate) mod partition;
 pub(crate) mod prefix;
 pub(crate) mod process;
 pub(crate) mod route;
+pub mod secrets;
 pub(crate) mod shutdown;
 pub(crate) mod standstill;
 pub mod text;

@@ -1,9 +1,10 @@
 //! `rumour config`: checks or prints a node's settings, or prints their schema.
 
 use clap::Arg;
+use rumour::secrets;
 use rumour::settings::config_file::table_schemas;
 use rumour::settings::written::{self, Merged, Source, Written};
-use rumour::settings::{prefixes, text_file};
+use rumour::settings::{prefixes, text_file, variables};
 use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
@@ -11,11 +12,19 @@ use super::output::{complain, print_json, say};
 use super::{Failure, logging, run, snapshot};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
+    print_variable_warnings();
     match command {
         ConfigCommand::Check(_) => check(written.complete()?),
         ConfigCommand::Print { json: true, .. } => print_json(&as_json(&written.complete()?)),
         ConfigCommand::Print { .. } => print(&written.complete()?),
         ConfigCommand::Schema => print_json(&schema()),
+    }
+}
+
+/// Warns about unknown variables where there is no log.
+pub(super) fn print_variable_warnings() {
+    for warning in variables::warnings() {
+        complain(&format!("warning: {warning}"));
     }
 }
 
@@ -38,7 +47,7 @@ fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
 
 fn value(arg: &Arg, written: &Written) -> Option<(Value, Source)> {
     let (values, source) = written.0.get(arg.get_id().as_str())?;
-    let mut texts = values.iter().map(|value| Value::from(value.to_string_lossy()));
+    let mut texts = values.iter().map(|value| Value::from(secrets::redact(&value.to_string_lossy())));
     Some((if written::is_list(arg) { texts.collect() } else { texts.next()? }, *source))
 }
 

@@ -42,6 +42,7 @@ use std::process::ExitCode;
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use rumour::secrets;
 use rumour::settings::written::Written;
 use rumour::settings::{SettingsError, credentials, text_file};
 
@@ -105,12 +106,13 @@ pub(crate) fn main() -> ExitCode {
     code
 }
 
-/// Makes `command` and its subcommands treat empty environment variables as unset.
+/// Makes `command` and its subcommands treat empty environment variables as unset. The help omits the values of
+/// variables, which may be secrets.
 fn settings_in(command: clap::Command) -> clap::Command {
     let is_empty =
         |arg: &clap::Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
     let command = command.mut_args(|arg| if is_empty(&arg) { arg.env(Resettable::Reset) } else { arg });
-    command.mut_subcommands(settings_in)
+    command.mut_args(|arg| arg.hide_env_values(true)).mut_subcommands(settings_in)
 }
 
 fn innermost(matches: &ArgMatches) -> &ArgMatches {
@@ -151,7 +153,7 @@ fn execute(command: Command, written: &Written) -> ExitCode {
         Err(Failure::Failed(message)) => (1, message),
         Err(Failure::Usage(message)) => (2, message),
     };
-    output::complain(&message);
+    output::complain(&secrets::redact(&message));
     ExitCode::from(code)
 }
 
@@ -168,7 +170,7 @@ fn usage_error(error: &clap::Error) -> ExitCode {
             ExitCode::from(2)
         }
         _ => {
-            let text = error.to_string();
+            let text = without_secrets(error);
             let problem: Vec<&str> =
                 text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
             let problem = problem.join(" ");
@@ -185,6 +187,19 @@ fn usage_error(error: &clap::Error) -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+/// Returns the text of a clap error. If a flag got a file's contents instead of its path, the shell may have split
+/// them, and clap then quotes their second word.
+fn without_secrets(error: &clap::Error) -> String {
+    let mut text = secrets::redact(&error.to_string());
+    let words = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    for [flag, value, next] in words.array_windows() {
+        if flag.ends_with("-file") && !secrets::is_evidently_path(value.as_ref()) && !next.starts_with("--") {
+            text = text.replace(&format!("'{next}'"), &format!("'{}'", secrets::MASK));
+        }
+    }
+    text
 }
 
 /// Runs `task` on a new runtime. Does not wait for blocking threads afterwards, because one may be stuck in a

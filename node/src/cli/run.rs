@@ -6,15 +6,16 @@ use rumour::redis::{RedisDoor, Shutdown};
 use rumour::settings::credentials::CredentialFiles;
 use rumour::settings::node_builder::{builder, name, warn_about_settings};
 use rumour::settings::ports::{self, ClientPorts};
+use rumour::settings::variables;
 use rumour::settings::watched_files::WatchedFiles;
-use rumour::settings::written::Written;
+use rumour::settings::written::{Merged, Written};
 use rumour::{Credentials, NodeBuilder, NodeError};
 
 use super::args::RunArgs;
 use super::reload::Reloader;
 use super::server::Server;
 use super::signals::{self, Hangups, shutdown_signal};
-use super::{Failure, files, logging, otlp, run_nodes};
+use super::{Failure, config, files, logging, otlp, run_nodes};
 
 /// The addresses of the Redis port and the admin port.
 const DEFAULT_PORTS: [&str; 2] = ["127.0.0.1:6379", "127.0.0.1:7480"];
@@ -46,14 +47,24 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
     })
 }
 
+/// Reads and checks the settings. After this, a failure to launch has a cause outside them, such as a table that
+/// does not exist yet.
+fn read_settings(given: &Written) -> Result<(Merged, Prepared), Failure> {
+    let settings = given.complete()?;
+    let prepared = prepare(&settings.args)?;
+    let (_, credentials) = &prepared.credentials;
+    builder(&settings.args)?.credentials(credentials.clone()).check()?;
+    Ok((settings, prepared))
+}
+
 pub(super) fn run(given: &Written) -> Result<(), Failure> {
     signals::forbid_core_dumps();
-    let settings = given.complete()?;
+    // A misspelt variable may be the reason why a setting is missing.
+    let (settings, prepared) = read_settings(given).inspect_err(|_| config::print_variable_warnings())?;
+    let Prepared { node, doors, watched, credentials: (files, credentials) } = prepared;
     let args = &settings.args;
-    let Prepared { node, doors, watched, credentials: (files, credentials) } = prepare(args)?;
-    // After this, a failure to launch has a cause outside the settings, such as a table that does not exist yet.
-    builder(args)?.credentials(credentials.clone()).check()?;
     let log = logging::start(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER), args.log_json)?;
+    variables::log_warnings();
     run_nodes(async {
         if let Some(file) = args.left_file.as_ref().filter(|file| file.exists()) {
             tracing::warn!(file = %file.display(), "this node has left its cluster: to join again, delete the file and restart");

@@ -5,9 +5,10 @@ use std::fmt::Display;
 use clap::{Args, Command};
 
 use super::args::RunArgs;
+use crate::base::secrets;
 use crate::error::NodeError;
 
-/// The reason why settings cannot be used. Its message names settings by their flags.
+/// The reason why settings cannot be used. Its message names settings by their flags, and masks secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     /// A setting is missing or invalid.
@@ -20,11 +21,11 @@ pub enum SettingsError {
 
 impl SettingsError {
     pub(super) fn failed(error: impl Display) -> Self {
-        Self::Failed(error.to_string())
+        Self::Failed(secrets::redact(&error.to_string()))
     }
 
     pub(super) fn usage(error: impl Display) -> Self {
-        Self::Usage(error.to_string())
+        Self::Usage(secrets::redact(&error.to_string()))
     }
 
     /// Returns the message.

@@ -25,6 +25,8 @@ pub mod sources;
 #[doc(hidden)]
 pub mod text_file;
 #[doc(hidden)]
+pub mod variables;
+#[doc(hidden)]
 pub mod watched_files;
 #[doc(hidden)]
 pub mod written;
@@ -90,7 +92,7 @@ impl Node {
 
 impl Settings {
     /// Reads the `RUMOUR_*` variables, and the file that `RUMOUR_CONFIG` names or else `./rumour.toml` if there is
-    /// one. Unlike in the server:
+    /// one. Logs a warning for each `RUMOUR_*` variable that is not a setting. Unlike in the server:
     ///
     /// - the name defaults to the host name;
     /// - the Redis and admin ports open only if their addresses are set;
@@ -102,6 +104,7 @@ impl Settings {
     /// # Errors
     /// [`NodeError::Config`] if a setting is invalid or a file cannot be read.
     pub fn from_env() -> Result<Self, NodeError> {
+        variables::log_warnings();
         Ok(Self::read(|name| std::env::var_os(name), &gethostname::gethostname())?)
     }
 

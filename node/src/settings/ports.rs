@@ -210,9 +210,14 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
     match (args.redis_users_file.clone(), args.redis_password_file.clone()) {
         (None, None) => Ok(None),
         (Some(path), None) => {
-            let users = Users::from_file(UsersOnDisk(path.clone()));
-            let users =
-                users.map_err(|error| SettingsError::usage(format!("{}: {error}", path.display())))?;
+            let users = Users::from_file(UsersOnDisk(path.clone())).map_err(|error| {
+                if path.exists() {
+                    SettingsError::usage(format!("{}: {error}", path.display()))
+                } else {
+                    // The error names the path already, unless it may be a secret.
+                    SettingsError::usage(error)
+                }
+            })?;
             let (loaded, known) = (users.clone(), users.clone());
             let load = move |_: &String| loaded.load().map_err(|error| error.to_string());
             watched.watch_shared(

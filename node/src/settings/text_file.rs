@@ -9,12 +9,19 @@ use std::path::Path;
 use rumour_transport::ClusterKey;
 
 use super::SettingsError;
-use crate::base::text;
+use crate::base::{secrets, text};
 
 /// Reads a file as text. `what` describes its contents in error messages.
 pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
     let failed = |error: &dyn std::fmt::Display| {
-        SettingsError::failed(format!("cannot read {what} from {}: {error}", path.display()))
+        SettingsError::failed(if secrets::is_evidently_path(path) {
+            format!("cannot read {what} from {}: {error}", path.display())
+        } else {
+            format!(
+                "cannot read {what}: {error}; give the path of a file, not its contents (the value is not \
+                 shown, because it may be a secret)"
+            )
+        })
     };
     let note = || text::look_alike_note(&path.to_string_lossy());
     let bytes = std::fs::read(path).map_err(|error| failed(&format_args!("{error}{}", note())))?;

@@ -16,7 +16,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::args::RunArgs;
-use super::config_file::{self, ConfigFile, TABLES};
+use super::config_file::{self, ConfigFile, RedisConf, TABLES};
 use super::preset::Preset;
 use super::{SettingsError, text_file};
 
@@ -89,6 +89,14 @@ impl Written {
 
     /// Merges the settings in `text`, which is the content of the file at `path`, with these.
     pub fn with_file(&self, text: &str, path: &Path) -> Result<Merged, SettingsError> {
+        if let Some(conf) = RedisConf::recognise(text) {
+            return Err(SettingsError::usage(format!(
+                "{} is in the format of redis.conf, but rumour reads TOML. Write a rumour.toml with {}. \
+                 Leave the other directives out; `rumour run --help` describes all settings",
+                path.display(),
+                conf.advice(|key, value| values_of(key, &value.into()).is_ok())
+            )));
+        }
         let merged = config_file::clean(text).and_then(|text| {
             let table = DeTable::parse(&text).map_err(|error| config_file::locate(&text, &error))?;
             self.with_table(&table, &text)
@@ -162,7 +170,7 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
     let definitions = definitions();
     let Some(arg) = keys(&definitions).find(|arg| arg.get_id() == key) else {
         let known = keys(&definitions).map(|arg| arg.get_id().as_str()).chain(TABLES);
-        return Err(match config_file::closest(key, known) {
+        return Err(match config_file::intended_key(key, &Vec::from_iter(known)) {
             Some(meant) => format!("unknown key {key:?}: did you mean `{meant}`?"),
             None => format!("unknown key {key:?}: `rumour config print` lists all keys"),
         });

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 pub(crate) struct AdminArgs {
     /// The node's admin port: a host, a port, both, or a URL [default: `RUMOUR_ADMIN`, the configuration file, or 127.0.0.1:7480]
-    #[arg(long, env = "RUMOUR_ADMIN_URL", hide_env_values = true, value_name = "ADDR")]
+    #[arg(long, env = "RUMOUR_ADMIN_URL", value_name = "ADDR")]
     pub(crate) admin: Option<String>,
     /// File with an admin token [default: the local node's own]
     #[arg(long, env = "RUMOUR_TOKEN_FILE", value_name = "FILE")]

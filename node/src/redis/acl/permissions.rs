@@ -1,6 +1,7 @@
 //! One set of permissions: commands, keys and channels. Redis calls it a selector.
 
 use super::RuleError;
+use crate::base::database::DATABASES;
 use crate::base::{glob, text};
 
 /// The ACL categories of Redis, without those of its bundled modules.
@@ -27,11 +28,13 @@ pub(crate) const CATEGORIES: [&str; 21] = [
     "transaction",
     "scripting",
 ];
-const MODULE_CATEGORIES: [&str; 8] =
-    ["search", "json", "timeseries", "bloom", "cuckoo", "cms", "topk", "tdigest"];
+/// The categories of Redis and its bundled modules of which rumour has no command.
+const EMPTY_CATEGORIES: [&str; 9] =
+    ["array", "search", "json", "timeseries", "bloom", "cuckoo", "cms", "topk", "tdigest"];
 /// The command prefixes of the modules bundled with Redis.
-const MODULES: [&str; 8] = ["ft", "json", "ts", "bf", "cf", "cms", "topk", "tdigest"];
-/// All Redis command names, because a users file from Redis may name commands that rumour lacks. Other names
+const MODULES: [&str; 11] =
+    ["ft", "_ft", "search", "json", "ts", "timeseries", "bf", "cf", "cms", "topk", "tdigest"];
+/// The commands of Redis and Valkey, because their users files may name commands that rumour lacks. Other names
 /// are rejected, because a misspelt name would forbid nothing.
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
@@ -98,6 +101,10 @@ impl Permissions {
             ("resetchannels", _) => self.channels.clear(),
             ("allcommands" | "+@all", _) => (self.all_commands, self.commands) = (true, Vec::new()),
             ("nocommands" | "-@all", _) => (self.all_commands, self.commands) = (false, Vec::new()),
+            // Valkey writes a rule about databases into every line.
+            ("alldbs", _) => {}
+            ("resetdbs", _) => return Err(RuleError::Databases),
+            (rule, _) if rule.starts_with("db=") => check_all_databases(&rule["db=".len()..])?,
             (_, [b'~', pattern @ ..]) => self.add_keys(pattern, KeyAccess::BOTH)?,
             (_, [b'%', rest @ ..]) => {
                 let (letters, pattern) = rest.split_at(memchr::memchr(b'~', rest).ok_or(RuleError::Syntax)?);
@@ -230,6 +237,14 @@ pub(super) fn word(bytes: &[u8]) -> Result<Vec<u8>, RuleError> {
     str::from_utf8(bytes).is_ok_and(is_plain).then(|| bytes.into()).ok_or(RuleError::Syntax)
 }
 
+/// Checks that a list such as `0,1` names every database, so that it restricts nothing.
+fn check_all_databases(list: &str) -> Result<(), RuleError> {
+    let listed: Result<Vec<u32>, _> = list.split(',').map(str::parse).collect();
+    let listed = listed.map_err(|_| RuleError::Syntax)?;
+    let has_all = (0..DATABASES).all(|database| listed.contains(&database.into()));
+    if has_all { Ok(()) } else { Err(RuleError::Databases) }
+}
+
 fn names(rule: &str, request: &impl Request) -> bool {
     if let Some(category) = rule.strip_prefix('@') {
         return request.is_in(category);
@@ -246,7 +261,7 @@ fn names(rule: &str, request: &impl Request) -> bool {
 
 fn is_known(name: &str, allows: bool) -> bool {
     if let Some(category) = name.strip_prefix('@') {
-        return CATEGORIES.contains(&category) || MODULE_CATEGORIES.contains(&category);
+        return CATEGORIES.contains(&category) || EMPTY_CATEGORIES.contains(&category);
     }
     let known = || REDIS_COMMANDS.split_ascii_whitespace();
     let is_listed = |name: &str| known().any(|known| known == name);

@@ -32,6 +32,10 @@ pub(crate) enum RuleError {
     Unmatched,
     #[error("The rules of a user are limited to {RULES_BYTES_LIMIT} bytes")]
     TooMany,
+    #[error(
+        "rumour cannot restrict a user to some databases: write 'alldbs' instead, and restrict the user with key patterns"
+    )]
+    Databases,
 }
 
 /// A snapshot of a user. Changing the user creates a new snapshot.

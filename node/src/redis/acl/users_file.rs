@@ -62,7 +62,9 @@ fn user(words: &[&str]) -> Result<User, String> {
         [first, name, rules @ ..] if first.eq_ignore_ascii_case("user") => (name_of(name.as_bytes())?, rules),
         _ => {
             let note = words.first().map(|first| text::look_alike_note(first)).unwrap_or_default();
-            return Err(format!("it should begin with `user` and a name{note}"));
+            return Err(format!(
+                "it should begin with `user` and a name (from a redis.conf, copy only such lines){note}"
+            ));
         }
     };
     User::new(name).with(rules.iter().map(|rule| rule.as_bytes())).map_err(|(at, error)| {

@@ -1,7 +1,9 @@
 //! The TOML configuration file: the settings of `rumour run`, plus tables of namespaces and sources.
 
 mod cleanup;
+mod redis_conf;
 mod schema;
+mod suggestions;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -14,7 +16,10 @@ use toml::de::DeTable;
 use super::sources::SourceTable;
 use crate::config::NamespaceSettings;
 pub use cleanup::clean;
+pub(super) use redis_conf::RedisConf;
 pub use schema::table_schemas;
+pub use suggestions::closest;
+pub(super) use suggestions::intended_key;
 
 /// The keys that have no flag.
 pub(super) const TABLES: [&str; 2] = ["namespaces", "sources"];
@@ -60,14 +65,6 @@ pub fn line_at(text: &str, offset: usize) -> usize {
 /// Returns the line number and the message of an error in `text`.
 pub fn locate(text: &str, error: &toml::de::Error) -> (usize, String) {
     (line_at(text, error.span().map_or(0, |span| span.start)), unquoted(error.message()))
-}
-
-/// Returns the known word that `word` is most likely a misspelling of, if any.
-pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let word = word.to_lowercase();
-    let rated = known.into_iter().map(|known| (strsim::normalized_damerau_levenshtein(&word, known), known));
-    let (likeness, best) = rated.max_by(|one, other| one.0.total_cmp(&other.0))?;
-    (likeness >= 0.5).then_some(best)
 }
 
 /// Rewrites a parser error. The TOML library quotes a string that it finds in place of a table, and the

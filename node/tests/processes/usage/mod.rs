@@ -1,6 +1,9 @@
 //! Tests that usage errors and failures are each reported in one line, with distinct exit codes.
 
+mod redis_files;
+mod secrets;
 mod text_files;
+mod variables;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
