@@ -107,9 +107,16 @@ impl Minter {
     /// ([`Entry::newest`](crate::Entry::newest)) or of the client's causal context. `wall_ms` is in Unix
     /// milliseconds.
     pub fn mint(&mut self, wall_ms: u64, above: Option<Stamp>) -> Stamp {
-        let floor = above.map_or(Hlc::ZERO, |stamp| stamp.time);
+        self.mint_from(Hlc::from_parts(wall_ms, 0), above)
+    }
+
+    /// Like [`mint`](Self::mint), for a wall time whose counter holds a fraction of its millisecond.
+    #[inline]
+    pub fn mint_from(&mut self, wall: Hlc, above: Option<Stamp>) -> Stamp {
+        let before_wall = Hlc::from_bits(wall.bits().saturating_sub(1));
+        let floor = above.map_or(before_wall, |stamp| stamp.time.max(before_wall));
         self.seq += 1;
-        Stamp { time: self.clock.tick_above(wall_ms, floor), actor: self.actor, seq: self.seq }
+        Stamp { time: self.clock.tick_above(0, floor), actor: self.actor, seq: self.seq }
     }
 
     /// Mints a stamp backdated to `wall_ms` (Unix milliseconds). It may be earlier than previously minted

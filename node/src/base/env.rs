@@ -19,6 +19,12 @@ pub trait WallClock: Send + Sync + 'static {
     fn steady_ms(&self) -> Option<u64> {
         None
     }
+
+    /// Like [`steady_ms`](Self::steady_ms), in microseconds. If its milliseconds begin together with those of
+    /// [`now_ms`](Self::now_ms), the writes of different nodes are ordered within a millisecond too.
+    fn steady_us(&self) -> Option<u64> {
+        self.steady_ms().map(|steady_ms| steady_ms.saturating_mul(1_000))
+    }
 }
 
 /// The clock of the operating system.
@@ -26,23 +32,45 @@ pub trait WallClock: Send + Sync + 'static {
 pub struct SystemClock;
 
 impl WallClock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the one place where wall time enters a real node")]
     fn now_ms(&self) -> u64 {
-        std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        unix_us() / 1_000
     }
 
-    /// Reads `CLOCK_BOOTTIME`, which is as cheap as the clock of `tokio::time`.
-    #[cfg(target_os = "linux")]
-    #[expect(unsafe_code, reason = "no safe function of the standard library reads this clock")]
     fn steady_ms(&self) -> Option<u64> {
-        let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: `now` is valid for writes, and the call writes to nothing else.
-        let failed = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
-        let (seconds, nanoseconds) = (u64::try_from(now.tv_sec).ok()?, u64::try_from(now.tv_nsec).ok()?);
-        (failed == 0).then_some(seconds * 1_000 + nanoseconds / 1_000_000)
+        self.steady_us().map(|steady_us| steady_us / 1_000)
     }
+
+    #[cfg(target_os = "linux")]
+    #[inline]
+    fn steady_us(&self) -> Option<u64> {
+        // The kernel adjusts the rates of both clocks alike, so only a jump of the wall clock changes their distance.
+        static SHIFT_US: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| {
+            // A pause between the two readings can only make the distance look shorter.
+            let distances = (0..8).filter_map(|_| unix_us().checked_sub(boot_us()?));
+            distances.max().unwrap_or(0) % 1_000
+        });
+        Some(*SHIFT_US + boot_us()?)
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is the one place where wall time enters a real node")]
+fn unix_us() -> u64 {
+    std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+}
+
+/// Reads `CLOCK_BOOTTIME`, which is as cheap as the clock of `tokio::time`.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "no safe function of the standard library reads this clock")]
+#[inline]
+fn boot_us() -> Option<u64> {
+    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `now` is valid for writes, and the call writes to nothing else.
+    let failed = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
+    let seconds = u64::try_from(now.tv_sec).ok()?;
+    let nanoseconds = u64::try_from(now.tv_nsec).ok()?;
+    (failed == 0).then_some(seconds * 1_000_000 + nanoseconds / 1_000)
 }
 
 /// The reason why a record was removed.

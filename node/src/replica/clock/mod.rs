@@ -6,9 +6,14 @@
 //! neither stamps nor expiry until it has been compared with the peers' clocks. Steady time is never adjusted
 //! and, where the system supports it, keeps running while the machine is suspended, so the first stamp after
 //! resuming is accurate.
+//!
+//! A client can write at one node and delete at another within a millisecond, before replication has connected the
+//! two. The counter of a stamp therefore starts from the microseconds that have passed in its millisecond.
 
 mod skew;
 
+use std::cell::Cell;
+use std::cmp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -61,6 +66,14 @@ const FAULTY: u8 = 2;
 /// have been paused between the two.
 const READING_MS_MAX: u64 = 5;
 const READINGS_MAX: usize = 3;
+/// The range of a stamp's counter for each microsecond. No node mints that fast, so the counter does not run ahead.
+const STAMPS_PER_US: u16 = 16;
+
+thread_local! {
+    /// This thread's latest reading of [`NodeClock::data_ms`], with its microseconds. It saves each write a second
+    /// reading of the clock.
+    static LATEST_READING: Cell<Hlc> = const { Cell::new(Hlc::ZERO) };
+}
 
 /// A clock has become faulty or has recovered.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +102,11 @@ impl NodeClock {
         standstill: Arc<Standstill>,
     ) -> Self {
         let began = Instant::now();
-        let offset_ms = signed(wall.now_ms()) - signed(steady_ms(&*wall, began));
+        // A millisecond may end between the readings of the two clocks.
+        let mut offsets =
+            [(); READINGS_MAX].map(|()| signed(wall.now_ms()) - signed(steady_ms(&*wall, began)));
+        offsets.sort_unstable();
+        let offset_ms = offsets[READINGS_MAX / 2];
         Self {
             suspended_ms: AtomicU64::new(steady_ms(&*wall, began)),
             wall,
@@ -126,7 +143,10 @@ impl NodeClock {
     /// Returns the time at which data is read and written: the current time, unless it is [held](Self::hold_at).
     #[inline]
     pub(crate) fn data_ms(&self) -> u64 {
-        self.held(self.now_ms())
+        let steady_us = self.wall.steady_us().unwrap_or_else(|| elapsed_ms(self.began).saturating_mul(1_000));
+        let now_ms = (steady_us / 1_000).saturating_add_signed(self.offset_ms.load(Ordering::Acquire));
+        LATEST_READING.set(Hlc::from_parts(now_ms, (steady_us % 1_000) as u16 * STAMPS_PER_US));
+        self.held(now_ms)
     }
 
     /// Returns the time up to which keys expire: the current time, the start of a running script or
@@ -141,8 +161,7 @@ impl NodeClock {
 
     /// Returns a new stamp that is later than `above` and every stamp that this node has minted or observed.
     pub(crate) fn mint(&self, above: Option<Stamp>) -> Stamp {
-        let now_ms = self.data_ms();
-        self.minter.lock().mint(now_ms, above)
+        self.mint_within(self.data_ms(), above)
     }
 
     /// Like `mint`, for a caller that has just read the current time.
@@ -151,8 +170,20 @@ impl NodeClock {
         if self.standstill.is_active() {
             self.mint(above)
         } else {
-            self.minter.lock().mint(self.held(now_ms), above)
+            self.mint_within(self.held(now_ms), above)
         }
+    }
+
+    #[inline]
+    fn mint_within(&self, now_ms: u64, above: Option<Stamp>) -> Stamp {
+        let reading = LATEST_READING.get();
+        let counter = match reading.millis().cmp(&now_ms) {
+            cmp::Ordering::Equal => reading.counter(),
+            // The thread has read a precise clock again, after that millisecond had ended.
+            cmp::Ordering::Greater if reading.counter() > 0 => 1_000 * STAMPS_PER_US,
+            _ => 0,
+        };
+        self.minter.lock().mint_from(Hlc::from_parts(now_ms, counter), above)
     }
 
     /// Stops stamps and expiry at the steady time at which a primary's lease ends. A command that resumes after a
