@@ -6,6 +6,22 @@ use super::{Body, Conflict, ENTRY_DOTS_LIMIT, Entry, Merged, NEVER};
 use crate::{Contents, Dot, Kind, Stamp, VersionVector};
 
 impl Entry {
+    /// Returns whether anything is left of this state or delta after [`remove_before`](Self::remove_before).
+    pub fn outlives(&self, epoch: Stamp) -> bool {
+        self.stamp >= epoch || self.last_contribution() > epoch
+    }
+
+    /// Removes the writes that started before `epoch`, as a delete with that stamp does. A delta that has later
+    /// contributions stays a delta, because other replicas may hold more of them.
+    pub fn remove_before(&mut self, epoch: Stamp) {
+        let mut delete = Self::of_epoch(epoch);
+        if self.is_delta() && self.outlives(epoch) {
+            delete.contents = self.contents().map(|contents| Box::new(Contents::delta(contents.kind())));
+        }
+        // The loss of the earlier writes is intended, and no conflict.
+        let _ = self.merge(&delete);
+    }
+
     /// Returns whether the epoch's write stored a value, even if that has expired since.
     pub(super) fn is_value(&self) -> bool {
         match (&self.body, self.contents()) {

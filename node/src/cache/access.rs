@@ -137,6 +137,27 @@ pub(super) async fn change<R>(
     Ok(outcome)
 }
 
+/// Like `change`, for a change of the expiry of a key or of its hash `fields`, which returns whether it had an effect.
+/// If they are absent here, it asks the owners and tries again.
+pub(super) async fn change_expiry(
+    engine: &Engine,
+    key: &[u8],
+    fields: &[&[u8]],
+    mut change: impl FnMut(&Engine) -> Result<bool, CacheError>,
+) -> Result<bool, CacheError> {
+    let _span = engine.span(key, Access::Write);
+    let mut own = engine.at(engine.levels());
+    let level = own.level(key, Access::Write);
+    let (mut has_effect, _kept) =
+        own.prepare_and_change(&[key], Access::Write, level, || change(&own)).await?;
+    if !has_effect && let Some(unseen) = own.unseen(key, fields) {
+        own.ask_owners(&[unseen]).await;
+        has_effect = own.unseen(key, fields).is_none() && change(&own)?;
+    }
+    own.confirm().await?;
+    Ok(has_effect)
+}
+
 pub(super) fn expiry_ms(engine: &Engine, ttl: Duration) -> u64 {
     engine.now_ms().saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
 }

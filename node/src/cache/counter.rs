@@ -79,12 +79,12 @@ impl<'a> Counter<'a> {
         text.map_or(Some(0.0), |text| number(&text)).ok_or(CacheError::NotANumber)
     }
 
-    /// Deletes the number, so that the next addition starts from zero. Does nothing if the key does not
-    /// exist.
+    /// Deletes the number, so that the next addition starts from zero.
     ///
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn reset(&self) -> Result<(), CacheError> {
+        self.engine.await_room_for_tombstones().await;
         write(self.engine, &self.key, Kind::String, |key| {
             key.delete();
             Ok(())

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use rumour_crdt::{Amount, Kind, Member};
 
-use super::access::{await_room, change, edit, edit_growing, expiry_ms, read, write};
-use crate::engine::{Access, Edit, Engine, Ttl, check_name, check_value};
+use super::access::{await_room, change, change_expiry, edit, edit_growing, expiry_ms, read};
+use crate::engine::{Access, Edit, Engine, Ttl, Writer, check_name, check_value};
 use crate::error::CacheError;
 
 /// A map from field names to values, under one key.
@@ -140,7 +140,8 @@ impl<'a> Map<'a> {
     pub async fn expire(&self, field: impl AsRef<[u8]>, ttl: Option<Duration>) -> Result<bool, CacheError> {
         let field = field.as_ref();
         let at_ms = ttl.map(|ttl| expiry_ms(self.engine, ttl));
-        write(self.engine, &self.key, Kind::Map, |key| {
+        let expire = |key: &mut Writer<'_>| {
+            key.expect(Kind::Map)?;
             let text = key.view().and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
             let Some(text) = text else { return Ok(false) };
             let mut fields = key.map()?;
@@ -150,8 +151,8 @@ impl<'a> Map<'a> {
                 fields.put(field, text, at_ms);
             }
             Ok(true)
-        })
-        .await
+        };
+        change_expiry(self.engine, &self.key, &[field], |engine| engine.write(&self.key, expire)?).await
     }
 
     /// Returns when a field expires.

@@ -34,7 +34,7 @@ use crate::base::traces::TraceParent;
 pub use crate::caching::tracked_keys::Cause;
 use crate::engine::{Access, Engine, Intent, Levels, Ttl};
 use crate::error::CacheError;
-use access::{change, expiry_ms, prepare};
+use access::{change, change_expiry, expiry_ms, prepare};
 pub use batch::SetManyRequest;
 pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
@@ -198,18 +198,19 @@ impl Cache {
                 .await?
                 > 0);
         }
-        // `Access::Read` is enough: if no state is known for the key, there is nothing to delete.
+        self.engine.await_room_for_tombstones().await;
+        // Only the result depends on the key's state, so an evicted key is not recalled.
         change(&self.engine, key.as_ref(), Access::Read, |engine| engine.delete(key.as_ref())).await
     }
 
     /// Sets the time-to-live of a key, in whole milliseconds from now. Zero deletes the key immediately.
-    /// Returns whether the key existed.
+    /// Returns whether the key existed. A node that lacks the key first asks its owners, for a second at most.
     ///
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn expire(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<bool, CacheError> {
         let expire = |engine: &Engine| engine.expire_at(key.as_ref(), Some(expiry_ms(engine, ttl)));
-        change(&self.engine, key.as_ref(), Access::Write, expire).await
+        change_expiry(&self.engine, key.as_ref(), &[], expire).await
     }
 
     /// Removes the expiry of a key. Returns whether it had one.
@@ -218,7 +219,7 @@ impl Cache {
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn persist(&self, key: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let expire = |engine: &Engine| engine.expire_at(key.as_ref(), None);
-        change(&self.engine, key.as_ref(), Access::Write, expire).await
+        change_expiry(&self.engine, key.as_ref(), &[], expire).await
     }
 
     /// Returns when a key expires.

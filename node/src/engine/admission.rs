@@ -224,12 +224,7 @@ impl Engine {
     #[inline]
     pub(crate) fn write_backlog(&self) -> Option<BoxFuture<'_, ()>> {
         if self.awaits_removal() {
-            return Some(Box::pin(async {
-                let deadline = Instant::now() + REMOVAL_WAIT;
-                while self.awaits_removal() && Instant::now() < deadline {
-                    self.inner.await_removal(deadline).await;
-                }
-            }));
+            return Some(Box::pin(self.await_removal_while(Self::awaits_removal)));
         }
         let growth = self.inner.store.growth();
         if growth.is_spent() {
@@ -242,6 +237,28 @@ impl Engine {
     #[inline]
     pub(crate) fn awaits_removal(&self) -> bool {
         self.inner.store.awaits_removal()
+    }
+
+    /// Returns whether clients that delete must [wait](Self::await_room_for_tombstones).
+    #[inline]
+    pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
+        self.inner.store.lacks_room_for_tombstones()
+    }
+
+    /// Slows a client that deletes to the pace at which tombstones go, once they would displace live keys.
+    pub(crate) async fn await_room_for_tombstones(&self) {
+        if self.lacks_room_for_tombstones() {
+            let removed: BoxFuture<'_, ()> =
+                Box::pin(self.await_removal_while(Self::lacks_room_for_tombstones));
+            removed.await;
+        }
+    }
+
+    async fn await_removal_while(&self, must_wait: fn(&Self) -> bool) {
+        let deadline = Instant::now() + REMOVAL_WAIT;
+        while must_wait(self) && Instant::now() < deadline {
+            self.inner.await_removal(deadline).await;
+        }
     }
 
     /// Returns statistics on debts, purges and repairs.

@@ -214,7 +214,12 @@ impl Engine {
     /// See [`CacheError`].
     pub fn version(&self, key: &[u8]) -> Result<Version, CacheError> {
         // Use the write path, so that expired data is dropped first.
-        self.change(key, |key, _| Version { state: key.state_version(), visible: key.kind().is_some() })
+        let (state, visible) = self.change(key, |key, _| (key.state_version(), key.kind().is_some()))?;
+        // A node that does not own the key does not see its values come and go.
+        if visible || !self.inner.store.serves(key) {
+            return Ok(Version { state, visible });
+        }
+        Ok(Version::without_value(state, self.inner.store.ended_values(key)))
     }
 
     /// Returns the local value of a key as bytes. Returns `None` if the key is absent or has another type.
@@ -309,7 +314,7 @@ impl Engine {
         if is_plain && !self.inner.store.holds_all() && self.set_unstored(key, value, expires_at_ms, now_ms) {
             return Ok(());
         }
-        if !(is_plain && self.replace_in_place(key, Some((value, expires_at_ms)), now_ms)) {
+        if !(is_plain && self.set_in_place(key, value, expires_at_ms, now_ms)) {
             let expiry = expires_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
             self.overwrite(key, |key| key.set(owned(), expiry))?;
         }
@@ -321,14 +326,16 @@ impl Engine {
 
     /// Deletes a key. Returns whether it had a value.
     ///
-    /// Deleting an absent key writes nothing, unless nodes evict, in which case another owner may still hold
-    /// the key.
+    /// The delete also wins over earlier writes that have not reached this node.
     ///
     /// # Errors
     /// See [`CacheError`]. On error, nothing is deleted.
     pub fn delete(&self, key: &[u8]) -> Result<bool, CacheError> {
         self.check_key(key)?;
-        Ok(self.replace_in_place(key, None, self.now_ms()) || self.change(key, |key, _| key.delete())?)
+        match self.delete_in_place(key) {
+            Some(had_value) => Ok(had_value),
+            None => self.change(key, |key, _| key.delete()),
+        }
     }
 
     /// Returns when a key expires.
@@ -345,6 +352,9 @@ impl Engine {
     /// # Errors
     /// See [`CacheError`]. On error, nothing changes.
     pub fn expire_at(&self, key: &[u8], at_ms: Option<u64>) -> Result<bool, CacheError> {
+        if at_ms.is_some_and(|at_ms| at_ms <= self.now_ms()) {
+            return self.delete(key);
+        }
         self.expire_if(key, at_ms, &|_| true)
     }
 

@@ -58,6 +58,7 @@ mod strong;
 pub(crate) mod testing;
 #[cfg(feature = "redis")]
 mod tracking;
+mod unseen;
 mod value_copy;
 mod value_types;
 mod writer;
@@ -117,6 +118,8 @@ pub(crate) use streams::{StreamMetadata, encode_stream_entry, stream_entry_words
 pub(crate) use strong::{StrongError, StrongRequest};
 #[cfg(feature = "redis")]
 pub(crate) use tracking::ShownVersion;
+#[cfg(feature = "redis")]
+pub(crate) use unseen::Unseen;
 pub use value_copy::ValueCopy;
 #[cfg(feature = "redis")]
 pub(crate) use value_types::positioned_bytes;

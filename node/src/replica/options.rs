@@ -46,19 +46,44 @@ pub struct SetOptions {
 
 /// The version of a key. Compare it with a [later](Self::has_passed_to) version to find out whether the key
 /// changed or expired in between.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Version {
-    /// The version of the stored state, even if that state has no visible value.
+    /// The version of the stored state, even if that state has no visible value. See also [`Self::without_value`].
     pub(crate) state: Option<u64>,
     pub(crate) visible: bool,
 }
 
 impl Version {
+    /// Returns the version of a key without a value. A delete renews its tombstone, which is a change only if the key
+    /// had a value in between. The lower half of the version therefore counts the `ended_values` in the key's shard.
+    pub(crate) fn without_value(state: Option<u64>, ended_values: u32) -> Self {
+        let upper_half = state.unwrap_or(0) & !u64::from(u32::MAX);
+        Self { state: Some(upper_half | u64::from(ended_values)), visible: false }
+    }
+
+    /// Returns the upper half of the stored state's version, or zero without a state.
+    fn record(self) -> u32 {
+        (self.state.unwrap_or(0) >> u32::BITS) as u32
+    }
+
+    fn ended_values(self) -> u32 {
+        self.state.unwrap_or(0) as u32
+    }
+
     /// Returns whether the key changed or expired between this version and `later`. The removal of an already
-    /// deleted or expired entry is not a change.
+    /// deleted or expired entry is not a change, and neither is another delete of it.
     #[must_use]
     pub fn has_passed_to(self, later: Self) -> bool {
-        self != later && (self.visible || later.visible || later.state.is_some())
+        let may_have_had_value = later.record() != 0 && later.ended_values() != self.ended_values();
+        self != later && (self.visible || later.visible || may_have_had_value)
+    }
+}
+
+impl PartialEq for Version {
+    fn eq(&self, other: &Self) -> bool {
+        let is_same_state =
+            if self.visible { self.state == other.state } else { self.record() == other.record() };
+        self.visible == other.visible && is_same_state
     }
 }
 

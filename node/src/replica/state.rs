@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp, WriteRecord};
+use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp, WriteRecord, Written};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
@@ -109,6 +109,12 @@ pub(crate) struct Replica {
     pub(crate) awaited: Mutex<BTreeSet<Position>>,
 }
 
+/// Returns whether the only conflict of a merge is that of two deletes, which both had their effect.
+fn is_between_deletes(merged: &Merged) -> bool {
+    let [conflict] = &merged.described[..] else { return false };
+    conflict.losing.written == Written::Deleted && conflict.winning.written == Written::Deleted
+}
+
 impl Replica {
     /// Returns whether routed commands need a primary. A node without peers may be the rest of a minority.
     pub(crate) fn needs_primary(&self) -> bool {
@@ -192,7 +198,9 @@ impl Replica {
             self.on_change(key, ChangeCause::Peer { newest, is_fetched });
         }
         match applied {
-            Applied::Merged(merged) if merged.conflicts > 0 && !self.is_overwrite(key, merged) => {
+            Applied::Merged(merged)
+                if merged.conflicts > 0 && !is_between_deletes(merged) && !self.is_overwrite(key, merged) =>
+            {
                 self.counters.conflicts.add(merged.conflicts as u64);
                 self.conflicts.record(key, merged);
             }

@@ -12,7 +12,7 @@ use super::coherence::horizon::Cause;
 use super::coherence::key_filter::EvictedWrite;
 use super::coherence::pins::Pin;
 use super::layout::shard::Shard;
-use super::{SLOTS_PER_SHARD, Store};
+use super::{SLOTS_PER_SHARD, Store, apply_flush};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
 use crate::store::invalidations::Hidden;
@@ -43,7 +43,7 @@ pub(crate) struct Sender {
 /// The result of applying an entry from a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Applied {
-    /// The entry is at or below the flush watermark, so it is already deleted.
+    /// All writes in the entry are below the flush watermark, so it is already deleted.
     Flushed,
     /// This node held the entry before, and has since removed it as dead.
     Collected(Dead),
@@ -144,7 +144,7 @@ impl Store {
         // If the entry is hidden, its writer must be notified.
         let is_fetched = !matches!(brought, Delivery::ByReplication(_) | Delivery::BySync(_));
         let was_hidden = self.hide_incoming(key, &mut incoming, is_fetched);
-        if incoming.stamp() < shard.flushed() && database_of(key) == 0 {
+        if !apply_flush(key, &mut incoming, shard.flushed()) {
             return Applied::Flushed;
         }
         let (at, writer) = ((slot, hash, key), brought.writer_of(&incoming));
@@ -215,7 +215,7 @@ impl Store {
     pub(crate) fn lacks_base_of(&self, key: &[u8], delta: &Entry) -> bool {
         let (slot, hash) = self.locate(key);
         let (shard, epoch) = (self.shard(slot), delta.stamp());
-        let is_flushed = epoch < shard.flushed() && database_of(key) == 0;
+        let is_flushed = !delta.outlives(shard.flushed()) && database_of(key) == 0;
         if is_flushed || !self.held.contains(slot) || database_of(key) == JOURNAL {
             return false;
         }
@@ -364,7 +364,7 @@ impl Store {
         for mut entry in unproven.ended.into_iter().chain([unproven.merged]) {
             entry.expire(now_ms);
             self.hide_incoming(key, &mut entry, true);
-            if entry.stamp() >= shard.flushed() || database_of(key) != 0 {
+            if apply_flush(key, &mut entry, shard.flushed()) {
                 self.merge(shard, at, (entry, ANY_WRITER), now_ms, Checks::default(), |_, _| false);
             }
         }

@@ -65,8 +65,7 @@ impl Store {
         };
         match hidden {
             None => return false,
-            // Ignore the merge result, because losing the value is intended.
-            Some(Hidden::ByKey(stamp)) => _ = entry.merge(&Entry::tombstone(stamp, None)),
+            Some(Hidden::ByKey(stamp)) => entry.remove_before(stamp),
             Some(Hidden::ByTag) => *entry = entry.invalidated(),
         }
         self.notify_ended(key, cause, before.as_ref().map(|before| (before, entry.newest())));

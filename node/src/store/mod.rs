@@ -11,6 +11,7 @@ pub mod disk;
 mod disk_index;
 mod eviction;
 mod expiry;
+mod flush;
 mod foreign_copies;
 mod held_expiry;
 mod in_place;
@@ -35,7 +36,6 @@ use rumour_transport::NodeId;
 
 #[cfg(feature = "redis")]
 use crate::base::database::DATABASES;
-use crate::base::database::database_of;
 use crate::base::env::Observer;
 use crate::base::fault_points::FaultPoints;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
@@ -66,6 +66,7 @@ pub use eviction::memory::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 use eviction::newcomers::{NewcomerCounts, Newcomers};
 pub(crate) use eviction::shares::Shares;
 pub(crate) use expiry::ExpiryCursor;
+pub(crate) use flush::apply_flush;
 use foreign_copies::Marked;
 pub(crate) use large_keys::LargeKey;
 use layout::actors::Actors;
@@ -314,36 +315,6 @@ impl Store {
             }
             reply
         })
-    }
-
-    /// Raises the flush watermark: every entry of database 0 stamped below it is gone. Returns whether it rose.
-    pub(crate) fn flush(&self, watermark: Stamp) -> bool {
-        {
-            let mut flushed = self.flushed.lock();
-            if watermark <= *flushed {
-                return false;
-            }
-            *flushed = watermark;
-        }
-        if let Some(observer) = &self.observer {
-            observer.flushed(&self.node, watermark);
-        }
-        worker::occupy(|| {
-            for index in 0..SHARDS {
-                self.lock(index).flush(&self.digest_key, watermark);
-            }
-        });
-        true
-    }
-
-    /// The flush watermark.
-    pub(crate) fn flushed(&self) -> Stamp {
-        *self.flushed.lock()
-    }
-
-    /// The stamp below which a key is flushed.
-    pub(crate) fn flush_watermark_for(&self, key: &[u8]) -> Stamp {
-        if database_of(key) == 0 { self.flushed() } else { Stamp::ZERO }
     }
 
     /// Returns whether the store has ever held keys of a database other than 0. If so, the keys of one

@@ -162,13 +162,17 @@ impl Replica {
         self.check_before(key, None, now_ms)
     }
 
-    /// Records a flush.
+    /// Records a flush. A key with later contributions stays, and the node must report what is left of it.
     pub(crate) fn flush(&mut self, watermark: Stamp) -> Checked {
         require(watermark > self.flushed, "the flush watermark never decreases", || {
             format!("{watermark} after {}", self.flushed)
         })?;
         self.flushed = watermark;
-        self.entries.retain(|_, entry| entry.stamp() >= watermark);
+        self.entries.retain(|_, entry| {
+            let mut deleted = entry.clone();
+            let _ = Entry::merge(&mut deleted, &Entry::tombstone(watermark, None));
+            entry.stamp() >= watermark || deleted.contents().is_some()
+        });
         Ok(())
     }
 

@@ -127,6 +127,22 @@ impl Watch {
         read(&self.seen.lock().replica)
     }
 
+    /// Runs a client's delete, and checks that it got a timestamp, whatever it replies. The ledger then requires that
+    /// it wins over every earlier write. A node that knows no other member has nobody to send a delete to.
+    pub(crate) fn delete<R, E>(&self, key: &[u8], delete: impl FnOnce() -> Result<R, E>) -> Result<R, E> {
+        let replaced = || self.ledger.lock().history_mut(key).replacements();
+        let before = replaced();
+        let reply = delete()?;
+        let configuration = self.engine.get().and_then(Engine::configuration);
+        let has_others = configuration.is_some_and(|known| known.members().len() > 1);
+        self.report(require(
+            replaced() > before || !has_others,
+            "a delete counts whatever it replies",
+            || super::show(key),
+        ));
+        Ok(reply)
+    }
+
     /// Checks that the `value` which a client read is the one that the node holds.
     pub(crate) fn shown(&self, key: &[u8], value: Option<&Bytes>) {
         let now_ms = self.now_ms();

@@ -203,6 +203,7 @@ pub fn all() -> &'static [Scenario] {
         removal::NEVER_BACK,
         removal::PREVIOUS_LIFE,
         removal::ONLY_OWNER,
+        removal::UNSEEN_WRITES,
         removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,

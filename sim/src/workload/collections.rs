@@ -98,6 +98,10 @@ impl Contribution {
         }
     }
 
+    pub(super) fn is_delete(&self) -> bool {
+        matches!(self.action, Action::Delete)
+    }
+
     /// Runs the operation and returns whether anything changed. An expiry is set to `expires_at_ms`.
     pub(super) fn perform(&self, engine: &Engine, expires_at_ms: u64) -> Result<bool, CacheError> {
         let change = |key: &mut Writer<'_>| match self.action {

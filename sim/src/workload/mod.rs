@@ -267,7 +267,7 @@ impl Client {
                 self.set(engine, key, SetExpiry::At(at_ms), Condition::Always)
             }
             Operation::SetIf(condition) => self.set(engine, key, SetExpiry::Keep, condition),
-            Operation::Delete => engine.delete(key),
+            Operation::Delete => self.delete(node, key, || engine.delete(key)),
             Operation::Expire => {
                 let at_ms = self.expiry_ms(engine);
                 engine.expire_at(key, Some(at_ms))
@@ -294,12 +294,23 @@ impl Client {
             return;
         };
         let expires_at_ms = self.expiry_ms(engine);
-        let changed = operation.perform(engine, expires_at_ms);
+        let perform = || operation.perform(engine, expires_at_ms);
+        let changed =
+            if operation.is_delete() { self.delete(node, &operation.key, perform) } else { perform() };
         if let Some(watch) = self.cluster.watch(node) {
             watch.shown_collection(&operation.key, &shown(engine, &operation.key));
         }
         self.tally.lock().contributions += u64::from(changed == Ok(true));
         self.count(node, &changed);
+    }
+
+    fn delete(
+        &self,
+        node: usize,
+        key: &[u8],
+        delete: impl FnOnce() -> Result<bool, CacheError>,
+    ) -> Result<bool, CacheError> {
+        self.cluster.watch(node).ok_or(CacheError::Closed)?.delete(key, delete)
     }
 
     /// Writes a unique value.

@@ -1,4 +1,4 @@
-//! Runs one fixed seed of `swarm`. `.ci/release` runs all scenarios with fixed seeds, and `.ci/soak` with new ones.
+//! Runs one fixed seed of a few scenarios. `.ci/release` runs all scenarios with fixed seeds, and `.ci/soak` with new ones.
 
 use rumour_sim::runner::Settings;
 use rumour_sim::scenario::find;
@@ -12,9 +12,9 @@ fn released_names_are_still_accepted() {
     }
 }
 
-fn assert_swarm_passes(nodes: usize) {
+fn assert_passes(scenario: &str, nodes: usize) {
     let settings = Settings { wall_budget: WALL_BUDGET, ..Settings::new(1006) };
-    let report = find("swarm").unwrap().run(nodes, settings).unwrap();
+    let report = find(scenario).unwrap().run(nodes, settings).unwrap();
     assert!(
         report.violations.is_empty(),
         "{:#?}\nto repeat it: cargo run --profile quick -p rumour-sim -- {}",
@@ -25,11 +25,16 @@ fn assert_swarm_passes(nodes: usize) {
 
 #[test]
 fn swarm() {
-    assert_swarm_passes(3);
+    assert_passes("swarm", 3);
+}
+
+#[test]
+fn unseen_writes() {
+    assert_passes("unseen-writes", 4);
 }
 
 #[test]
 #[ignore = "takes most of a minute"]
 fn release_only_long_swarm() {
-    assert_swarm_passes(7);
+    assert_passes("swarm", 7);
 }

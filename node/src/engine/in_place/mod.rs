@@ -222,25 +222,31 @@ impl Engine {
         })
     }
 
-    /// Replaces a key by a value with its expiry time, or deletes a key that has a value. Returns `false` if that
-    /// takes a [`Writer`](super::Writer).
-    pub(super) fn replace_in_place(
+    /// Replaces a key by a value with its expiry time. Returns `false` if that takes a [`Writer`](super::Writer).
+    pub(super) fn set_in_place(
         &self,
         key: &[u8],
-        value: Option<(&[u8], Option<u64>)>,
+        value: &[u8],
+        expires_at_ms: Option<u64>,
         now_ms: u64,
     ) -> bool {
-        let (is_set, (value, expires_at_ms)) = (value.is_some(), value.unwrap_or_default());
         let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
-        let common = is_set.then_some(Common::Set { expires_at_ms });
-        self.rewrite((key, value), true, now_ms, common, &mut |draft, value| {
-            (is_set || draft.is_visible())
-                && draft.replace(
-                    (is_set.then_some(value), expires_at_ms),
-                    self.inner.store.actor(),
-                    &mut mint,
-                )
+        self.rewrite((key, value), true, now_ms, Some(Common::Set { expires_at_ms }), &mut |draft, value| {
+            draft.replace((Some(value), expires_at_ms), self.inner.store.actor(), &mut mint)
         })
+    }
+
+    /// Deletes a key, and returns whether it had a value. Returns `None` if that takes a [`Writer`](super::Writer).
+    pub(super) fn delete_in_place(&self, key: &[u8]) -> Option<bool> {
+        let store = &self.inner.store;
+        let now_ms = self.now_ms();
+        let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
+        let mut had_value = false;
+        let is_done = self.rewrite((key, &[]), true, now_ms, None, &mut |draft, _| {
+            had_value = draft.is_visible();
+            (had_value || !store.is_alone()) && draft.replace((None, None), store.actor(), &mut mint)
+        });
+        is_done.then_some(had_value)
     }
 
     /// Sets a foreign key by a record in the owners' logs alone. Returns `false` and changes nothing if the write

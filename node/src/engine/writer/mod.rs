@@ -34,8 +34,6 @@ pub struct Writer<'a> {
     needs_end: bool,
     /// Whether all or part of the key's state was evicted here.
     lacks: bool,
-    /// Whether the key had no state at all, so that the new contributions are its whole state.
-    fresh: bool,
     /// Whether the key was replaced, so that peers need its whole state.
     whole: bool,
     /// Whether contributions are sent as the whole key, which saves building a delta.
@@ -56,13 +54,12 @@ impl<'a> Writer<'a> {
         if let Some(entry) = state {
             entry.purge(now_ms);
         }
-        let fresh = state.is_none();
         let needs_end =
             rules.ttl_ms.is_some() && state.as_ref().is_none_or(|entry| entry.kind(now_ms).is_none());
         // A key that begins a life is sent whole, because a peer does not merge a delta into a dead key.
         let omits_delta = state.as_ref().is_none_or(|entry| !entry.is_visible());
         let (whole, delta) = (false, None);
-        Self { key, state, clock, store, rules, needs_end, now_ms, lacks, fresh, whole, omits_delta, delta }
+        Self { key, state, clock, store, rules, needs_end, now_ms, lacks, whole, omits_delta, delta }
     }
 
     /// Makes [`finish`](Self::finish) report the whole key instead of a delta. A node without peers calls
@@ -189,20 +186,15 @@ impl<'a> Writer<'a> {
         self.tag(tags.unwrap_or_default());
     }
 
-    /// Deletes the key, and returns whether it had a value. Without a value, a tombstone is written only if
-    /// the key may have been evicted here and still be visible elsewhere, may be loading right now, or may
-    /// have derived values.
+    /// Deletes the key, and returns whether it had a value. A key without a value gets a tombstone too, because an
+    /// earlier write may be on its way from another node.
     pub fn delete(&mut self) -> bool {
-        let there = self.kind().is_some();
-        if there
-            || self.lacks
-            || self.fresh && self.store.has_evicted_keys()
-            || self.rules.loads
-            || self.rules.cascades
-        {
+        let had_value = self.kind().is_some();
+        // A node without a cluster needs it only for a key on disk, a running load, or derived values.
+        if had_value || !self.store.is_alone() || self.lacks || self.rules.loads || self.rules.cascades {
             self.replace();
         }
-        there
+        had_value
     }
 
     /// Replaces the whole key with a tombstone, whatever it held. The next contribution recreates the key.
@@ -240,11 +232,11 @@ impl<'a> Writer<'a> {
     /// Sets the key's expiry time, in milliseconds since the Unix epoch. `None` removes the expiry, and a
     /// time in the past deletes the key. Returns whether anything changed.
     pub fn expire_at(&mut self, at_ms: Option<u64>) -> bool {
-        let Some(entry) = self.state.as_ref().filter(|_| self.kind().is_some()) else { return false };
-        self.needs_end = false;
         if at_ms.is_some_and(|at_ms| at_ms <= self.now_ms) {
             return self.delete();
         }
+        let Some(entry) = self.state.as_ref().filter(|_| self.kind().is_some()) else { return false };
+        self.needs_end = false;
         if at_ms.is_none() && entry.expiry().at_ms.is_none() {
             return false;
         }

@@ -31,6 +31,7 @@ impl Command {
             prepare: None,
             never_queued: false,
             deletes: false,
+            asks_owners: None,
             blind_write: None,
             if_absent: None,
             extra_key_positions: None,
@@ -129,6 +130,17 @@ impl Command {
     /// Sets the test for requests that write only absent keys.
     pub(crate) const fn if_absent(mut self, is_if_absent: fn(Args<'_>) -> bool) -> Self {
         self.if_absent = Some(is_if_absent);
+        self
+    }
+
+    /// Marks a command that must not miss a key which is still on its way here, such as `EXPIRE`.
+    pub(crate) const fn asks_owners(self) -> Self {
+        self.asks_owners_if(|_| true)
+    }
+
+    /// Like [`asks_owners`](Self::asks_owners), for some requests.
+    pub(crate) const fn asks_owners_if(mut self, asks: fn(Args<'_>) -> bool) -> Self {
+        self.asks_owners = Some(asks);
         self
     }
 

@@ -102,6 +102,8 @@ pub(crate) struct Command {
     pub(crate) never_queued: bool,
     /// Whether the command deletes its keys unconditionally. Only the reply depends on their values.
     pub(crate) deletes: bool,
+    /// Tests whether a request asks the owners for its key, or its hash fields, if they are absent here.
+    pub(crate) asks_owners: Option<fn(Args<'_>) -> bool>,
     /// Tests whether a request is a blind write, which does not depend on the current values of its keys.
     /// `None` means never.
     blind_write: Option<fn(Args<'_>) -> bool>,
@@ -184,6 +186,12 @@ impl Command {
     /// Returns whether a request is a write whose effect depends on the current values of its keys.
     pub(crate) fn is_update(&self, args: Args<'_>) -> bool {
         self.may_write() && !self.deletes && !self.is_blind_write(args)
+    }
+
+    /// Returns whether the command may leave a tombstone where this node had no key.
+    #[inline]
+    pub(crate) fn may_delete_absent(&self) -> bool {
+        self.deletes || self.stores_result || self.asks_owners.is_some()
     }
 
     /// Returns whether a request writes only keys that are absent. Unless the request is routed, an owner

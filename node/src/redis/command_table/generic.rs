@@ -40,11 +40,13 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("expire", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .run(expire::expire),
     Command::new("expireat", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .event(|_, _| "expire")
         .run(expire::expireat),
@@ -74,16 +76,19 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("persist", 2, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.2.0", cost::CONSTANT, "Stops a key from expiring.")
         .keys(Keys::ONE)
+        .asks_owners()
         .run(expire::persist),
     Command::new("pexpire", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .event(|_, _| "expire")
         .run(expire::pexpire),
     Command::new("pexpireat", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .event(|_, _| "expire")
         .run(expire::pexpireat),

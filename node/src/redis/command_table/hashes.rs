@@ -21,11 +21,13 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hexpire", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of seconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .run(expire::hexpire),
     Command::new("hexpireat", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in seconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .event(|_, _| "hexpire")
         .run(expire::hexpireat),
@@ -53,6 +55,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hgetex", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and can change their expiry.")
         .keys(Keys::ONE)
+        .asks_owners_if(|args| !args.at(2).eq_ignore_ascii_case(b"fields"))
         .reads_before(|_, _| 1)
         .returns_content()
         .event(
@@ -100,16 +103,19 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hpersist", -5, WRITE | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Stops hash fields from expiring.")
         .keys(Keys::ONE)
+        .asks_owners()
         .run(expire::hpersist),
     Command::new("hpexpire", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of milliseconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .event(|_, _| "hexpire")
         .run(expire::hpexpire),
     Command::new("hpexpireat", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
+        .asks_owners()
         .decides_if(has_expiry_condition)
         .event(|_, _| "hexpire")
         .run(expire::hpexpireat),

@@ -59,12 +59,14 @@ pub(super) static COMMANDS: &[Command] = &[
             "Deletes a key, optionally only if it has or lacks a given value.",
         )
         .keys(Keys::ONE)
+        .asks_owners_if(|args| args.len() > 2)
         .key_use(|args, _| KeyUse::written(args.len() > 2))
         .decides_if(|args| args.len() > 2)
         .run(del::delex),
     Command::new("delifeq", 3, WRITE | FAST, STRING)
         .doc("string", "9.0.0", cost::VALUE, "Deletes a key only if it has a given value.")
         .keys(Keys::ONE)
+        .asks_owners()
         .returns_content()
         .decides()
         .run(del::delifeq),
@@ -76,6 +78,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("getdel", 2, WRITE | FAST, STRING)
         .doc("string", "6.2.0", cost::VALUE, "Reads a string and deletes its key.")
         .keys(Keys::ONE)
+        .asks_owners()
         .reads_before(|_, _| 1)
         .returns_content()
         .decides()
@@ -83,6 +86,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("getex", -2, WRITE | FAST, STRING)
         .doc("string", "6.2.0", cost::VALUE, "Reads a string and can change its expiry.")
         .keys(Keys::ONE)
+        .asks_owners_if(|args| args.len() > 2)
         .reads_before(|_, _| 1)
         .returns_content()
         .event(|args, _| if has_option(args, 2, &["persist"]) { "persist" } else { "expire" })

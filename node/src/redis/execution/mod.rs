@@ -27,6 +27,7 @@ mod sources;
 mod strong;
 mod transaction;
 mod unknown_command;
+mod unseen_keys;
 mod version_4;
 
 pub(crate) use answerer::QueryExecutor;

@@ -1,6 +1,8 @@
 //! Requests whose keys are not on this node. Decides which keys to fetch, and which following requests share
 //! the fetch.
 
+use std::iter;
+
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
@@ -8,8 +10,9 @@ use super::fetched_keys::FetchedKeys;
 use super::forwardable::query_for_owner;
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
+use super::unseen_keys::{Request, unseen_by, unseen_in};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Engine, Intent, Query};
+use crate::engine::{Access, Engine, Intent, Query, Unseen};
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, Keys, flag};
 use crate::redis::command_table::COMMANDS;
@@ -59,6 +62,8 @@ pub(crate) struct PendingRequest {
     level: Consistency,
     /// The keys that the result of a write depends on.
     pub(crate) depends: Vec<Bytes>,
+    /// The absent keys for which all owners are asked.
+    unseen: Vec<Unseen>,
     /// The result of the fetch, for this request and its followers.
     pub(crate) fetched: FetchedKeys,
     /// The number of times that the keys were fetched.
@@ -73,7 +78,32 @@ impl PendingRequest {
         let engine = &session.engine;
         // This check is inlined, because it is all that most requests need.
         let may_lack = engine.has_evicted_keys() || !engine.serves_all() || engine.asks_others();
-        if may_lack && session.authenticated { Self::if_lacking(args, session, transaction) } else { None }
+        if may_lack && session.authenticated {
+            Self::if_lacking(args, session, transaction, Vec::new())
+        } else {
+            None
+        }
+    }
+
+    /// Like [`of`](Self::of), for a request that may [ask the owners](Command::asks_owners) for absent keys.
+    #[inline(never)]
+    pub(crate) fn of_asking(
+        command: &Command,
+        args: Args<'_>,
+        session: &Session,
+        transaction: &TransactionState,
+    ) -> Option<Box<Self>> {
+        let unseen = match transaction.open() {
+            _ if !session.authenticated || !session.engine.has_peers() => Vec::new(),
+            Some(open) if command.is(Control::Exec) => unseen_in(session, open),
+            Some(_) => Vec::new(),
+            None => Vec::from_iter(unseen_by(session, command, args, iter::empty())),
+        };
+        if unseen.is_empty() {
+            Self::of(args, session, transaction)
+        } else {
+            Self::if_lacking(args, session, transaction, unseen)
+        }
     }
 
     #[inline(never)]
@@ -81,6 +111,7 @@ impl PendingRequest {
         args: Args<'a>,
         session: &Session,
         transaction: &'a TransactionState,
+        unseen: Vec<Unseen>,
     ) -> Option<Box<Self>> {
         let engine = &session.engine;
         let command = COMMANDS.named(args).filter(|command| !is_strong(engine, command, args))?;
@@ -131,7 +162,7 @@ impl PendingRequest {
             (Intent::Write, _) if engine.has_evicted_keys() => false,
             _ => !keys.iter().any(lacks),
         };
-        if keys.is_empty() || level == Consistency::One && is_ready() {
+        if keys.is_empty() || level == Consistency::One && unseen.is_empty() && is_ready() {
             return None;
         }
         let depends = depending.into_iter().map(Bytes::copy_from_slice).collect();
@@ -143,6 +174,7 @@ impl PendingRequest {
             intent,
             level,
             depends,
+            unseen,
             fetched: FetchedKeys::default(),
             fetches: 0,
         });
@@ -153,8 +185,10 @@ impl PendingRequest {
 
     /// Adds the keys of the following requests, so that they share one fetch instead of waiting in turn. All
     /// must have the same [`Batchable`] kind and consistency level.
-    pub(crate) fn add_following_keys<'a>(&mut self, next: impl Iterator<Item = Args<'a>>, engine: &Engine) {
-        let Some((_, kind)) = batchable(self.args.args()) else { return };
+    pub(crate) fn add_following_keys<'a>(&mut self, next: impl Iterator<Item = Args<'a>>, session: &Session) {
+        let Some((first, kind)) = batchable(self.args.args()) else { return };
+        let engine = &session.engine;
+        let mut updates = SmallVec::<[Request<'a>; 16]>::new();
         for args in next {
             let Some((command, _)) = batchable(args).filter(|(_, other)| *other == kind) else {
                 return;
@@ -172,6 +206,16 @@ impl PendingRequest {
                     return;
                 }
                 self.intent = Intent::ReadCollection;
+            }
+            if kind == Batchable::Update {
+                let earlier = updates.iter().rev().map(|(command, args)| (*command, *args));
+                self.unseen.extend(unseen_by(
+                    session,
+                    command,
+                    args,
+                    earlier.chain([(first, self.args.args())]),
+                ));
+                updates.push((command, args));
             }
             let query = self.query_of(args, engine);
             self.fetched.followers += 1;
@@ -213,6 +257,9 @@ impl PendingRequest {
         }
         if queries.is_empty() {
             self.fetched.pins = Some(engine.prepare_for(keys, self.intent, self.level).await);
+            if !self.unseen.is_empty() {
+                engine.ask_owners(&self.unseen).await;
+            }
             return;
         }
         // Boxed, so that it does not enlarge the future of every fetch.

@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
+use super::executor::Executor;
 use super::pending_request::PendingRequest;
 use super::pipeline::Pipeline;
 use super::route_choice::time_to_block;
-use crate::redis::command::Command;
+use crate::redis::command::{Command, Control};
 use crate::redis::protocol::Args;
 
 /// The next step of a request.
@@ -59,12 +60,18 @@ impl Pipeline {
     }
 
     #[inline(always)]
-    fn plan_here(&self, args: Args<'_>) -> Plan {
+    fn plan_here(&mut self, args: Args<'_>) -> Plan {
         if self.fetched.followers > 0 {
             return Plan::Run;
         }
-        PendingRequest::of(args, &self.executor.session, &self.executor.transaction)
-            .map_or(Plan::Run, Plan::Fetch)
+        let Executor { session, transaction, finder, .. } = &mut self.executor;
+        let pending = match finder.find(args.at(0)) {
+            Some(command) if command.asks_owners.is_some() || command.is(Control::Exec) => {
+                PendingRequest::of_asking(command, args, session, transaction)
+            }
+            _ => PendingRequest::of(args, session, transaction),
+        };
+        pending.map_or(Plan::Run, Plan::Fetch)
     }
 
     fn may_wait_for_element(&self) -> bool {

@@ -177,7 +177,7 @@ impl Transaction {
         *self = Self { failed: true, ..Self::default() };
     }
 
-    pub(crate) fn queued(&self) -> impl Iterator<Item = &Queued> {
+    pub(crate) fn queued(&self) -> std::slice::Iter<'_, Queued> {
         self.queue.iter()
     }
 

@@ -30,7 +30,7 @@ use super::Replica;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
-use crate::store::{Dead, Evictable, Layer};
+use crate::store::{Dead, Evictable, Layer, Pressure};
 use coverage::Coverage;
 use floor::{Absences, Floor};
 use former_slots::FormerSlots;
@@ -223,6 +223,13 @@ impl Replica {
         let ended = self.removals.ended.notified();
         self.removals.wanted.notify_one();
         let _ = tokio::time::timeout_at(deadline, ended).await;
+    }
+
+    /// Starts the next round early if the tombstones that peers have sent are short of room.
+    pub(crate) fn hurry_removal(&self) {
+        if self.store.pressure(usize::MAX) > Pressure::Low {
+            self.removals.wanted.notify_one();
+        }
     }
 
     /// Returns the notice for a peer that sent a live entry whose data was all removed here.

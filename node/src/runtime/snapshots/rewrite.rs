@@ -22,7 +22,8 @@ use crate::services::reads::Access;
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{Activity, Manifest, RestoreOptions, Restored, SnapshotError, plan};
 use crate::source::{BATCH_LIMIT, journal};
-use crate::store::invalidations::Invalidations;
+use crate::store::apply_flush;
+use crate::store::invalidations::{Hidden, Invalidations};
 
 const KEYS_PER_BATCH: usize = 256;
 
@@ -135,10 +136,13 @@ impl Rewriter {
             self.restored.written += taken as u64;
             self.restored.skipped += (waiting.len() - taken) as u64;
         }
-        entries.retain(|(key, entry)| {
-            entry.kind(now_ms).is_some()
-                && (entry.stamp() >= self.flushed || database_of(key) != 0)
-                && self.invalidations.hides_incoming(key, entry.stamp(), entry.tags()).is_none()
+        entries.retain_mut(|(key, entry)| {
+            match self.invalidations.hides_incoming(key, entry.stamp(), entry.tags()) {
+                Some(Hidden::ByKey(stamp)) => entry.remove_before(stamp),
+                Some(Hidden::ByTag) => return false,
+                None => {}
+            }
+            apply_flush(key, entry, self.flushed) && entry.kind(now_ms).is_some()
         });
         for entries in entries.chunks(KEYS_PER_BATCH) {
             let needed: Vec<&[u8]> =

@@ -20,7 +20,7 @@ use crate::store::{Copy, Evidence, Verdict};
 
 /// How long a suspect owner may take to answer, in addition to three round trips. A plain read waits no longer for
 /// any owner, because a miss does no harm.
-const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long confirmations may take to show that a copy is current, in addition to six round trips.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -212,14 +212,19 @@ impl ReadService {
     fn probe(self: &Arc<Self>, peer: &Peer) {
         let (service, peer) = (Arc::clone(self), peer.clone());
         self.probes.spawn(&self.peers, actor_of(&peer), async move {
-            while let Some(peer) = service.peers.by_incarnation(peer.info().incarnation)
-                && Probe.send(&peer, PROBE_TIMEOUT).await.is_err()
-            {
-                sleep(RECHECK_INTERVAL).await;
-            }
+            service.await_probe(peer.info().incarnation).await;
             // Keys that the owner holds may have been recreated from empty in the meantime.
             service.replica.request_repairs();
         });
+    }
+
+    /// Waits until a peer answers a probe, or is disconnected.
+    pub(super) async fn await_probe(&self, incarnation: u64) {
+        while let Some(peer) = self.peers.by_incarnation(incarnation)
+            && Probe.send(&peer, PROBE_TIMEOUT).await.is_err()
+        {
+            sleep(RECHECK_INTERVAL).await;
+        }
     }
 
     /// Whether a holder of the key has not answered although it is not known to be down.

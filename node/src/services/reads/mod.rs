@@ -5,6 +5,7 @@
 //! - `evicted`: recalls keys that may have been evicted, from all owners,
 //! - `owner`: fetches keys that other nodes own, from the first owner that answers; `search` picks the next
 //!   node to ask,
+//! - `unseen`: asks all owners for keys whose first writes may still be on their way,
 //! - `quorum`: fetches the latest state that a quorum of the owners knows,
 //! - `batch` and `request`: batch the reads from one peer, and send them,
 //! - `positions`: waits for replication to deliver the changes of a large key, instead of fetching it.
@@ -31,6 +32,7 @@ mod request;
 mod respond;
 mod scan;
 mod search;
+mod unseen;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,6 +92,8 @@ pub(crate) struct ReadService {
     large: Mutex<Large>,
     /// The owners that left a recall unanswered, and are skipped until they answer a probe.
     probes: Jobs<ActorId>,
+    /// Like `probes`, for requests about unseen keys. These wait so briefly that recalls must still ask the owners.
+    late_owners: Jobs<ActorId>,
     /// The writers that are being asked for their positions.
     prompts: Jobs<ActorId>,
     turns: Mutex<positions::Turns>,
@@ -109,6 +113,7 @@ impl ReadService {
             paces,
             large,
             probes,
+            late_owners: Jobs::default(),
             prompts,
             turns,
         }

@@ -44,6 +44,7 @@ pub(super) fn apply(
     }
     replica.units.note_frame(from, newest, batch.flags.has(Flags::UNITS));
     replica.counters.replication_applied.add(applied);
+    replica.hurry_removal();
     if last_seq > 0 {
         replica.sight([Dot { actor: from, seq: last_seq }]);
     }

@@ -64,6 +64,11 @@ impl Store {
         self.memory.is_alone.store(is_alone, Relaxed);
     }
 
+    /// Returns whether this node knows of no other node that may hold data, reachable or not.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.memory.is_alone.load(Relaxed)
+    }
+
     /// Returns the memory status that this node reports to its peers, except while it is being filled.
     pub(crate) fn capacity(&self) -> Capacity {
         let may_lack = self.evicts_any() && self.disk().is_none();

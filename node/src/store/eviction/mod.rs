@@ -33,7 +33,7 @@ use last_resort::Search;
 /// One record in this many may be spared for a peer that lacks it.
 const SPARED_SHARE: usize = 4;
 /// Tombstones and expired entries are evicted first once they take more than one part in this many of the limit.
-const DEAD_SHARE: usize = 20;
+pub(super) const DEAD_SHARE: usize = 20;
 /// The disk index may take all but one of this many parts of the limit. Entries that the disk has dropped may take one part.
 const INDEX_SHARE: usize = 4;
 /// Maximum memory per entry in a long list of the disk index.

@@ -47,7 +47,7 @@ impl Shard {
             slot.cell += moved;
             self.cell += moved;
             if !after.is_live {
-                self.change_tombstone_queue(|queue| queue.push(index, hash, version));
+                self.change_tombstone_queue(|queue| queue.push(index, hash, version, before.is_live));
             }
         }
         Some(true)
@@ -74,7 +74,7 @@ impl SlotMut<'_> {
         record.set_access(self.usage.created((self.index, hash), records, now_ms));
         self.slot.cell.insert(digest_key, hash, version);
         if !record.is_live() {
-            self.tombstone_queue.push(self.index, hash, version);
+            self.tombstone_queue.push(self.index, hash, version, false);
         }
         self.counts.add(&record);
         self.due.note(self.index, Due::of(&record, 0));

@@ -182,14 +182,21 @@ impl SlotMut<'_> {
         removed
     }
 
-    /// Removes everything stamped below the flush watermark.
-    pub(in crate::store) fn remove_up_to(&mut self, watermark: Stamp) {
+    /// Removes everything stamped below the flush watermark, except keys with later contributions, which are passed
+    /// to `survives`.
+    pub(in crate::store) fn remove_up_to(&mut self, watermark: Stamp, mut survives: impl FnMut(&[u8])) {
         self.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
         let Self { slot, digest_key, counts, actors, tags, index, .. } = self;
         let cell = &mut slot.cell;
         slot.records.retain(|record| {
-            let keep = record.stamp(actors) >= watermark || database_of(record.key()) != 0;
-            if !keep {
+            if record.stamp(actors) >= watermark || database_of(record.key()) != 0 {
+                return true;
+            }
+            let keep =
+                record.newest(actors) > watermark && record.read(actors, |entry| entry.outlives(watermark));
+            if keep {
+                survives(record.key());
+            } else {
                 let hash = digest_key.key_hash(record.key());
                 counts.take(record);
                 tags.replace(*index, hash, &listed(record.tags()), &[]);
@@ -320,7 +327,12 @@ impl Drop for Open<'_> {
         let version = entry.version();
         self.cell.insert(self.digest_key, self.hash, version);
         if !entry.is_visible() && self.before.is_none_or(|(before, live)| live || before != version) {
-            self.tombstone_queue.push(self.slot, self.hash, version);
+            self.tombstone_queue.push(
+                self.slot,
+                self.hash,
+                version,
+                self.before.is_some_and(|(_, live)| live),
+            );
         }
         if let Some(on_disk) = self.on_disk.remove(self.hash) {
             self.cell.remove(self.digest_key, on_disk.hash, on_disk.version);

@@ -27,11 +27,14 @@ pub(in crate::store) struct TombstoneQueue {
     /// Number of items at the back that have no timestamp yet.
     undated: usize,
     prune_at: usize,
+    /// The number of queued records that had been live, since the start. It wraps around.
+    ended_values: u32,
 }
 
 impl TombstoneQueue {
     /// Queues a record that was just deleted or has just expired.
-    pub(in crate::store) fn push(&mut self, slot: usize, hash: u64, version: u64) {
+    pub(in crate::store) fn push(&mut self, slot: usize, hash: u64, version: u64, was_live: bool) {
+        self.ended_values = self.ended_values.wrapping_add(was_live.into());
         // The slot index of a shard fits in a `u8`.
         self.queue.push_back(QueuedTombstone { at: Hlc::MAX, hash, version, slot: slot as u8 });
         self.undated += 1;
@@ -45,12 +48,16 @@ impl TombstoneQueue {
 
     /// Requeues a tombstone that cannot be removed yet, clearing its timestamp.
     pub(in crate::store) fn requeue_unstamped(&mut self, queued: QueuedTombstone) {
-        self.push(queued.slot.into(), queued.hash, queued.version);
+        self.push(queued.slot.into(), queued.hash, queued.version, false);
     }
 
     /// Sets a tombstone aside until it is [restored](Self::restore).
     pub(in crate::store) fn keep(&mut self, queued: QueuedTombstone) {
         self.kept.push_back(queued);
+    }
+
+    pub(in crate::store) fn ended_values(&self) -> u32 {
+        self.ended_values
     }
 
     pub(in crate::store) fn kept(&self) -> usize {

@@ -1,6 +1,7 @@
 //! Tests that deleted keys stay deleted and can be reused, and that their tombstones go without an operator.
 
 mod absence;
+mod absent_keys;
 mod churn;
 mod lost_members;
 mod reuse;

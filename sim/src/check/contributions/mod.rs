@@ -37,6 +37,8 @@ pub(crate) struct History {
     made: BTreeMap<Dot, Contribution>,
     /// The latest write that replaced the whole key, such as `SET` or `DEL`.
     replaced: Stamp,
+    /// The number of such writes.
+    replacements: u64,
     /// The latest flush or invalidation that covers the key.
     swept: Stamp,
     /// The latest write to a counter or collection of each type.
@@ -59,8 +61,6 @@ struct Contribution {
     effect: Effect,
     /// The stamp of the write. For an increment, that of the first increment of its share.
     started: Stamp,
-    /// The epoch of the state that it was written to.
-    epoch: Stamp,
     /// When the oldest life that it has been part of began. A life lasts from a write that finds the key dead
     /// or replaces it until the key is dead again. An expiry ends the lives that began before it.
     life: Hlc,
@@ -89,6 +89,7 @@ impl Default for History {
         Self {
             made: BTreeMap::new(),
             replaced: Stamp::ZERO,
+            replacements: 0,
             swept: Stamp::ZERO,
             written_as: BTreeMap::new(),
             expiry_without_value: Stamp::ZERO,
@@ -165,7 +166,7 @@ impl History {
         Ok(())
     }
 
-    /// Records a flush or an invalidation, which ends the states with an earlier epoch.
+    /// Records a flush or an invalidation, which ends the contributions that started before it.
     pub(crate) fn sweep(&mut self, stamp: Stamp) {
         self.swept = self.swept.max(stamp);
     }
@@ -208,6 +209,10 @@ impl History {
         // The state was checked when it was stored.
         let held = self.held(entry).unwrap_or_default();
         self.update(&held, |one| one.was_in_crash = true);
+    }
+
+    pub(crate) fn replacements(&self) -> u64 {
+        self.replacements
     }
 
     /// Lists the writes that put an element.
@@ -258,6 +263,7 @@ impl History {
         let epoch = after.stamp();
         if !epoch.is_derived() {
             self.replaced = self.replaced.max(epoch);
+            self.replacements += u64::from(epoch == after.newest());
         }
         let Some(contents) = after.contents() else { return };
         let latest = self.written_as.entry(contents.kind()).or_insert(Stamp::ZERO);
@@ -295,7 +301,6 @@ impl History {
                 kind,
                 effect,
                 started,
-                epoch: after.stamp(),
                 life: started.time,
                 expiry: (Stamp::ZERO, Stamp::ZERO),
                 is_written_alone: site.is_alone,

@@ -154,9 +154,7 @@ impl History {
 
     /// Returns the removal of a contribution, unless it may be undone.
     fn lasting_end<'a>(&self, one: &'a Contribution) -> Option<&'a End> {
-        // A flush drops the record of the removal, while a concurrent delete may carry the contribution past it.
-        let has_passed_flush = one.epoch < self.swept && self.swept < one.started;
-        one.end.as_ref().filter(|end| !self.is_renewed(one, end) && !has_passed_flush)
+        one.end.as_ref().filter(|end| !self.is_renewed(one, end))
     }
 
     /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key. So does
@@ -173,7 +171,7 @@ impl History {
     fn is_removed(&self, one: &Contribution) -> bool {
         // A node that no longer knows how much of a share it has removed ends the whole share.
         let continues_removed = || self.made.get(&one.started.dot()).is_some_and(|first| first.end.is_some());
-        one.end.is_some() || one.epoch < self.swept || self.was_forced && continues_removed()
+        one.end.is_some() || one.started < self.swept || self.was_forced && continues_removed()
     }
 
     fn may_be_gone(&self, one: &Contribution) -> bool {

@@ -8,6 +8,7 @@ mod keys;
 mod only_owner;
 mod replacement;
 mod reuse;
+mod unseen;
 
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
 pub(super) use only_owner::SCENARIO as ONLY_OWNER;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
+pub(super) use unseen::SCENARIO as UNSEEN_WRITES;
 
 /// Sends one command, whose words are separated by spaces.
 async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {

@@ -189,8 +189,9 @@ impl Request {
         let value = number.map(|number| request::value(workload, number, &mut self.rng)).unwrap_or_default();
         let commands = request::encode(workload, action, (&run.plan.key_name(key), field), &value);
         let reply = request::send(port, &commands, self.timeout(workload)).await;
-        // A delete that finds nothing writes nothing, so it cannot be lost.
-        let has_written = reply.is_ok() && !(action == Action::Delete && matches!(reply, Ok(Reply::Nothing)));
+        // `HDEL` removes only a field that it finds. `DEL` counts whatever it replies.
+        let removes_field = action == Action::Delete && workload.kind == ValueKind::Hash;
+        let has_written = reply.is_ok() && !(removes_field && matches!(reply, Ok(Reply::Nothing)));
         let (mut record, now_ms) = (run.record.lock(), run.now_ms());
         match number {
             Some(number) => record.key(key).end(field, number, has_written, now_ms),

@@ -35,8 +35,11 @@ fn set_expiry(
     let at_ms = unit.resolve(value, engine.now_ms()).ok_or(CommandError::ExpireTime { command })?;
     // A time before the Unix epoch is in the past, so the key expires immediately.
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
-    let changed =
-        engine.expire_if(args.at(1), Some(at_ms), &|present_ms| condition.holds(present_ms, at_ms))?;
+    let changed = if args.len() == 3 {
+        engine.expire_at(args.at(1), Some(at_ms))?
+    } else {
+        engine.expire_if(args.at(1), Some(at_ms), &|present_ms| condition.holds(present_ms, at_ms))?
+    };
     reply.integer(i64::from(changed));
     Ok(())
 }

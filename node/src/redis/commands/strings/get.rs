@@ -45,13 +45,13 @@ pub(crate) fn getex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     let options = Options::parse(args, 2, Verb::Get)?;
     let value = session.engine.write(args.at(1), |key| {
         let expiry = options.expiry(key.now_ms(), "getex")?;
-        let Some(value) = string(key.view())? else { return Ok(None) };
+        let value = string(key.view())?;
         if options.persist {
             key.expire_at(None);
         } else if let SetExpiry::At(at_ms) = expiry {
             key.expire_at(Some(at_ms));
         }
-        Ok::<_, CommandError>(Some(value))
+        Ok::<_, CommandError>(value)
     })??;
     reply.bulk_or_null(value);
     Ok(())

@@ -16,6 +16,7 @@ use self::preparation::{await_room, intent_of, prepare};
 use super::executor::Executor;
 use super::forwardable::forwardable;
 use super::pipeline::Pipeline;
+use super::unseen_keys::unseen_by;
 use crate::base::consistency::Consistency;
 use crate::base::worker;
 use crate::engine::{Engine, Intent, Outcome, PinGuard};
@@ -108,7 +109,10 @@ impl QueryExecutor {
     ) -> Result<(Outcomes, Hlc), &'static str> {
         let engine = &self.server.engine;
         let prepared = async {
-            match engine.has_evicted_keys() || engine.write_backlog().is_some() {
+            match engine.has_evicted_keys()
+                || engine.write_backlog().is_some()
+                || engine.lacks_room_for_tombstones()
+            {
                 true => Box::pin(prepare(engine, &commands, limit, engine.forwarding_patience(from))).await,
                 false => PinGuard::none(),
             }
@@ -269,7 +273,10 @@ fn update(
     let may_exceed_message =
         takes_elements_out && args.len() > 2 && engine.record_bytes(key) > Some(POPPED_KEY_BYTES_LIMIT);
     let is_full = command.has(flag::DENYOOM) && engine.check_memory().is_err();
-    if !engine.is_serving() || engine.notifies() || is_full || may_exceed_message {
+    // The other node asks all owners itself, so that the rest of the batch need not wait. It fetches the key for that.
+    let is_unseen = unseen_by(&executor.session, command, args, std::iter::empty()).is_some()
+        && engine.record_bytes(key) <= Some(SHORT_REPLY_BYTES_LIMIT);
+    if !engine.is_serving() || engine.notifies() || is_full || may_exceed_message || is_unseen {
         return None;
     }
     let start = output.len();

@@ -43,12 +43,21 @@ pub(super) async fn prepare(engine: &Engine, commands: &Bytes, limit: usize, pat
 
 /// Waits while local clients would have to wait after these commands, but not beyond `deadline`.
 pub(super) async fn await_room(engine: &Engine, commands: &Bytes, deadline: Instant) {
-    let Some(backlog) = engine.write_backlog() else { return };
+    let backlog = engine.write_backlog();
+    if backlog.is_none() && !engine.lacks_room_for_tombstones() {
+        return;
+    }
     let mut may_grow = false;
+    let mut may_delete = false;
     visit(commands, |command, _| {
-        may_grow |= command.has(flag::DENYOOM) || command.categories & category::SCRIPTING != 0;
+        let is_script = command.categories & category::SCRIPTING != 0;
+        may_grow |= is_script || command.has(flag::DENYOOM);
+        may_delete |= is_script || command.may_delete_absent();
     });
-    if may_grow {
+    if may_delete {
+        let _ = timeout_at(deadline, engine.await_room_for_tombstones()).await;
+    }
+    if let Some(backlog) = backlog.filter(|_| may_grow) {
         let _ = timeout_at(deadline, backlog).await;
     }
 }

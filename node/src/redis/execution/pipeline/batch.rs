@@ -73,6 +73,12 @@ impl Pipeline {
             if let Some(batch) = self.finish_earlier(output, &mut guard) {
                 break batch;
             }
+            if self.executor.session.has_deleted
+                && parser.ahead(input).next().is_none()
+                && self.defers_for_tombstones()
+            {
+                continue;
+            }
             let (ahead, database) = self.look_ahead(parser, input);
             if self.may_open_window() && self.open_window(parser.ahead(input), database, routes_by_default) {
                 break Batch::Forwarded;
@@ -232,11 +238,12 @@ impl Pipeline {
         next: impl Iterator<Item = Args<'a>>,
         database: u8,
     ) {
-        let (engine, next) = (&self.executor.session.engine, self.window.unanswered(next));
+        let session = &self.executor.session;
+        let next = self.window.unanswered(next);
         match database {
-            0 => pending.add_following_keys(next, engine),
+            0 => pending.add_following_keys(next, session),
             _ => pending
-                .add_following_keys(all_in_database(next, database).iter().map(OwnedArgs::args), engine),
+                .add_following_keys(all_in_database(next, database).iter().map(OwnedArgs::args), session),
         }
         self.pending = Some(pending);
     }
@@ -254,6 +261,23 @@ impl Pipeline {
                     if let Some(backlog) = session.engine.write_backlog() {
                         backlog.await;
                     }
+                    Ok(())
+                })
+            });
+        }
+        must_wait
+    }
+
+    /// Makes a client that has deleted keys wait while tombstones lack room. Returns whether it must wait.
+    #[inline(never)]
+    fn defers_for_tombstones(&mut self) -> bool {
+        let session = &mut self.executor.session;
+        session.has_deleted = false;
+        let must_wait = self.routing.routed_for.is_none() && session.engine.lacks_room_for_tombstones();
+        if must_wait {
+            session.defer(|session, _| {
+                Box::pin(async move {
+                    session.engine.await_room_for_tombstones().await;
                     Ok(())
                 })
             });

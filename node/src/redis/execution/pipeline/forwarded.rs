@@ -157,10 +157,15 @@ impl Pipeline {
             self.window.forwarded.clear();
         }
         let engine = &self.executor.session.engine;
-        match is_relayed {
-            true => Stepped::Relayed,
-            false if engine.serves_slot(step.slot) && !engine.has_evicted_keys() => Stepped::Ready,
-            false => Stepped::Unplanned,
+        if is_relayed {
+            Stepped::Relayed
+        } else if engine.serves_slot(step.slot)
+            && !engine.has_evicted_keys()
+            && step.command.asks_owners.is_none()
+        {
+            Stepped::Ready
+        } else {
+            Stepped::Unplanned
         }
     }
 

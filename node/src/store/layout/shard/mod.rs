@@ -210,12 +210,18 @@ impl Shard {
         Ok(Some(record.look(&self.actors, read)))
     }
 
-    /// Drops every record stamped below the watermark, also from the disk index.
-    pub(in crate::store) fn flush(&mut self, digest_key: &DigestKey, watermark: Stamp) {
+    /// Drops the records that a flush covers entirely, also from the disk index. Returns the slots and keys of those
+    /// that it covers in part.
+    pub(in crate::store) fn flush(
+        &mut self,
+        digest_key: &DigestKey,
+        watermark: Stamp,
+    ) -> Vec<(usize, Box<[u8]>)> {
+        let mut survivors = Vec::new();
         self.flushed = self.flushed.max(watermark);
         let mut from = 0;
         while let Some(slot) = self.next_occupied(from) {
-            self.slot_mut(digest_key, slot).remove_up_to(watermark);
+            self.slot_mut(digest_key, slot).remove_up_to(watermark, |key| survivors.push((slot, key.into())));
             from = slot + 1;
         }
         self.prune_tombstones(digest_key);
@@ -224,6 +230,7 @@ impl Shard {
             self.actors.clear();
             self.counts.bytes -= bytes;
         }
+        survivors
     }
 
     /// Drops the queued tombstones of rewritten keys if the queue is full, and settles excess newcomers.

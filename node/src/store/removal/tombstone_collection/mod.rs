@@ -10,6 +10,7 @@ use rumour_crdt::{Body, Entry, Hlc};
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
 use crate::base::env::Removal;
 use crate::store::coherence::horizon::Cause;
+use crate::store::eviction::DEAD_SHARE;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::record::{Held, Record};
 use crate::store::layout::shard::Shard;
@@ -217,6 +218,36 @@ impl Store {
     #[inline]
     pub(crate) fn awaits_removal(&self) -> bool {
         self.memory.exceeded() && !self.evicts_any() && self.is_full_of_dead()
+    }
+
+    /// Returns whether further tombstones would displace live keys, after evicting those that may go. Clients that
+    /// delete must then wait, because the delete of an absent key takes memory and frees none.
+    #[inline]
+    pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
+        let share = self.memory.bytes_limit() / DEAD_SHARE;
+        if !self.evicts_any() {
+            let room = if self.memory.is_nearly_full() {
+                share
+            } else {
+                self.memory.bytes_limit() / TOMBSTONES_SHARE
+            };
+            // Waiting does not help against the records that are kept for an absent member.
+            let removable = || self.tombstones().saturating_sub(self.kept_tombstones());
+            let cost = self.memory.dead_cost();
+            return cost > room && cost / self.tombstones().max(1) * removable() > room;
+        }
+        while self.memory.is_nearly_full() && self.memory.dead_bytes() > share {
+            if !self.evict_dead() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns a number that changes whenever a value in the shard of `key` is deleted or expires.
+    pub(crate) fn ended_values(&self, key: &[u8]) -> u32 {
+        let (slot, _) = self.place_of(key);
+        self.shard(slot).tombstone_queue.ended_values()
     }
 
     fn is_full_of_dead(&self) -> bool {

@@ -1,0 +1,110 @@
+//! Flushes of database 0. A flush acts like a delete of every key at one stamp, the watermark, and needs no tombstones.
+
+use rumour_crdt::{Entry, Stamp};
+
+use super::layout::shard::Shard;
+use super::{SHARDS, Store};
+use crate::base::database::database_of;
+use crate::base::worker;
+
+/// Removes what a flush covers from an entry that is not in the store. Returns `false` if it covers everything.
+pub(crate) fn apply_flush(key: &[u8], entry: &mut Entry, watermark: Stamp) -> bool {
+    if entry.stamp() >= watermark || database_of(key) != 0 {
+        return true;
+    }
+    let survives = entry.outlives(watermark);
+    if survives {
+        entry.remove_before(watermark);
+    }
+    survives
+}
+
+impl Store {
+    /// Raises the flush watermark, and removes the writes that started before it. Returns whether it rose.
+    pub(crate) fn flush(&self, watermark: Stamp) -> bool {
+        {
+            let mut flushed = self.flushed.lock();
+            if watermark <= *flushed {
+                return false;
+            }
+            *flushed = watermark;
+        }
+        if let Some(observer) = &self.observer {
+            observer.flushed(&self.node, watermark);
+        }
+        worker::occupy(|| {
+            for index in 0..SHARDS {
+                let mut shard = self.lock(index);
+                for (slot, key) in shard.flush(&self.digest_key, watermark) {
+                    self.flush_partly(&mut shard, slot, &key, watermark);
+                }
+            }
+        });
+        true
+    }
+
+    /// Flushes a counter or collection that was written after the watermark, by a node that had not received it.
+    fn flush_partly(&self, shard: &mut Shard, slot: usize, key: &[u8], watermark: Stamp) {
+        let hash = self.digest_key.key_hash(key);
+        shard.slot_mut(&self.digest_key, slot).modify(hash, key, watermark.time.millis(), |present| {
+            let Some(entry) = present else { return };
+            let before = self.observer.is_some().then(|| entry.clone());
+            entry.remove_before(watermark);
+            if let Some(observer) = &self.observer {
+                observer.merged(&self.node, key, before.as_ref(), &Entry::tombstone(watermark, None), entry);
+            }
+        });
+        self.compared.renew_baseline(hash);
+    }
+
+    /// Returns the flush watermark.
+    pub(crate) fn flushed(&self) -> Stamp {
+        *self.flushed.lock()
+    }
+
+    /// Returns the stamp below which a key is flushed.
+    pub(crate) fn flush_watermark_for(&self, key: &[u8]) -> Stamp {
+        if database_of(key) == 0 { self.flushed() } else { Stamp::ZERO }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::Entry;
+
+    use crate::base::database::database_prefix;
+    use crate::engine::testing::{JUST_SENT, engine_at};
+    use crate::store::Applied;
+
+    #[tokio::test(start_paused = true)]
+    async fn late_flush_of_any_database_spares_later_elements() {
+        for database in [0, 3] {
+            let [early, flusher, late] = [1, 2, 3].map(|actor| engine_at(actor, 1_000_000 + actor));
+            let key = if database == 0 {
+                b"set".to_vec()
+            } else {
+                [&database_prefix(database)[..], b"set"].concat()
+            };
+            early.engine().add_members(&key, 0..5);
+            late.apply(&key, early.store.peek(&key, 0, Entry::clone).unwrap(), JUST_SENT);
+            flusher.engine().flush_database(database).unwrap();
+            late.engine().add_members(&key, 5..7);
+
+            let whole = late.store.peek(&key, 0, Entry::clone).unwrap();
+            let mut delta = whole.clone();
+            delta.unsettle();
+            assert_eq!(
+                flusher.apply(&key, delta, JUST_SENT),
+                Some(Applied::NeedsWhole),
+                "a delta starts no key"
+            );
+            flusher.apply(&key, whole, JUST_SENT);
+            assert_eq!(flusher.engine().member_count(&key), Some(2));
+
+            if database == 0 {
+                late.follow_flush(flusher.store.flushed());
+                assert_eq!(late.store.root_cell(), flusher.store.root_cell());
+            }
+        }
+    }
+}
