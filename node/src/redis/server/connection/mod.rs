@@ -196,7 +196,8 @@ impl Connection<'_> {
                     () = &mut closed => 0,
                     written = unsent.write(stream) => {
                         written?;
-                        pipeline.set_backlog(unsent.len());
+                        // No request is waiting, but the smaller backlog may end the time above the soft limit.
+                        self.must_pause()?;
                         continue;
                     }
                     read = read(stream, buffer) => read?,
