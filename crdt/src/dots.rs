@@ -10,7 +10,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::listed::Listed;
 use crate::packing::{Packer, Unpacker};
-use crate::{ActorId, Dot, Lattice};
+use crate::{ActorId, Dot, Lattice, Stamp};
+
+/// The actor of the [marks](DotSet::mark_shares_of). They are dots, so that every released format can hold them.
+const MARKS: ActorId = ActorId::new(u64::from_be_bytes(*b"\xffshares\xff"));
 
 /// A set of dots, stored as runs of consecutive sequence numbers.
 ///
@@ -35,6 +38,11 @@ struct Run {
 #[inline]
 pub(crate) fn run_fingerprint(actor: ActorId, (first, last): (u64, u64), earlier: u64) -> u64 {
     xxh3_64_with_seed([actor.get(), first, last].map(u64::to_le_bytes).as_flattened(), earlier)
+}
+
+/// Returns an actor's mark. It looks like a derived dot, which release 0.4.0 does not take for a write.
+fn mark_of(actor: ActorId) -> Dot {
+    Dot { actor: MARKS, seq: actor.get() | Stamp::DERIVED }
 }
 
 impl DotSet {
@@ -67,6 +75,18 @@ impl DotSet {
         added
     }
 
+    /// Records that an actor's dots stand for its shares as well as its puts. That takes a mark, because a put of
+    /// release 0.4.0 fills the gap over its writer's shares, whether or not they have arrived.
+    pub(crate) fn mark_shares_of(&mut self, actor: ActorId) {
+        self.insert(mark_of(actor));
+    }
+
+    /// Returns whether the share that began with `first` was seen, so that it was dropped unless it is listed.
+    #[inline]
+    pub(crate) fn covers_share(&self, first: Dot) -> bool {
+        self.contains(mark_of(first.actor)) && self.contains(first)
+    }
+
     /// Returns the highest sequence number of an actor, or 0 if there is none.
     pub fn last_of(&self, actor: ActorId) -> u64 {
         let end = self.runs.partition_point(|run| run.actor <= actor);
@@ -78,7 +98,8 @@ impl DotSet {
     pub fn tops(&self) -> impl Iterator<Item = Dot> {
         let last_of_actor =
             |at: usize| self.runs.get(at + 1).is_none_or(|next| next.actor != self.runs[at].actor);
-        let runs = self.runs.iter().enumerate().filter(move |(at, _)| last_of_actor(*at));
+        let runs =
+            self.runs.iter().enumerate().filter(move |(at, run)| run.actor != MARKS && last_of_actor(*at));
         runs.map(|(_, run)| Dot { actor: run.actor, seq: run.last })
     }
 
@@ -104,9 +125,9 @@ impl DotSet {
         }
     }
 
-    /// Returns whether some dot is in both sets.
+    /// Returns whether some write is in both sets.
     pub(crate) fn intersects(&self, other: &Self) -> bool {
-        other.runs.iter().any(|theirs| {
+        other.runs.iter().filter(|theirs| theirs.actor != MARKS).any(|theirs| {
             let at = self.runs.partition_point(|run| (run.actor, run.last) < (theirs.actor, theirs.first));
             self.runs.get(at).is_some_and(|run| run.actor == theirs.actor && run.first <= theirs.last)
         })

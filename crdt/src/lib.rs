@@ -68,7 +68,8 @@ pub use entry::{
 };
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{
-    Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score, ScoreOrder, Selection,
+    Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score, ScoreOrder,
+    Selection, SpentShares,
 };
 pub use hlc::{Clock, FutureTime, Hlc};
 pub use hyperloglog::{InvalidHyperLogLog, Registers};

@@ -25,7 +25,7 @@ impl Stamp {
     pub const ZERO: Self = Self { time: Hlc::ZERO, actor: ActorId::new(0), seq: 0 };
 
     /// Flag in `seq` for a derived stamp, which belongs to no write.
-    const DERIVED: u64 = 1 << 63;
+    pub(crate) const DERIVED: u64 = 1 << 63;
     /// Flag in `seq` for a derived stamp that is ordered immediately after its source.
     const SUCCESSOR: u64 = 1 << 62;
 

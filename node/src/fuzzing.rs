@@ -21,7 +21,7 @@ use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
 use crate::replica::Replica;
 use crate::runtime::{
-    AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
+    AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle, VersionsRequest,
 };
 use crate::services::replication::fuzzing::merge_frames;
 pub use crate::services::replication::fuzzing::{LOG_WRITER, log_frame};
@@ -40,6 +40,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<Goodbye>(),
     rpc::<PausePops>(),
     rpc::<Settle>(),
+    rpc::<VersionsRequest>(),
     rpc::<AsksForAll>(),
     rpc::<configuration::Standing>(),
     rpc::<agreement::Request>(),

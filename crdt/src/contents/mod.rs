@@ -4,6 +4,7 @@ mod data;
 mod packed;
 mod ranges;
 mod removal;
+mod spent;
 
 use bytes::Bytes;
 use serde::de::Error;

@@ -6,6 +6,7 @@
 //! overflows.
 
 mod packed;
+mod spent;
 
 use std::ops::RangeInclusive;
 
@@ -17,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::listed::Listed;
 use crate::{ActorId, Dot, Hlc, Lattice, Origin, Stamp};
+pub(crate) use spent::SpentShare;
 
 /// The amount of one increment.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -40,7 +42,7 @@ pub struct Sum {
 ///
 /// When two versions of a share merge, the later one wins. A reset ([`clear`](Self::clear)) records how much
 /// of each share it has seen, so only concurrent increments remain. A counter therefore keeps invisible
-/// per-actor metadata after a reset.
+/// per-actor metadata after a reset. A collection can [drop](crate::Contents::drop_own_shares) that of its elements.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Counter {
@@ -133,6 +135,15 @@ impl ActorSum {
     /// Returns the stamp of the share's first contribution.
     fn start(&self) -> Stamp {
         Stamp { time: self.born, actor: self.actor, seq: self.birth }
+    }
+
+    fn first(&self) -> Dot {
+        Dot { actor: self.actor, seq: self.birth }
+    }
+
+    /// Returns the dot of the latest known contribution.
+    fn top(&self) -> Dot {
+        Dot { actor: self.actor, seq: if self.last == CLOSED { self.birth } else { self.last } }
     }
 
     fn close(&mut self) {
@@ -279,8 +290,27 @@ impl Counter {
 
     /// Returns the dot of the latest known contribution to each share.
     pub fn tops(&self) -> impl Iterator<Item = Dot> {
-        let seq = |share: &ActorSum| if share.last == CLOSED { share.birth } else { share.last };
-        self.shares.iter().map(move |share| Dot { actor: share.actor, seq: seq(share) })
+        self.shares.iter().map(ActorSum::top)
+    }
+
+    /// Returns whether a share started with this write.
+    pub(crate) fn has_share_from(&self, stamp: Stamp) -> bool {
+        self.shares.iter().any(|share| share.start() == stamp)
+    }
+
+    /// Returns the index that a version of this share has, or would get.
+    fn place_of(&self, share: &ActorSum) -> Result<usize, usize> {
+        self.shares.binary_search_by_key(&share.first(), ActorSum::first)
+    }
+
+    fn join_share(&mut self, share: &ActorSum) -> bool {
+        match self.place_of(share) {
+            Ok(at) => self.shares[at].join(share),
+            Err(at) => {
+                self.shares.insert(at, share.clone());
+                true
+            }
+        }
     }
 
     /// Lists the shares that count towards the total. Each comes with the stamp of its first increment, and the
@@ -345,14 +375,7 @@ impl Lattice for Counter {
     fn join(&mut self, other: &Self) -> bool {
         let mut changed = false;
         for share in &other.shares {
-            let name = |share: &ActorSum| (share.actor, share.birth);
-            match self.shares.binary_search_by_key(&name(share), name) {
-                Ok(at) => changed |= self.shares[at].join(share),
-                Err(at) => {
-                    self.shares.insert(at, share.clone());
-                    changed = true;
-                }
-            }
+            changed |= self.join_share(share);
         }
         changed
     }

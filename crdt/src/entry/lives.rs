@@ -17,6 +17,9 @@ impl Entry {
     /// does not show when its key began, so it never ends a dead state: ask for the whole key instead.
     #[inline]
     pub fn receive(&mut self, incoming: &Self, now_ms: u64) -> Merged {
+        if let Some((ours, theirs)) = self.contents.as_mut().zip(incoming.contents()) {
+            ours.follow_purges(theirs);
+        }
         if self.expires_at_ms == NEVER && incoming.expires_at_ms == NEVER {
             return self.merge(incoming);
         }

@@ -29,6 +29,7 @@ pub(super) const HAS_METADATA: u64 = 1 << 6;
 const EXPIRED: u64 = 1 << 8;
 pub(super) const INVISIBLE: u64 = 1 << 9;
 const ON_VALUE: u64 = 1 << 11;
+pub(super) const SPENT_SHARES: u64 = 1 << 12;
 
 /// A read-only view of an [`Entry`] that [`Entry::pack`] has encoded into a compact byte string.
 ///
@@ -119,6 +120,7 @@ impl Entry {
         let flags = header::kind_flags(contents.map(Contents::kind))
             | flag(EXPIRED, matches!(self.body, Body::Expired))
             | flag(INVISIBLE, !self.is_visible())
+            | flag(SPENT_SHARES, contents.is_some_and(Contents::has_spent_shares))
             | flag(ON_VALUE, contents.is_some_and(Contents::is_on_value));
         let metadata = contents.map(Metadata::of).unwrap_or_default();
         let base = contents.map_or_else(|| Base::new(self.stamp), Contents::base);
@@ -140,6 +142,12 @@ impl<'a> PackedEntry<'a> {
     #[inline]
     pub fn is_visible(&self) -> bool {
         !self.has(INVISIBLE)
+    }
+
+    /// Returns [`Contents::has_spent_shares`].
+    #[inline]
+    pub fn has_spent_shares(&self) -> bool {
+        self.has(SPENT_SHARES)
     }
 
     /// Returns whether the body is [`Body::Expired`].

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::counter::counted;
 use crate::listed::Listed;
-use crate::{Counter, DotSet, Expiry, Lattice, Stamp};
+use crate::{Counter, DotSet, Expiry, Stamp};
 
 /// One element of a collection: its counter, and the puts that no later write has observed and replaced or
 /// removed.
@@ -58,7 +58,7 @@ impl<P> Field<P> {
         &self.puts
     }
 
-    /// Returns the element's counter, if it was ever incremented.
+    /// Returns the element's counter, if it has any shares.
     pub fn counter(&self) -> Option<&Counter> {
         self.counter.as_deref()
     }
@@ -166,6 +166,16 @@ impl<P: Clone> Field<P> {
         seen: &DotSet,
         other: &Self,
         other_seen: &DotSet,
+        meets: impl FnMut(&Put<P>, &Put<P>),
+    ) -> bool {
+        self.join_puts(seen, other, other_seen, meets) | self.join_counter(seen, other.counter(), other_seen)
+    }
+
+    pub(super) fn join_puts(
+        &mut self,
+        seen: &DotSet,
+        other: &Self,
+        other_seen: &DotSet,
         mut meets: impl FnMut(&Put<P>, &Put<P>),
     ) -> bool {
         let before = self.puts.len();
@@ -187,9 +197,20 @@ impl<P: Clone> Field<P> {
                 }
             }
         }
-        if let Some(theirs) = &other.counter {
-            changed |= self.counter.get_or_insert_default().join(theirs);
+        changed
+    }
+
+    pub(super) fn join_counter(
+        &mut self,
+        seen: &DotSet,
+        theirs: Option<&Counter>,
+        their_seen: &DotSet,
+    ) -> bool {
+        if self.counter.is_none() && theirs.is_none_or(Counter::is_empty) {
+            return false;
         }
+        let changed = self.counter.get_or_insert_default().merge(seen, theirs, their_seen);
+        self.counter.take_if(|counter| counter.is_empty());
         changed
     }
 }

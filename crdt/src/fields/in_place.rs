@@ -5,7 +5,8 @@ use smallvec::SmallVec;
 
 use super::borrowed::{ElementRef, Lendable, PayloadRef};
 use super::{Field, Fields, Met, Payload, Put};
-use crate::{Amount, Counter, Data, Dot, DotSet, Lattice, Origin, Stamp};
+use crate::counter::SpentShare;
+use crate::{Amount, Counter, Data, Dot, DotSet, Origin, Stamp};
 
 /// One element of a [write record](crate::WriteRecord). The record's seen dots name the puts that it replaces.
 pub(crate) struct ElementChange<'a> {
@@ -22,6 +23,8 @@ pub(crate) enum Operation<'a> {
     Replace(Option<(Stamp, PayloadRef<'a>)>),
     /// A local increment.
     Add(Amount, Origin),
+    /// A local removal of spent shares, which are sorted.
+    DropShares(&'a [SpentShare]),
     /// Another node's change, with the dots that its record has seen.
     Merge(&'a ElementChange<'a>, &'a DotSet),
 }
@@ -63,7 +66,7 @@ impl<'a> Operation<'a> {
                 effect.changed = true;
                 put
             }
-            Self::Replace(None) | Self::Add(..) | Self::Merge(..) => return None,
+            Self::Replace(None) | Self::Add(..) | Self::DropShares(_) | Self::Merge(..) => return None,
         };
         effect.was_visible = old.is_some();
         Some(put)
@@ -95,10 +98,11 @@ impl<P> Field<P> {
             Operation::Add(by, origin) => {
                 effect.counter = self.counter.get_or_insert_default().add(by, origin);
             }
+            Operation::DropShares(dropped) => self.drop_shares(dropped),
             Operation::Merge(change, their_seen) => {
                 let mut theirs = Self::default();
                 change.put.into_iter().for_each(|put| theirs.puts.push(put_of(put)));
-                effect.changed |= self.join(seen, &theirs, their_seen, |losing, winning| {
+                effect.changed |= self.join_puts(seen, &theirs, their_seen, |losing, winning| {
                     effect.met.push(Met {
                         name: name.into(),
                         losing: losing.stamp,
@@ -107,9 +111,7 @@ impl<P> Field<P> {
                         winning_value: winning.value.to_ref().describe(),
                     });
                 });
-                if !change.counter.is_empty() {
-                    effect.changed |= self.counter.get_or_insert_default().join(change.counter);
-                }
+                effect.changed |= self.join_counter(seen, Some(change.counter), their_seen);
             }
         }
     }

@@ -5,6 +5,7 @@ use std::fmt;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::small::Small;
+use super::spent::SpentIndex;
 use super::tree::{Attachment, Contents, NAME_BYTES_LIMIT, Record, Stored, TAIL_BYTES_LIMIT, Tree};
 use super::{Field, FieldName, Member, Name, Payload, compact};
 use crate::Stamp;
@@ -22,6 +23,7 @@ pub(super) struct Large<P> {
     /// The hashes in insertion order, where the last fills the place of a removed one. `None` once there were
     /// more than [`ORDERED_LIMIT`], or two equal ones.
     order: Option<Vec<u64>>,
+    spent: SpentIndex,
     /// An empty buffer for encoding, kept for its capacity.
     scratch: Vec<u8>,
 }
@@ -42,8 +44,15 @@ impl<P: Payload> From<Small<P>> for Large<P> {
         };
         let stamp = (0..small.len()).find_map(|place| stamp_of(small.at(place)?.1));
         let base = Base::new(stamp.unwrap_or(Stamp::ZERO));
-        let mut large = Self { tree: Tree::default(), base, order: Some(Vec::new()), scratch: Vec::new() };
+        let mut large = Self {
+            tree: Tree::default(),
+            base,
+            order: Some(Vec::new()),
+            spent: SpentIndex::default(),
+            scratch: Vec::new(),
+        };
         for (name, field) in small.into_elements() {
+            large.spent.replace((&name).into(), &[], &SpentIndex::keys(&field));
             large.store(xxh3_64(&name), (&name).into(), field);
         }
         large
@@ -57,7 +66,11 @@ impl<P: Payload> Large<P> {
 
     pub(super) fn heap_bytes(&self) -> usize {
         let order = self.order.as_ref().map_or(0, |order| order.len().next_power_of_two() * size_of::<u64>());
-        size_of::<Self>() + order + self.tree.heap_bytes()
+        size_of::<Self>() + order + self.tree.heap_bytes() + self.spent.heap_bytes()
+    }
+
+    pub(super) fn spent(&self) -> &SpentIndex {
+        &self.spent
     }
 
     pub(super) fn member(&self, name: &[u8]) -> Option<Member<'_, P>> {
@@ -94,7 +107,9 @@ impl<P: Payload> Large<P> {
     ) -> R {
         let (shared, mut field) = self.copy_of(hash, name);
         let name = shared.as_ref().map_or(name.into(), Name::from);
+        let spent_before = SpentIndex::keys(&field);
         let (result, stays) = change(name, &mut field);
+        self.spent.replace(name, &spent_before, &SpentIndex::keys(&field));
         match stays {
             true => self.store(hash, name, field),
             false => self.remove(hash, &name),

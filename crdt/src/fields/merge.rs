@@ -64,10 +64,12 @@ impl<P: Payload> Fields<P> {
 
     /// Removes the elements that the full state `other` has seen but does not list.
     fn drop_removed(&mut self, other: &Self) -> bool {
-        let in_table = self.fields.members().filter(|member| {
-            !other.lists(&member.name())
-                && member.field().puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
-        });
+        let is_seen = |field: &Field<P>| {
+            field.puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
+                || field.counter().is_some_and(|counter| counter.has_share_dropped_by(None, &other.seen))
+        };
+        let in_table =
+            self.fields.members().filter(|member| !other.lists(&member.name()) && is_seen(&member.field()));
         let only_ours = self.sequence().paired(other.sequence()).filter(|(_, theirs)| theirs.is_none());
         let plain = only_ours.map(|(ours, _)| ours).filter(|ours| {
             other.seen.contains(ours.stamp.dot())
@@ -77,7 +79,9 @@ impl<P: Payload> Fields<P> {
         let removed = in_table.map(Member::name).chain(plain.map(|ours| Name::from(ours.name)));
         let removed: Vec<OwnedName> = removed.map(OwnedName::from).collect();
         for name in &removed {
-            self.edit(name, |field| field.puts.retain(|put| !other.seen.contains(put.stamp.dot())));
+            self.edit(name, |field| {
+                field.join(&DotSet::default(), &Field::default(), &other.seen, |_, _| {})
+            });
         }
         !removed.is_empty()
     }

@@ -21,6 +21,7 @@ mod ranges;
 mod read;
 mod removal;
 mod small;
+mod spent;
 pub(crate) mod splice;
 mod table;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use member::Member;
 pub use name::{Name, OwnedName};
 pub use payload::Payload;
 pub use positions::Selection;
+pub use spent::SpentShares;
 
 /// The name of an element. Cheap to clone.
 pub type FieldName = Arc<[u8]>;
@@ -81,6 +83,8 @@ pub struct Fields<P: Payload> {
     expiring: usize,
     /// Number of elements with a counter.
     counted: usize,
+    /// Number of elements with a [spent] share.
+    spent: usize,
     /// The expiring elements, sorted by expiry time (Unix milliseconds).
     ends: Tree<()>,
     /// The sum of the elements' fingerprints.
@@ -116,6 +120,7 @@ impl<P: Payload> Default for Fields<P> {
             visible: 0,
             expiring: 0,
             counted: 0,
+            spent: 0,
             ends: Tree::default(),
             sum: 0,
             heap: 0,
@@ -195,6 +200,9 @@ impl<P: Payload> Fields<P> {
     /// Adds to the element's counter, creating the element if it is absent.
     pub fn add(&mut self, name: &[u8], by: Amount, origin: Origin, delta: &mut Self) {
         let share = self.edit(name, |field| field.counter.get_or_insert_default().add(by, origin));
+        if share.has_share_from(origin.stamp) {
+            delta.seen.join(&self.seen.extend(origin.stamp.dot(), origin.unbroken_since));
+        }
         delta.edit(name, |field| field.counter.get_or_insert_default().join(&share));
     }
 
@@ -241,14 +249,18 @@ impl<P: Payload> Fields<P> {
         let due = self.ends.between(0..self.due(now_ms), |end| (end.key(), OwnedName::from(end.name())));
         let due: Vec<_> = due.collect();
         for (at_ms, name) in &due {
-            self.edit(name, |field| {
-                field.puts.clear();
-                if let Some(counter) = &mut field.counter {
-                    counter.clear_started_before(*at_ms);
-                }
-            });
+            self.purge_element(name, *at_ms);
         }
         due.len()
+    }
+
+    fn purge_element(&mut self, name: &[u8], expired_ms: u64) {
+        self.edit(name, |field| {
+            field.puts.clear();
+            if let Some(counter) = &mut field.counter {
+                counter.clear_started_before(expired_ms);
+            }
+        });
     }
 
     /// Returns whether [`purge`](Self::purge) would remove anything at `now_ms` (Unix milliseconds).
@@ -360,6 +372,7 @@ impl<P: Payload> Fields<P> {
             visible: usize::from(field.is_visible()),
             expiring: usize::from(field.puts.iter().any(|put| put.expires_at_ms().is_some())),
             counted: usize::from(field.counter.as_ref().is_some_and(|counter| !counter.is_empty())),
+            spent: usize::from(field.has_spent_shares()),
             sum: field.fingerprint(key_hash),
             heap: field.heap_bytes_with_values(),
         };
@@ -396,6 +409,7 @@ impl<P: Payload> Fields<P> {
         self.visible = self.visible - before.visible + after.visible;
         self.expiring = self.expiring - before.expiring + after.expiring;
         self.counted = self.counted - before.counted + after.counted;
+        self.spent = self.spent - before.spent + after.spent;
         self.sum = self.sum.wrapping_sub(before.sum).wrapping_add(after.sum);
         self.heap = self.heap - before.heap + after.heap;
         self.index_if_large();
@@ -417,6 +431,7 @@ struct Derived {
     visible: usize,
     expiring: usize,
     counted: usize,
+    spent: usize,
     sum: u64,
     heap: usize,
 }

@@ -70,8 +70,8 @@ impl<P: Payload> Fields<P> {
         P: PackedPayload,
     {
         self.seen.pack(to);
-        let Self { visible, counted, heap, sum, .. } = *self;
-        Totals { visible, counted, heap, len: self.fields.len(), sum }.pack(to);
+        let Self { visible, counted, spent, heap, sum, .. } = *self;
+        Totals { visible, counted, spent, heap, len: self.fields.len(), sum }.pack(to);
         self.fields.small()?.pack(to)
     }
 
@@ -82,9 +82,9 @@ impl<P: Payload> Fields<P> {
         P: PackedPayload,
     {
         let seen = DotSet::unpack(from);
-        let Totals { visible, counted, heap, len, sum } = Totals::unpack(from);
+        let Totals { visible, counted, spent, heap, len, sum } = Totals::unpack(from);
         let fields = Table::from(Small::unpack(len, from));
-        Self { fields, seen, visible, counted, sum, heap, ..Self::default() }
+        Self { fields, seen, visible, counted, spent, sum, heap, ..Self::default() }
     }
 }
 
@@ -145,6 +145,7 @@ impl<P> Field<P> {
 pub(super) struct Totals {
     pub(super) visible: usize,
     pub(super) counted: usize,
+    pub(super) spent: usize,
     pub(super) heap: usize,
     pub(super) len: usize,
     pub(super) sum: u64,
@@ -166,6 +167,7 @@ impl Totals {
         Self {
             visible: usize::from(field.is_visible()),
             counted: usize::from(field.counter.is_some()),
+            spent: usize::from(field.has_spent_shares()),
             heap: name.len() + puts + field.puts.iter().map(|put| put.value.heap_bytes()).sum::<usize>(),
             len: 1,
             sum: field.fingerprint(name_hash),
@@ -176,12 +178,13 @@ impl Totals {
     #[inline]
     pub(super) fn of_put(name: &[u8], name_hash: u64, (stamp, value): (Stamp, PayloadRef<'_>)) -> Self {
         let sum = name_hash.max(1).wrapping_add(put_fingerprint(stamp, Stamp::ZERO, name_hash));
-        Self { visible: 1, counted: 0, heap: name.len() + value.heap_bytes(), len: 1, sum }
+        Self { visible: 1, counted: 0, spent: 0, heap: name.len() + value.heap_bytes(), len: 1, sum }
     }
 
     pub(super) fn replace(&mut self, before: Self, after: Self) {
         self.visible = self.visible - before.visible + after.visible;
         self.counted = self.counted - before.counted + after.counted;
+        self.spent = self.spent - before.spent + after.spent;
         self.heap = self.heap - before.heap + after.heap;
         self.len = self.len - before.len + after.len;
         self.sum = self.sum.wrapping_sub(before.sum).wrapping_add(after.sum);
@@ -192,12 +195,16 @@ impl Totals {
         for total in [self.visible, self.counted, self.heap, self.len] {
             to.count(total);
         }
+        if self.counted > 0 {
+            to.count(self.spent);
+        }
         to.word(self.sum);
     }
 
     #[inline]
     pub(super) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
         let (visible, counted, heap, len) = (from.count(), from.count(), from.count(), from.count());
-        Self { visible, counted, heap, len, sum: from.word() }
+        let spent = if counted > 0 { from.count() } else { 0 };
+        Self { visible, counted, spent, heap, len, sum: from.word() }
     }
 }

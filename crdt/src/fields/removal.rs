@@ -58,12 +58,14 @@ impl<P: Payload> Fields<P> {
         let goes = |put: &Put<P>| {
             is_gone(put.stamp) && put.expiry.as_ref().is_none_or(|expiry| is_dead(expiry.stamp))
         };
+        let is_share_gone =
+            |start: Stamp| is_dead(start) && held.is_none_or(|held| !held.seen.covers_share(start.dot()));
         let mut changed: Vec<(FieldName, Option<Counter>)> = Vec::new();
         for member in self.fields.members() {
             let (name, field) = (member.name(), member.field());
             let counter = field.counter().and_then(|counter| {
                 let held = held.and_then(|held| held.fields.member(&name)).map(Member::field);
-                counter.without(held.as_deref().and_then(Field::counter), reset, is_dead)
+                counter.without(held.as_deref().and_then(Field::counter), reset, &is_share_gone)
             });
             if counter.is_some() || field.puts.iter().any(goes) {
                 changed.push((name.to_shared(), counter));

@@ -128,6 +128,10 @@ impl<'a> PackedFields<'a> {
         self.totals.counted > 0
     }
 
+    pub(crate) fn has_spent_shares(&self) -> bool {
+        self.totals.spent > 0
+    }
+
     pub(crate) fn fingerprint(&self, buffers: &Buffers) -> u64 {
         self.totals.sum.wrapping_add(buffers.seen.fingerprint())
     }

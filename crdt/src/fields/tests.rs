@@ -156,3 +156,53 @@ proptest! {
         }
     }
 }
+
+/// Increments an element as release 0.4.0 did, without a dot.
+fn add_without_dot(fields: &mut Fields<Score>, name: &[u8], origin: Origin) {
+    fields.edit(name, |field| field.counter.get_or_insert_default().add(Amount::Integer(1), origin));
+}
+
+#[test]
+fn share_of_an_old_release_survives_a_state_that_has_only_the_puts_around_it() {
+    let mut writer = Fields::default();
+    let mut puts = Fields::delta();
+    writer.put(b"a", Score(1.0), None, by(1, 1, 1), &mut puts);
+    add_without_dot(&mut writer, b"counted", by(2, 1, 2));
+    writer.put(b"b", Score(1.0), None, by(3, 1, 3), &mut puts);
+    puts.settle();
+    assert_eq!((joined(&writer, &puts).len(), joined(&puts, &writer).len()), (3, 3));
+}
+
+#[test]
+fn swept_shares_of_an_old_release_leave_one_run_and_do_not_return() {
+    let mut fields = Fields::default();
+    for item in 1..=200_u8 {
+        add_without_dot(&mut fields, &[item], by(1, 1, 3 * u64::from(item)));
+    }
+    let stale = fields.clone();
+    for item in (1..=200).filter(|item| item % 20 != 0) {
+        fields.remove(&[item], &mut Fields::delta());
+    }
+
+    let listed = Vec::from_iter(fields.spent_shares());
+    let mut backwards = fields.clone();
+    listed.iter().for_each(|shares| fields.drop_spent_shares(shares));
+    listed.iter().rev().for_each(|shares| backwards.drop_spent_shares(shares));
+    assert_eq!((fields.places(), fields.seen().runs_of(ActorId::new(1)).count()), (10, 1));
+    for other in [backwards, joined(&fields, &stale), joined(&stale, &fields)] {
+        assert_eq!(other, fields);
+    }
+}
+
+#[test]
+fn replica_whose_clock_is_behind_shows_no_expired_value_without_its_increments() {
+    let mut early = Fields::<bytes::Bytes>::default();
+    early.put(b"f", "1".into(), Some(100), by(10, 1, 1), &mut Fields::delta());
+    early.add(b"f", Amount::Integer(5), by(20, 1, 2), &mut Fields::delta());
+    let mut late = early.clone();
+    early.purge(100);
+    let mut delta = Fields::delta();
+    early.drop_own_shares(by(100, 1, 3), Some(&mut delta));
+    late.follow_purges(&delta, 100);
+    assert_eq!(joined(&late, &delta), early);
+}

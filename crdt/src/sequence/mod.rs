@@ -258,9 +258,12 @@ impl Sequence {
             self.change(at, |chunk| {
                 chunk.remove(within);
                 // A chunk at the end of a queue is usually about to be emptied, so it is compacted late.
-                let is_sparse = match is_inner && !is_of_group {
-                    true => chunk.unused_bytes() > chunk.live_bytes() / 8,
-                    false => chunk.dead_bytes() > chunk.live_bytes().max(512),
+                let is_sparse = if is_inner && !is_of_group {
+                    chunk.unused_bytes() > chunk.live_bytes() / 8
+                } else {
+                    // Removing the latest record leaves no dead bytes, but does leave its room.
+                    chunk.dead_bytes() > chunk.live_bytes().max(512)
+                        || chunk.unused_bytes() > 2 * chunk.live_bytes() + 1024
                 };
                 if is_sparse {
                     *chunk = chunk.compacted();

@@ -270,6 +270,7 @@ fn histories_are_eventful() {
     const ENDS: &[&str] = &["elements purged"];
     const LIFTED: &[&str] = &["ends of emptied collections lifted"];
     const LOSSES: &[&str] = &["conflicts of elements"];
+    const SHARES: &[&str] = &["shares dropped by their writer", "shares swept"];
     let always = [
         "stray deltas",
         "joined deltas",
@@ -291,8 +292,8 @@ fn histories_are_eventful() {
         (&[Kind::String], &[LIFTED]),
         (&[Kind::Values], &[PUTS, LIFTED]),
         (&[Kind::Set], &[PUTS]),
-        (&[Kind::SortedSet], &[PUTS, LOSSES]),
-        (&[Kind::Map], &[PUTS, ENDS, LOSSES]),
+        (&[Kind::SortedSet], &[PUTS, LOSSES, SHARES]),
+        (&[Kind::Map], &[PUTS, ENDS, LOSSES, SHARES]),
         (ALL, &[ENDS, LOSSES, TYPES]),
     ];
     for (kinds, more) in expected {
@@ -304,7 +305,7 @@ fn histories_are_eventful() {
             let mut expected = expected.filter(|what| kinds != [Kind::String] || !what.ends_with("deltas"));
             expected.find(|what| happened.get(*what).copied().unwrap_or_default() < 5).copied()
         };
-        let mut histories = 0..512;
+        let mut histories = 0..2048;
         while rare(&happened).is_some() && histories.next().is_some() {
             let (replicas, steps) = steps(kinds).new_tree(&mut runner).unwrap().current();
             for (what, times) in World::run(replicas, &steps).happened {

@@ -12,6 +12,7 @@ use super::configuration::AsksForAll;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
+use super::member_versions::VersionsRequest;
 use super::settling::Settle;
 use super::stop::{Goodbye, PausePops};
 use crate::caching::subscriptions::Poll;
@@ -109,6 +110,7 @@ impl Runtime {
             <Purge>::KIND => request.serve::<Purge>(sync).await,
             Confirm::KIND => request.serve::<Confirm>(eviction).await,
             LastConfirmation::KIND => request.serve::<LastConfirmation>(eviction).await,
+            VersionsRequest::KIND => request.serve::<VersionsRequest>(self).await,
             Settle::KIND => request.serve::<Settle>(self).await,
             DeliveryRequest::KIND => request.serve::<DeliveryRequest>(removal).await,
             MergedRequest::KIND => request.serve::<MergedRequest>(removal).await,

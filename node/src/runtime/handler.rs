@@ -53,6 +53,7 @@ impl Handler for Inbox {
 
     fn connected(&self, peer: Peer) {
         if let Some(runtime) = self.runtime() {
+            runtime.track_member_versions();
             runtime.peer_connected(&peer);
         }
     }

@@ -18,12 +18,14 @@ mod hot_keys;
 mod housekeeping;
 mod join;
 mod maintenance;
+mod member_versions;
 mod members;
 mod open;
 mod report;
 mod seeds;
 mod settling;
 mod snapshots;
+mod spent_shares;
 mod stop;
 mod suspension;
 mod sweeper;
@@ -56,7 +58,7 @@ pub(crate) use self::certificate::identity;
 #[cfg(fuzzing)]
 pub(crate) use self::{
     clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,
-    forget::Forgotten, settling::Settle, stop::Goodbye, stop::PausePops,
+    forget::Forgotten, member_versions::VersionsRequest, settling::Settle, stop::Goodbye, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.
@@ -83,6 +85,7 @@ pub(crate) struct Runtime {
     own_addrs: Mutex<BTreeSet<SocketAddr>>,
     /// Whether each peer serves, according to its greeting.
     serving_peers: Mutex<BTreeMap<NodeId, bool>>,
+    member_versions: Mutex<member_versions::MemberVersions>,
     jobs: Jobs<Job>,
     /// Answers queries from peers. Created on the first query.
     #[cfg(feature = "redis")]
@@ -117,6 +120,7 @@ enum Job {
     SendDebts(rumour_crdt::ActorId),
     Drain,
     CompareFormerSlots,
+    AskVersions,
 }
 
 impl Runtime {

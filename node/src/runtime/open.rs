@@ -101,6 +101,7 @@ impl Runtime {
             dial_plan: Mutex::default(),
             own_addrs: Mutex::default(),
             serving_peers: Mutex::default(),
+            member_versions: Mutex::default(),
             jobs: Jobs::default(),
             #[cfg(feature = "redis")]
             answerer: OnceLock::new(),
@@ -126,6 +127,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().configuration_loop());
         runtime.peers.spawn(runtime.clone().expiry_loop());
         runtime.peers.spawn(runtime.clone().collect_loop());
+        runtime.peers.spawn(runtime.clone().spent_shares_loop());
         runtime.peers.spawn(runtime.clone().namespace_limits_loop());
         runtime.peers.spawn(runtime.clone().eviction_loop());
         runtime.peers.spawn(runtime.clone().foreign_copies_loop());

@@ -40,6 +40,7 @@ impl Runtime {
                 self.tuning.tombstones_limit,
                 Instant::now(),
             );
+            self.track_member_versions();
             self.services.removal.ask(&peers, round.is_waiting);
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);

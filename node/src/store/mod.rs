@@ -123,6 +123,7 @@ pub(crate) struct Store {
     standstill: Arc<Standstill>,
     /// The slots in which this node has discarded no write to a key that it may not evict.
     complete: Marked,
+    may_drop_shares: AtomicBool,
     merged: MergedWrites,
     pruned: PrunedDots,
     removed: RemovedRecords,
@@ -185,6 +186,7 @@ impl Store {
             copied: Marked::none(),
             standstill: Arc::default(),
             complete: Marked::all(),
+            may_drop_shares: AtomicBool::new(false),
             merged: MergedWrites::default(),
             pruned: PrunedDots::default(),
             removed: RemovedRecords::default(),

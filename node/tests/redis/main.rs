@@ -36,6 +36,7 @@ mod modes;
 mod namespaces;
 mod newer;
 mod pubsub;
+mod removed_increments;
 mod routed_tracking;
 mod routing;
 mod scripts;

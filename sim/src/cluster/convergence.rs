@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rumour::internals::Engine;
 use rumour::placement::SLOTS;
 use rumour::{EvictionPolicy, MemberState};
-use rumour_crdt::{ActorId, Entry};
+use rumour_crdt::{ActorId, Contents, Entry};
 use tokio::time::sleep;
 
 use super::Cluster;
@@ -17,6 +17,8 @@ use crate::check::{Ledger, Replica, Watch, show};
 
 /// Time after which the eviction of an unconfirmed write has become a debt.
 const DEBT_DELAY: Duration = Duration::from_millis(2_500);
+/// Maximum time until a healthy cluster has swept the shares of ended writers, which takes two agreed watermarks.
+const SWEEP_BOUND: Duration = Duration::from_secs(180);
 
 /// A running node with its entries at one moment.
 struct Holder {
@@ -40,6 +42,22 @@ impl Cluster {
             self.violation("replicas are equal after healing", detail);
         }
         took
+    }
+
+    /// Waits until no live key holds what removed increments have left. Call it with no faults and no writes.
+    pub(crate) async fn check_shares_are_dropped(&self) {
+        let is_unswept =
+            |entry: &Entry| entry.is_visible() && entry.contents().is_some_and(Contents::has_spent_shares);
+        let unswept = || {
+            self.holders(&self.running()).into_iter().find_map(|holder| {
+                let (key, entry) = holder.entries.iter().find(|(_, entry)| is_unswept(entry))?;
+                Some(format!("{} at {} is {entry:?}", show(key), holder.watch.label()))
+            })
+        };
+        self.wait_until(SWEEP_BOUND, || unswept().is_none()).await;
+        if let Some(detail) = unswept() {
+            self.violation("spent shares are dropped", format!("{detail:.2000}"));
+        }
     }
 
     /// Waits for `time` and checks that evicting nodes do no work meanwhile. Call it only after convergence,

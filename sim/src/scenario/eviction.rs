@@ -112,6 +112,7 @@ pub(super) async fn finish(
     // Wait until every expiry has taken effect everywhere.
     pass(cluster, Duration::from_millis(settings.ttl_ms_max) + sync_interval * 2).await;
     cluster.forget_the_dead(FORGET_BOUND).await;
+    cluster.check_shares_are_dropped().await;
     // Repairs may evict until the watermark has passed all writes, and the next routine session lists some slots.
     pass(cluster, WATERMARK_DELAY + sync_interval * 2).await;
     cluster.converge(Duration::ZERO).await;

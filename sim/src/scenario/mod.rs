@@ -25,6 +25,7 @@ mod history;
 mod idle_expiry;
 mod invalidation;
 mod join;
+mod key_memory;
 mod large_keys;
 mod last_copy;
 mod late;
@@ -254,6 +255,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::AMNESIA,
         large_keys::SCENARIO,
         busy_keys::SCENARIO,
+        key_memory::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
         minority::SCENARIO,

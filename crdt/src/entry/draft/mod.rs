@@ -1,12 +1,13 @@
 //! Changes the state of a key without building an [`Entry`] or a delta.
 
 mod merge;
+mod spent;
 mod write;
 
 use bytes::Bytes;
 
 use super::header::{self, Header};
-use super::packed::{self, INVISIBLE, Metadata, VALUE_BYTES_LIMIT};
+use super::packed::{self, INVISIBLE, Metadata, SPENT_SHARES, VALUE_BYTES_LIMIT};
 use super::{Entry, PackedEntry};
 use crate::fields::borrowed::string_of;
 use crate::fields::in_place::{Effect, Operation};
@@ -49,6 +50,7 @@ pub struct Draft<'a> {
     /// Whether an element has lost its packed form.
     is_spoiled: bool,
     is_recording: bool,
+    drops_shares: bool,
 }
 
 /// Where a draft's contributions are.
@@ -88,6 +90,7 @@ impl<'a> Draft<'a> {
             has_changed: false,
             is_spoiled: false,
             is_recording: false,
+            drops_shares: false,
         }
     }
 
@@ -232,6 +235,7 @@ impl<'a> Draft<'a> {
             Form::Counter | Form::Packed(_) | Form::Entry(_) => return false,
         };
         let flags = header::kind_flags(self.kind()) | if self.is_visible() { 0 } else { INVISIBLE };
+        let flags = flags | if self.has_spent_shares() { SPENT_SHARES } else { 0 };
         let packed = packed::pack(out, intern, (flags, &self.header, self.metadata), base, |to| {
             if let Form::Packed(fields) = &self.form {
                 to.stamp(self.latest);

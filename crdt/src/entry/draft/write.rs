@@ -114,11 +114,8 @@ impl<'a> Draft<'a> {
     /// Replaces an element of a [grounded](Self::ground) collection, whose type `value` must have. Returns whether
     /// the element is new.
     pub fn put(&mut self, name: &[u8], value: PayloadRef<'_>, stamp: Stamp) -> bool {
-        let Origin { unbroken_since, .. } = self.contribute(stamp);
-        let added = self.seen_dots().map(|seen| seen.extend(stamp.dot(), unbroken_since));
-        if self.is_recording {
-            added.iter().flat_map(DotSet::ranges).for_each(|range| self.scratch.recording.add_range(range));
-        }
+        let origin = self.contribute(stamp);
+        self.add_dot(origin);
         !self.write_element(name, Operation::Replace(Some((stamp, value))), stamp)
     }
 
@@ -175,10 +172,32 @@ impl<'a> Draft<'a> {
         Origin { stamp, unbroken_since: self.metadata.unbroken_since }
     }
 
+    /// Adds the dot of a put or of a new share.
+    #[inline]
+    fn add_dot(&mut self, origin: Origin) {
+        let added = self.seen_dots().map(|seen| seen.extend(origin.stamp.dot(), origin.unbroken_since));
+        self.record_dots(added.as_ref());
+    }
+
+    #[inline]
+    fn record_dots(&mut self, dots: Option<&DotSet>) {
+        if let Some(dots) = dots.filter(|_| self.is_recording) {
+            dots.ranges().for_each(|range| self.scratch.recording.add_range(range));
+        }
+    }
+
     /// Applies and records an operation. Returns whether the element was visible.
     fn write_element(&mut self, name: &[u8], operation: Operation<'_>, stamp: Stamp) -> bool {
         let mut effect = Effect::default();
         self.apply(name, operation, &mut effect);
+        match operation {
+            Operation::Add(_, origin) if effect.counter.has_share_from(stamp) => self.add_dot(origin),
+            Operation::Replace(_) if self.drops_shares && !effect.counter.is_empty() => {
+                let dots = self.drop_reset_shares(name, &mut effect.counter, stamp);
+                self.record_dots(dots.as_ref());
+            }
+            _ => {}
+        }
         if self.is_recording {
             let kind = self.kind();
             let recording = &mut self.scratch.recording;

@@ -47,7 +47,7 @@ impl World {
         (State { entry, ids, known }, if changes_type { just_after(ended.newest) } else { ended.epoch })
     }
 
-    pub(super) fn contribute(&mut self, at: usize, kind: Kind, action: Action) {
+    pub(super) fn contribute(&mut self, at: usize, kind: Kind, action: Action, drops_shares: bool) {
         self.drop_due(at);
         let wall_ms = self.wall_ms(at);
         let held = self.replicas[at].state.as_ref().and_then(|state| state.entry.kind(wall_ms));
@@ -126,6 +126,9 @@ impl World {
         // A counter delta represents all increments in its share.
         if let Some(birth) = ops.first().and_then(|id| self.log[*id].birth()) {
             ops.extend(state.ids.iter().filter(|id| self.log[*id].birth() == Some(birth)));
+        }
+        if drops_shares {
+            ops.extend(self.drop_own_shares(&mut state, origin, &mut delta));
         }
         self.count("contributions to hidden or nothing", held.is_none());
         self.count("concurrent puts replaced", present.puts.len() > 1);

@@ -8,6 +8,7 @@
 mod contributions;
 mod merges;
 pub(crate) mod oracle;
+mod spent;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -104,7 +105,10 @@ impl World {
     fn step(&mut self, step: &Step) {
         let count = self.replicas.len();
         match *step {
-            Step::Contribute { at, kind, action } => self.contribute(at % count, kind, action),
+            Step::Contribute { at, kind, action, drops_shares } => {
+                self.contribute(at % count, kind, action, drops_shares);
+            }
+            Step::Sweep { at } => self.sweep(at % count),
             Step::Set { at, value, ttl_ms } => {
                 self.write(at % count, Some(Bytes::from(value.to_string())), ttl_ms);
             }

@@ -35,6 +35,11 @@ pub(crate) enum Step {
         at: usize,
         kind: Kind,
         action: Action,
+        drops_shares: bool,
+    },
+    /// Drops the spent shares that will have no later version.
+    Sweep {
+        at: usize,
     },
     Set {
         at: usize,
@@ -112,8 +117,9 @@ pub(crate) fn steps(kinds: &'static [Kind]) -> impl Strategy<Value = (usize, Vec
         1 => Just(ExpiryPolicy::Shortest),
     ];
     let step = prop_oneof![
-        16 => (at(), prop::sample::select(kinds), action)
-            .prop_map(|(at, kind, action)| Step::Contribute { at, kind, action }),
+        16 => (at(), prop::sample::select(kinds), action, any::<bool>())
+            .prop_map(|(at, kind, action, drops_shares)| Step::Contribute { at, kind, action, drops_shares }),
+        3 => at().prop_map(|at| Step::Sweep { at }),
         1 => (at(), any::<i8>(), ttl_ms(200)).prop_map(|(at, value, ttl_ms)| Step::Set { at, value, ttl_ms }),
         1 => at().prop_map(|at| Step::Delete { at }),
         3 => (at(), ttl_ms(300), policy).prop_map(|(at, ttl_ms, policy)| Step::SetExpiry { at, ttl_ms, policy }),

@@ -132,6 +132,8 @@ impl Replica {
         let stamps = [(); 3].map(|()| self.minter.mint(now_ms, above.max(held.as_ref().map(Entry::newest))));
         let (mut text, mut changes) = (String::new(), Vec::new());
         let end = |ttl_ms: &Option<u64>| ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
+        // The other replicas keep their spent shares, as during an upgrade.
+        let drops_shares = writer.get() % 2 == 1;
         let (after, delta) = match write {
             Write::Set(value, ttl_ms) => {
                 text = value.to_string();
@@ -162,6 +164,10 @@ impl Replica {
                 }
                 changes.iter().for_each(|((name, change), stamp)| {
                     change.apply_to_entry(*name, *stamp, contents, &mut delta);
+                    if drops_shares {
+                        let origin = Origin { stamp: *stamp, unbroken_since: contents.unbroken_since() };
+                        contents.drop_own_shares(origin, Some(&mut delta));
+                    }
                 });
                 (entry, visible.map(|_| delta))
             }
@@ -177,6 +183,7 @@ impl Replica {
                 Write::Delete => draft.replace((None, None), writer, &mut |_| stamps[0]).then_some(())?,
                 Write::Expire(ttl_ms) => draft.set_expiry(end(ttl_ms), stamps[0]),
                 Write::Contribute(kind, _) => {
+                    (!drops_shares || draft.drop_own_shares(|| stamps[0].dot())).then_some(())?;
                     draft.ground(*kind, || (Stamp::ZERO, UNBROKEN_SINCE)).then_some(())?;
                     changes.iter().for_each(|((name, change), stamp)| {
                         change.apply_to_draft(*name, *stamp, *kind, draft);
@@ -349,6 +356,7 @@ impl Replica {
         let Stored::Packed(bytes) = stored else { return };
         let (packed, actor) = (PackedEntry::new(bytes), |at: u16| self.actors[usize::from(at)]);
         assert_eq!((packed.text(&actor), packed.newest(&actor)), (expected.live_value(0), expected.newest()));
+        assert_eq!(packed.has_spent_shares(), expected.contents().is_some_and(Contents::has_spent_shares));
         assert_eq!(entry.payload_bytes(), expected.payload_bytes());
         for name in (0..8).map(|name| [name]) {
             let element = packed.element(&name, &actor);

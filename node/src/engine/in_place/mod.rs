@@ -9,7 +9,7 @@ mod streams;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use rumour_crdt::{ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType, WriteRecord};
+use rumour_crdt::{Dot, ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType, WriteRecord};
 
 use super::editor::Editor;
 use super::{Engine, Ttl};
@@ -156,10 +156,12 @@ impl Engine {
         self.check_key(key)?;
         let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
         let (store, clock) = (&self.inner.store, &self.inner.clock);
+        let minted = || Dot { actor: store.actor(), seq: clock.minted() };
         let is_done = has_record
             && !rules.slides
             && self.rewrite((key, &[]), false, now_ms, common, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
+                    && (!store.may_drop_shares() || draft.drop_own_shares(minted))
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
                 if is_covered {
                     change(&mut Editor::Draft { draft, clock, now_ms });

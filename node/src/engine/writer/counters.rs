@@ -1,4 +1,4 @@
-//! Increments of a key's number.
+//! Increments of a key's number, and the shares that removed increments leave.
 
 use bytes::Bytes;
 use rumour_crdt::{Amount, Contents, Data, Entry, Kind, Lattice, Origin};
@@ -28,6 +28,17 @@ impl Writer<'_> {
     pub fn add_float(&mut self, by: f64) -> Result<Bytes, CacheError> {
         self.contribute(float_amount(self.number()?.as_deref(), by)?);
         Ok(self.view().and_then(|view| view.text()).unwrap_or_default())
+    }
+
+    /// Drops this node's spent shares as part of a write to a collection, so that it costs no message of its own.
+    pub(super) fn drop_own_shares(&mut self) {
+        let Some(contents) = self.state.as_mut().and_then(Entry::contents_mut) else { return };
+        let stamp = contents.latest();
+        let delta = self.delta.as_mut().filter(|delta| delta.latest() == stamp);
+        let has_contributed = (self.whole || delta.is_some()) && stamp.actor == self.store.actor();
+        if has_contributed && self.store.may_drop_shares() {
+            contents.drop_own_shares(Origin { stamp, unbroken_since: contents.unbroken_since() }, delta);
+        }
     }
 
     fn number(&self) -> Result<Option<Bytes>, CacheError> {

@@ -70,6 +70,7 @@ impl<'a> Writer<'a> {
 
     /// Returns the change to send to peers, or `None` if nothing changed.
     pub(crate) fn finish(mut self) -> Option<Change> {
+        self.drop_own_shares();
         if self.needs_end && self.kind().is_some() {
             self.set_expiry(None);
         } else if self.rules.slides && (self.whole || self.delta.is_some()) {

@@ -15,6 +15,7 @@ mod marks;
 mod messages;
 mod reports;
 mod round;
+mod share_sweep;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -38,6 +39,7 @@ use marks::Marks;
 pub(crate) use messages::{DeliveryReport, DeliveryRequest};
 use reports::Report;
 pub(crate) use round::{Members, Round};
+pub(crate) use share_sweep::ShareSweep;
 pub(crate) use streams::LoggedTime;
 
 /// A node's state for removing dead records.
@@ -64,6 +66,10 @@ pub(crate) struct Removals {
 struct State {
     marks: Marks,
     coverage: Coverage,
+    /// See [`Replica::data_holders`].
+    members: Option<Vec<ActorId>>,
+    /// Whether a sweep of spent shares waits for the members.
+    is_sweeping: bool,
     absences: Absences,
     /// The members that are left behind, and those that have ended but still own slots.
     unawaited: Vec<ActorId>,

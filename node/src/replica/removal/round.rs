@@ -94,6 +94,9 @@ impl Replica {
         let until = |is_urgent| if is_urgent { removable.max(floor) } else { removable };
         if members.has_seeds && owners.is_empty() && self.cluster.lock().configuration().is_none() {
             state.unjoined_at = clock;
+            state.members = None;
+        } else {
+            state.members = Some(owners);
         }
         // An invalidation that is not acknowledged may be missing on a member, unless all have agreed.
         let acknowledged = members.connected.iter().map(|(_, number)| *number).min().unwrap_or(u64::MAX);
@@ -115,7 +118,11 @@ impl Replica {
             store.review_kept(state.complete);
         }
         let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
-        let is_waiting = store.tombstones() > 0 || invalidations.has_any() || has_returned || has_waited;
+        let is_waiting = store.tombstones() > 0
+            || invalidations.has_any()
+            || has_returned
+            || has_waited
+            || state.is_sweeping;
         state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
         if let Some(since) = state.waiting_since {
             let lag_ms = if is_pressed { PRESSED_LAG_MS } else { SLOW_MS };

@@ -1,5 +1,5 @@
 //! The earliest time at which each slot of a shard may have something to expire, so that active expiry reads only
-//! those slots.
+//! those slots. The sweep of spent shares finds its slots here too.
 //!
 //! A write can only lower a slot's time. The time rises when expiry has read the whole slot.
 
@@ -26,6 +26,8 @@ pub(in crate::store) struct DueTimes {
     /// The slot that is being read, possibly over several acquisitions of the lock, and its time so far.
     reading: usize,
     found: Due,
+    /// Bitmap of the slots that may have spent shares.
+    spent: u64,
 }
 
 impl Due {
@@ -57,7 +59,29 @@ impl Due {
 
 impl DueTimes {
     pub(super) fn new(slots: usize) -> Self {
-        Self { slots: vec![Due::NEVER; slots].into(), earliest: Due::NEVER, reading: 0, found: Due::NEVER }
+        Self {
+            slots: vec![Due::NEVER; slots].into(),
+            earliest: Due::NEVER,
+            reading: 0,
+            found: Due::NEVER,
+            spent: 0,
+        }
+    }
+
+    /// Records the background work that a new or changed record needs.
+    #[inline]
+    pub(super) fn note_record(&mut self, slot: usize, record: &Record) {
+        self.note(slot, Due::of(record, 0));
+        self.spent |= u64::from(record.has_spent_shares()) << slot;
+    }
+
+    pub(in crate::store) fn slots_with_spent_shares(&self) -> impl Iterator<Item = usize> + use<> {
+        let spent = self.spent;
+        (0..(u64::BITS - spent.leading_zeros()) as usize).filter(move |slot| spent >> slot & 1 == 1)
+    }
+
+    pub(in crate::store) fn forget_spent_shares(&mut self, slot: usize) {
+        self.spent &= !(1 << slot);
     }
 
     /// Records that something in a slot is due at this time.

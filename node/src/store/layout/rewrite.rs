@@ -3,7 +3,6 @@
 use rumour_crdt::{ActorId, Cell, DigestKey, Hlc};
 
 use super::actors::Actors;
-use super::due::Due;
 use super::record::{Record, Rewrite};
 use super::shard::{Shard, Target};
 use super::slots::SlotMut;
@@ -37,8 +36,8 @@ impl Shard {
             self.counts.take_footprint(before);
             self.counts.add_footprint(after);
         }
-        if after.ends_at_ms != before.ends_at_ms {
-            self.due.note(index, Due::of(record, 0));
+        if after.ends_at_ms != before.ends_at_ms || record.has_spent_shares() {
+            self.due.note_record(index, record);
         }
         record.set_access(self.usage.used(record.access(), version != old_version, records, now_ms));
         if version != old_version {
@@ -77,7 +76,7 @@ impl SlotMut<'_> {
             self.tombstone_queue.push(self.index, hash, version, false);
         }
         self.counts.add(&record);
-        self.due.note(self.index, Due::of(&record, 0));
+        self.due.note_record(self.index, &record);
         self.slot.records.insert_unique(hash, record, |record| digest_key.key_hash(record.key()));
         true
     }

@@ -351,7 +351,7 @@ impl Drop for Open<'_> {
         let mut record = Record::new(self.key, state, access, self.actors, self.spare.take());
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
-        self.due.note(self.slot, Due::of(&record, 0));
+        self.due.note_record(self.slot, &record);
         place.insert(record);
     }
 }

@@ -6,6 +6,7 @@ mod crash;
 mod full_cache;
 mod locks_and_queues;
 mod quorum_writes;
+mod removed_increments;
 mod reused_keys;
 mod transactions;
 

@@ -296,6 +296,15 @@ impl Record {
         }
     }
 
+    #[inline]
+    pub(in crate::store) fn has_spent_shares(&self) -> bool {
+        match self.form() {
+            Form::Register(_) => false,
+            Form::Packed(compact) => compact.packed().entry.has_spent_shares(),
+            Form::Whole(whole) => whole.entry.contents().is_some_and(Contents::has_spent_shares),
+        }
+    }
+
     /// Returns whether any elements have their own expiry time.
     pub(in crate::store) fn has_expiring_elements(&self) -> bool {
         self.contents().is_some_and(Contents::has_expiries)
