@@ -45,9 +45,7 @@ impl Engine {
         self.change_namespaces(|all| match all.iter_mut().find(|one| one.name == settings.name) {
             Some(present) => *present = settings,
             None => all.push(settings),
-        })?;
-        self.inner.apply_namespace_limits();
-        Ok(())
+        })
     }
 
     /// Enables loading for the keys with this prefix, if necessary in a new namespace called `name`.
@@ -80,13 +78,11 @@ impl Engine {
                     );
                 }
             }
-        })?;
-        self.inner.apply_namespace_limits();
-        Ok(())
+        })
     }
 
-    /// Returns whether a loaded value of this size may be cached, and counts it if so. The memory limit of a
-    /// namespace is enforced once a second, so the whole cluster adds at most that much to it in a second.
+    /// Returns whether a loaded value of this size may be cached, and counts it if so. The whole cluster adds at
+    /// most a namespace's memory limit in a second, because more would be replicated only to be evicted.
     #[cfg(feature = "tower")]
     pub(crate) fn admits_load(&self, key: &[u8], value_bytes: usize) -> bool {
         use crate::caching::rate_limits::{KeyId, Quota};
@@ -137,6 +133,7 @@ impl Engine {
         change: impl FnOnce(&mut Vec<NamespaceSettings>) -> R,
     ) -> Result<R, CacheError> {
         let changed = self.inner.namespaces.change(change);
+        self.inner.store.set_shares(&self.inner.namespaces);
         // Keys that were evicted under a limit that no longer exists must be fetched again.
         self.inner.request_repairs();
         changed.map_err(|problem| CacheError::InvalidNamespace { problem })

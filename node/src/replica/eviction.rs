@@ -76,13 +76,12 @@ impl Replica {
     /// Installs this engine's callbacks in the store.
     pub(crate) fn install_store_callbacks(self: &Arc<Self>) {
         let [in_transit, clock, evicted, ended] = [(); 4].map(|()| Arc::downgrade(self));
-        let (limits, shares) = (Arc::clone(&self.namespaces), Arc::clone(&self.namespaces));
+        let limits = Arc::clone(&self.namespaces);
         self.store.set_hooks(Hooks {
             is_in_transit: Box::new(move |key, newest| {
                 in_transit.upgrade().is_some_and(|replica| replica.is_in_transit(key, newest))
             }),
             has_share: Box::new(move |key| limits.now().has_had_limit(key)),
-            share: Box::new(move |key| shares.now().limit(key)),
             clock: Box::new(move || clock.upgrade().map_or(Hlc::ZERO, |replica| replica.clock.latest())),
             evicted: Box::new(move |key| {
                 if let Some(replica) = evicted.upgrade() {
@@ -90,19 +89,12 @@ impl Replica {
                 }
             }),
         });
-        self.apply_namespace_limits();
+        self.store.set_shares(&self.namespaces);
         self.store.set_value_ended_hook(move |key, cause, before| {
             if let Some(replica) = ended.upgrade() {
                 replica.on_change(key, ChangeCause::Ended { cause, before });
             }
         });
-    }
-
-    /// Lets the store evict even when it has room, if any namespace has a memory limit.
-    pub(crate) fn apply_namespace_limits(&self) {
-        if self.namespaces.now().have_limits() {
-            self.store.share_memory();
-        }
     }
 
     /// Updates the store's list of owners, and their confirmations of this node's writes.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
 use crate::base::worker;
-use crate::store::{ExpiryCursor, Shares};
+use crate::store::ExpiryCursor;
 
 /// Time between two steps of active expiry.
 const EXPIRY_TICK: Duration = Duration::from_millis(100);
@@ -42,48 +42,13 @@ impl Runtime {
         }
     }
 
-    /// Keeps each namespace within its memory limit, checking at most once a second. Measuring uses at most
-    /// 1% of one core, or 10% while a limit is exceeded or the store fills quickly, and nothing while no key or
-    /// setting changes.
+    /// Applies changed memory limits of namespaces, and evicts the excess that writes have left.
     pub(super) async fn namespace_limits_loop(self: Arc<Self>) {
-        let (mut pause, mut within_limits) = (NAMESPACE_LIMITS_TICK, None);
-        let (mut due, mut measured) = (Instant::now(), self.replica.store.memory_use());
         loop {
-            sleep(pause).await;
-            pause = NAMESPACE_LIMITS_TICK;
-            let is_due = Instant::now() >= due || self.replica.store.has_turned_over(&measured);
-            if !is_due || !self.replica.namespaces.now().have_limits() {
-                continue;
-            }
-            let state = Some((self.replica.store.usage_mark(), self.replica.namespaces.changes()));
-            if within_limits == state {
-                continue;
-            }
-            measured = self.replica.store.memory_use();
-            let limit = |key: &[u8]| self.replica.namespaces.now().limit(key);
-            let (mut shares, mut weighing) = (Shares::default(), Duration::ZERO);
-            for trims in [false, true] {
-                let mut from = Some(0).filter(|_| !trims || shares.choose());
-                while let Some(slot) = from {
-                    let (began, now_ms) = (Instant::now(), self.replica.clock.now_ms());
-                    let store = &self.replica.store;
-                    from = match trims {
-                        false => store.weigh(slot, &mut shares, now_ms, limit),
-                        true => store.trim(slot, &mut shares, now_ms, limit),
-                    };
-                    if !trims {
-                        weighing += began.elapsed();
-                    }
-                    worker::yield_between_steps().await;
-                }
-            }
-            while self.replica.store.trim_versions(&shares) {
+            sleep(NAMESPACE_LIMITS_TICK).await;
+            while self.replica.store.maintain_shares() {
                 worker::yield_between_steps().await;
             }
-            within_limits = state.filter(|_| !shares.were_exceeded());
-            pause = pause.max(weighing * 10);
-            // Under steady writes, a longer pause would leave more to trim each time.
-            due = Instant::now() + if shares.were_exceeded() { Duration::ZERO } else { weighing * 100 };
         }
     }
 

@@ -238,7 +238,10 @@ impl Store {
             let slots = shard.occupied().filter(|(_, slot)| wrong(slot));
             stale.extend(slots.map(|(slot, _)| (first + slot) as u16));
             let sum = shard.occupied().map(|(_, slot)| slot.cell()).sum();
-            if shard.cell() != sum || *shard.counts() != shard.rebuilt_counts() || !shard.knows_due_times() {
+            let records = shard.occupied().flat_map(|(_, slot)| slot.records());
+            let is_counted =
+                *shard.counts() == shard.rebuilt_counts() && shard.usage().shares.agrees_with(records);
+            if shard.cell() != sum || !is_counted || !shard.knows_due_times() {
                 stale.push(first as u16);
             }
         }

@@ -64,7 +64,6 @@ use eviction::hints::Hints;
 pub(crate) use eviction::hot_keys::HotKeys;
 pub use eviction::memory::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 use eviction::newcomers::{NewcomerCounts, Newcomers};
-pub(crate) use eviction::shares::Shares;
 pub(crate) use expiry::ExpiryCursor;
 pub(crate) use flush::apply_flush;
 use foreign_copies::Marked;

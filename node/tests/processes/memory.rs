@@ -259,3 +259,20 @@ fn release_only_resident_memory_stays_bounded_while_value_sizes_change() {
         assert!(grown <= BEYOND_EMPTY, "{sizes:?}: {grown} bytes");
     }
 }
+
+#[test]
+fn namespace_stays_within_its_limit_after_every_write_in_a_large_store() {
+    let node = Spec::keyed(&TempDir::new(), "a").serve();
+    let mut client = node.client();
+    assert_eq!(client.say("RUMOUR.NAMESPACE SET pages page: max_memory 200kb"), Reply::ok());
+    crate::support::write_keys(node.addr(), 0..10_000, "other");
+
+    let value = "v".repeat(2_000);
+    client.say(&format!("SET page:hot {value}"));
+    for number in 0..600 {
+        let replies = client.say_all(&[&format!("SET page:{number} {value}"), "STRLEN page:hot", "DBSIZE"]);
+        assert_eq!(replies[1], Reply::Number(2_000), "the hot key is evicted after {number} writes");
+        let Reply::Number(keys) = replies[2] else { panic!("{replies:?}") };
+        assert!((number.min(90)..=100).contains(&(keys - 10_000)), "{keys} keys after {number} writes");
+    }
+}

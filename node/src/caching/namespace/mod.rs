@@ -26,7 +26,7 @@ pub use counts::NamespaceStats;
 #[cfg(feature = "settings")]
 pub(crate) use descriptions::{Values, described_rules};
 pub(crate) use key_rules::KeyRules;
-use rules::Rules;
+pub(crate) use rules::Rules;
 pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX, enable_loading};
 pub use settings::{Namespace, NamespaceSettings};
 pub(crate) use validation::LOAD_LIMIT;
@@ -118,6 +118,12 @@ impl Namespaces {
         self.changes.fetch_add(1, Release);
         *settings = changed;
         Ok(outcome)
+    }
+
+    /// Passes a copy of the current rules, without statistics, to `adopt`. The rules do not change meanwhile.
+    pub(crate) fn with_copy(&self, adopt: impl FnOnce(Rules)) {
+        let settings = self.settings.lock();
+        adopt(Rules::new(&settings, None));
     }
 
     /// Returns the settings of every namespace.

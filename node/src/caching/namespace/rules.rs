@@ -200,6 +200,16 @@ impl Rules {
         self.all().any(|rule| rule.max_bytes.is_some())
     }
 
+    /// Returns the memory limit of each namespace.
+    pub(crate) fn limits(&self) -> impl Iterator<Item = Option<u64>> {
+        self.all().map(|rule| rule.max_bytes)
+    }
+
+    /// Returns the index of a key's namespace in [`limits`](Self::limits).
+    pub(crate) fn index_of(&self, key: &[u8]) -> usize {
+        self.longest(key).unwrap_or(self.rules.len())
+    }
+
     /// Returns the name hash and memory limit of a key's namespace, if it has a limit.
     pub(crate) fn limit(&self, key: &[u8]) -> Option<(u64, u64)> {
         let rule = self.rule(key);

@@ -211,8 +211,8 @@ impl NamespaceSettings {
 
     /// Sets the maximum memory in bytes for the namespace's keys on this node, independently of the node's
     /// [total limit](crate::NodeBuilder::max_memory). Zero means no separate limit. The least frequently or
-    /// least recently used keys are evicted first. The limit is checked every second, or less often if the
-    /// node holds millions of keys, and can be exceeded between checks.
+    /// least recently used keys are evicted first. The limit can be exceeded by a quarter while other owners
+    /// have not yet received the keys.
     pub fn max_memory(mut self, bytes: u64) -> Self {
         self.max_memory = (bytes > 0).then_some(bytes);
         self

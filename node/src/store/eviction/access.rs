@@ -8,6 +8,7 @@ use super::ghosts::Ghosts;
 use super::hints::{HINTS_PER_SHARD, Hints};
 use super::memory::EvictionPolicy;
 use super::newcomers::Newcomers;
+use super::shares::ShareIndex;
 
 /// Under LFU, the lowest bits are a small use count, and the record with the lowest count is evicted. The
 /// count rises and falls quickly, so current use soon outweighs past use.
@@ -96,6 +97,7 @@ pub(in crate::store) struct Usage {
     /// The newcomer queue, for LFU.
     newcomers: Newcomers,
     pub(in crate::store) ghosts: Ghosts,
+    pub(in crate::store) shares: ShareIndex,
     pub(in crate::store) hints: Arc<Hints>,
     /// Reads to report to other owners: slot, hash and use count.
     pub(in crate::store) hinted: Vec<(u8, u64, u8)>,
@@ -116,6 +118,7 @@ impl Usage {
             uses_to_tick: 0,
             newcomers,
             ghosts: Ghosts::default(),
+            shares: ShareIndex::default(),
             hints,
             hinted: Vec::new(),
             random: seed | 1,
@@ -227,7 +230,7 @@ impl Usage {
 
     /// Bytes of heap that count towards the limit.
     pub(in crate::store) fn bytes(&self) -> usize {
-        self.newcomers.bytes() + self.ghosts.bytes()
+        self.newcomers.bytes() + self.ghosts.bytes() + self.shares.bytes()
     }
 
     /// Returns the access statistics of a record that was last changed at `changed_ms`.

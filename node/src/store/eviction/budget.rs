@@ -3,12 +3,13 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwapOption;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::growth::Growth;
 use super::memory::MemoryLimit;
 use super::newcomers::NewcomerCounts;
+use super::shares::ShareTable;
 use crate::caching::tracked_keys::Cause;
 use crate::store::disk::DiskTier;
 use crate::store::layout::counts::Counts;
@@ -28,8 +29,6 @@ pub(crate) struct Hooks {
     pub(crate) is_in_transit: TransitHook,
     /// Whether the namespace of a key has had a memory limit of its own.
     pub(crate) has_share: KeyHook<bool>,
-    /// The number and the current memory limit of a key's namespace.
-    pub(crate) share: KeyHook<Option<(u64, u64)>>,
     /// The latest time that this node has stamped, sent or received.
     pub(crate) clock: Box<dyn Fn() -> Hlc + Send + Sync>,
     pub(crate) evicted: KeyHook<()>,
@@ -51,16 +50,15 @@ pub(in crate::store) struct Memory {
     /// Number of dead records, and of those that the latest removal had to keep.
     pub(in crate::store) dead: AtomicUsize,
     pub(in crate::store) kept: AtomicUsize,
-    /// Number of keys with a value. Maintained only under LFU, like `newcomers`.
+    /// Number of keys with a value.
     pub(in crate::store) live: AtomicUsize,
     pub(in crate::store) newcomers: Arc<NewcomerCounts>,
     /// Entries of the disk index, and their bytes.
     on_disk: AtomicUsize,
     pub(in crate::store) version_bytes: AtomicUsize,
-    /// Whether any namespace has its own memory limit.
+    /// Whether any namespace has or has had its own memory limit.
     pub(in crate::store) has_shares: AtomicBool,
-    /// The evictions for room that are left before the namespaces are measured again. Locked while they are.
-    pub(in crate::store) evictions_until_weighing: Mutex<usize>,
+    pub(in crate::store) shares: ArcSwapOption<ShareTable>,
     /// Whether the store has ever held a key of a database other than 0.
     pub(in crate::store) has_databases: AtomicBool,
     /// Whether this node or a peer has evicted anything.
@@ -137,9 +135,7 @@ impl Memory {
         follow(&self.dead, before.dead, after.dead);
         follow(&self.on_disk, before.on_disk, after.on_disk);
         follow(&self.version_bytes, before.version_bytes, after.version_bytes);
-        if self.limit.bytes.is_some() {
-            follow(&self.live, before.live, after.live);
-        }
+        follow(&self.live, before.live, after.live);
         if after.in_databases > 0 && !self.has_databases.load(Relaxed) {
             self.has_databases.store(true, Relaxed);
         }

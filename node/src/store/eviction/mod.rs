@@ -160,6 +160,9 @@ impl Store {
     /// total, because other threads may have written since.
     #[inline]
     fn make_room(&self) -> Room {
+        if self.memory.has_shares.load(Relaxed) {
+            self.trim_overgrown_shares();
+        }
         while self.memory.exceeded() {
             if let Some(room) = self.free_some() {
                 return room;
@@ -172,11 +175,7 @@ impl Store {
     fn free_some(&self) -> Option<Room> {
         let limit = self.memory.bytes_limit();
         let has_excess_dead = self.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
-        if self.drop_versions_beyond(limit)
-            || has_excess_dead && self.evict_dead()
-            || self.trim_for_room()
-            || self.evict_some()
-        {
+        if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() || self.evict_some() {
             return None;
         }
         // A search would lock every shard for each write, and could only shrink the tombstone queues.

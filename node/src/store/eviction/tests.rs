@@ -39,7 +39,6 @@ fn evicted_keys_leave_no_memory_behind() {
 fn unacknowledged_and_recently_used_keys_are_not_evicted() {
     let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 150_000);
     store.set_hooks(Hooks {
-        share: Box::new(|_| None),
         is_in_transit: Box::new(|key, _| key.starts_with(b"queued")),
         has_share: Box::new(|_| false),
         clock: Box::new(Hlc::default),

@@ -185,7 +185,7 @@ impl Store {
         spared.inspect(|candidate| self.evict(*candidate, true)).is_some()
     }
 
-    fn is_spared(&self, slot: usize, record: &Record, actors: &Actors) -> bool {
+    pub(super) fn is_spared(&self, slot: usize, record: &Record, actors: &Actors) -> bool {
         record.look(actors, |held| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held))
     }
 

@@ -141,6 +141,9 @@ impl Round {
                     break;
                 }
                 let moved = record.reallocated(self.regions.has_value_of(record));
+                let shares = &mut open.usage.shares;
+                let hash = open.digest_key.key_hash(record.key());
+                shares.reweigh(open.index, hash, record.key(), shares.weight(record), shares.weight(&moved));
                 open.counts.take(record);
                 self.records.push(std::mem::replace(record, moved));
                 open.counts.add(record);

@@ -27,6 +27,7 @@ impl Shard {
         if before.ends_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             return Some(false);
         }
+        let weight_before = self.usage.shares.weight(record);
         let actor_bytes = self.actors.bytes();
         let version = change(record, old_version, &mut self.actors);
         self.counts.bytes = self.counts.bytes + self.actors.bytes() - actor_bytes;
@@ -35,6 +36,10 @@ impl Shard {
         if after != before {
             self.counts.take_footprint(before);
             self.counts.add_footprint(after);
+            let shares = &mut self.usage.shares;
+            self.counts.bytes -= shares.bytes();
+            shares.reweigh(index, hash, key, weight_before, shares.weight(record));
+            self.counts.bytes += shares.bytes();
         }
         if after.ends_at_ms != before.ends_at_ms || record.has_spent_shares() {
             self.due.note_record(index, record);
@@ -76,6 +81,7 @@ impl SlotMut<'_> {
             self.tombstone_queue.push(self.index, hash, version, false);
         }
         self.counts.add(&record);
+        self.usage.shares.add(self.index, hash, &record);
         self.due.note_record(self.index, &record);
         self.slot.records.insert_unique(hash, record, |record| digest_key.key_hash(record.key()));
         true

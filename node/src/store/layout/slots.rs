@@ -68,10 +68,12 @@ impl SlotMut<'_> {
         // Fields that are already expired in a new record were never visible, so they count as reported.
         let (mut before, mut writes, mut reported_fields) = (None, LastWrites::default(), u32::MAX);
         let (mut tags_before, mut spare) = (Vec::new(), None);
+        let mut weight_before = 0;
         let (state, place, access) = match found {
             TableEntry::Occupied(present) => {
                 let (mut record, place) = present.remove();
                 self.counts.take(&record);
+                weight_before = self.usage.shares.weight(&record);
                 let (access, is_live) = (record.access(), record.is_live());
                 reported_fields = record.reported_fields();
                 tags_before = listed(record.tags());
@@ -89,6 +91,7 @@ impl SlotMut<'_> {
             place: Some(place),
             spare,
             before,
+            weight_before,
             writes,
             reported_fields,
             change: self.change.take(),
@@ -175,6 +178,7 @@ impl SlotMut<'_> {
         }) {
             let (mut record, _) = found.remove();
             self.counts.take(&record);
+            self.usage.shares.remove(self.index, hash, &record);
             self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
             self.slot.cell.remove(digest_key, hash, record.version(actors));
             removed.push((record.key().into(), record.take(actors).0));
@@ -186,7 +190,7 @@ impl SlotMut<'_> {
     /// to `survives`.
     pub(in crate::store) fn remove_up_to(&mut self, watermark: Stamp, mut survives: impl FnMut(&[u8])) {
         self.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
-        let Self { slot, digest_key, counts, actors, tags, index, .. } = self;
+        let Self { slot, digest_key, counts, actors, usage, tags, index, .. } = self;
         let cell = &mut slot.cell;
         slot.records.retain(|record| {
             if record.stamp(actors) >= watermark || database_of(record.key()) != 0 {
@@ -199,6 +203,7 @@ impl SlotMut<'_> {
             } else {
                 let hash = digest_key.key_hash(record.key());
                 counts.take(record);
+                usage.shares.remove(*index, hash, record);
                 tags.replace(*index, hash, &listed(record.tags()), &[]);
                 cell.remove(digest_key, hash, record.version(actors));
             }
@@ -216,6 +221,7 @@ impl SlotMut<'_> {
         let is_it = |record: &Record| digest_key.key_hash(record.key()) == hash && may_go(record, actors);
         let (record, _) = self.slot.records.find_entry(hash, is_it).ok()?.remove();
         self.counts.take(&record);
+        self.usage.shares.remove(self.index, hash, &record);
         self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
         self.slot.cell.remove(digest_key, hash, record.version(actors));
         Some(record)
@@ -299,6 +305,8 @@ struct Open<'a> {
     spare: Option<Record>,
     /// The version before the change, and whether the key was live.
     before: Option<(u64, bool)>,
+    /// The key's weight in its namespace's share before the change.
+    weight_before: u64,
     writes: LastWrites,
     reported_fields: u32,
     change: Option<(ActorId, Hlc)>,
@@ -323,7 +331,10 @@ impl Drop for Open<'_> {
     fn drop(&mut self) {
         let tags = self.state.as_ref().map(|entry| listed(entry.tags())).unwrap_or_default();
         self.tags.replace(self.slot, self.hash, &self.tags_before, &tags);
-        let (Some(entry), Some(place)) = (self.state.take(), self.place.take()) else { return };
+        let (Some(entry), Some(place)) = (self.state.take(), self.place.take()) else {
+            self.usage.shares.reweigh(self.slot, self.hash, self.key, self.weight_before, 0);
+            return;
+        };
         let version = entry.version();
         self.cell.insert(self.digest_key, self.hash, version);
         if !entry.is_visible() && self.before.is_none_or(|(before, live)| live || before != version) {
@@ -351,6 +362,8 @@ impl Drop for Open<'_> {
         let mut record = Record::new(self.key, state, access, self.actors, self.spare.take());
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
+        let weight = self.usage.shares.weight(&record);
+        self.usage.shares.reweigh(self.slot, self.hash, self.key, self.weight_before, weight);
         self.due.note_record(self.slot, &record);
         place.insert(record);
     }

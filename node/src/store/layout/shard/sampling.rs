@@ -7,6 +7,7 @@ use super::{Candidate, Place, Shard};
 use crate::store::eviction::access::settled;
 use crate::store::eviction::hints::Hint;
 use crate::store::eviction::newcomers::Newcomer;
+use crate::store::eviction::shares::ShareIndex;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
 use crate::store::layout::record::Record;
@@ -90,11 +91,21 @@ impl Shard {
         seen
     }
 
-    /// Ages the usage counts of the selected keys in a slot, as eviction sampling does.
-    pub(in crate::store) fn age(&mut self, slot: usize, which: impl Fn(&[u8]) -> bool) {
-        for record in self.slots[slot].records.iter_mut().filter(|record| which(record.key())) {
+    /// Ages the usage counts of a key, as [`look`](Self::look) does.
+    pub(in crate::store) fn age(&mut self, digest_key: &DigestKey, slot: usize, hash: u64) {
+        let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
+        if let Some(record) = self.slots[slot].records.find_mut(hash, same) {
             record.set_access(self.usage.looked_at(record.access()));
         }
+    }
+
+    /// Adds all records to the empty index `shares`, which replaces the current one.
+    pub(in crate::store) fn index_shares(&mut self, digest_key: &DigestKey, mut shares: ShareIndex) {
+        for (index, slot) in self.occupied() {
+            slot.records().for_each(|record| shares.add(index, digest_key.key_hash(record.key()), record));
+        }
+        self.counts.bytes = self.counts.bytes + shares.bytes() - self.usage.shares.bytes();
+        self.usage.shares = shares;
     }
 
     /// Returns the oldest newcomer that has not been used since its insertion, if `later` keys were inserted
