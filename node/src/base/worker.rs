@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{
     Mutex, MutexGuard, ReentrantMutex, ReentrantMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard,
@@ -14,10 +14,32 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// How long to wait for a lock before moving the thread's other tasks to another thread.
 const SHORT_WAIT: Duration = Duration::from_micros(100);
+/// A thread that has yielded its CPU keeps it for this many times as long as it was gone.
+const WORK_PER_YIELD: u32 = 8;
+/// The longest such time, because the process may have been paused during a yield.
+const YIELD_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// Whether the task that runs on this thread may call `block_in_place`.
     static MAY_BE_LEFT: Cell<bool> = const { Cell::new(false) };
+    static YIELD_PACE: YieldPace = const { YieldPace { next: Cell::new(None) } };
+}
+
+/// Limits the time that a thread loses by yielding its CPU. A thread that waits for a lock returns the CPU within
+/// microseconds, but a busy process keeps it for a whole time slice.
+struct YieldPace {
+    next: Cell<Option<Instant>>,
+}
+
+impl YieldPace {
+    /// Calls `yield_cpu` if a yield is due. It returns the time at which the thread runs again.
+    fn offer(&self, now: Instant, yield_cpu: impl FnOnce() -> Instant) {
+        if self.next.get().is_none_or(|next| now >= next) {
+            let resumed = yield_cpu();
+            let interval = (resumed - now) * WORK_PER_YIELD;
+            self.next.set(Some(resumed + interval.min(YIELD_INTERVAL_MAX)));
+        }
+    }
 }
 
 /// A guard that restores the previous value of `MAY_BE_LEFT` when it is dropped.
@@ -67,11 +89,16 @@ pub(crate) fn hand_off() {
 }
 
 /// Yields to other threads and tasks between two steps of long work.
+#[expect(clippy::disallowed_methods, reason = "the real time decides only when the thread pauses")]
 pub(crate) async fn yield_between_steps() {
     // A thread that waits for a lock which this task keeps retaking yields its CPU a few times before it
     // sleeps. If this thread kept that CPU, the waiter would wait for a whole time slice instead of just for
     // the lock.
-    std::thread::yield_now();
+    let yield_cpu = || {
+        std::thread::yield_now();
+        Instant::now()
+    };
+    YIELD_PACE.with(|pace| pace.offer(Instant::now(), yield_cpu));
     tokio::task::yield_now().await;
 }
 
@@ -119,6 +146,28 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
+
+    /// Returns the number of yields in 10,000 steps of 50 microseconds, if each yield takes `gone`.
+    fn yields_taking(gone: Duration) -> u32 {
+        let pace = YieldPace { next: Cell::new(None) };
+        let mut now = tokio::time::Instant::now().into_std();
+        let mut yields = 0;
+        for _ in 0..10_000 {
+            now += Duration::from_micros(50);
+            pace.offer(now, || {
+                yields += 1;
+                now += gone;
+                now
+            });
+        }
+        yields
+    }
+
+    #[test]
+    fn every_step_yields_unless_a_busy_process_takes_the_cpu() {
+        assert_eq!(yields_taking(Duration::from_micros(5)), 10_000);
+        assert_eq!(yields_taking(Duration::from_millis(3)), 21);
+    }
 
     /// With one worker thread, the second task can unblock the first only if it moves to another thread.
     #[test]
