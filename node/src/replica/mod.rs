@@ -10,6 +10,7 @@ mod invalidation;
 mod journal;
 pub(crate) mod limits;
 mod loading;
+mod lost_edits;
 mod near_reads;
 mod on_change;
 mod options;

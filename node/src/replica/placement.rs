@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use rumour_crdt::{Hlc, Merged};
+use rumour_crdt::{ActorId, Hlc, Merged};
 use rumour_transport::NodeId;
 
 use super::Replica;
@@ -145,10 +145,13 @@ impl Replica {
     /// Returns whether an apparent merge conflict is a plain overwrite. A node that sets a key that it does
     /// not own does not read the key first.
     pub(crate) fn is_overwrite(&self, key: &[u8], merged: &Merged) -> bool {
-        overwriter(merged, self.clock.now_ms()).is_some_and(|writer| {
-            let cluster = self.cluster.lock();
-            cluster.is_partial() && !cluster.is_held_by(slot_of(key), writer.get())
-        })
+        overwriter(merged, self.clock.now_ms()).is_some_and(|writer| self.sets_blindly(key, writer))
+    }
+
+    /// Returns whether `writer` does not hold a key, so that its plain sets have seen no earlier write.
+    pub(super) fn sets_blindly(&self, key: &[u8], writer: ActorId) -> bool {
+        let cluster = self.cluster.lock();
+        cluster.is_partial() && !cluster.is_held_by(slot_of(key), writer.get())
     }
 
     /// Returns the time on this node's clock up to which the owners have received all of its foreign copies.

@@ -19,6 +19,7 @@ mod invalidation;
 pub(crate) mod invalidations;
 mod large_keys;
 mod layout;
+mod recent_edits;
 mod removal;
 mod scan;
 mod status;
@@ -76,6 +77,7 @@ use layout::record::Record;
 pub(crate) use layout::record::{Held, Overwrite, Register, Rewrite, Shortcut};
 use layout::shard::{Shard, Target};
 use layout::slots::SlotMut;
+use recent_edits::RecentEdits;
 pub(crate) use removal::fence::Evictable;
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::merged_writes::Layer;
@@ -127,6 +129,7 @@ pub(crate) struct Store {
     pruned: PrunedDots,
     removed: RemovedRecords,
     open_writes: OpenWrites,
+    edits: RecentEdits,
 }
 
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
@@ -190,6 +193,7 @@ impl Store {
             pruned: PrunedDots::default(),
             removed: RemovedRecords::default(),
             open_writes: OpenWrites::default(),
+            edits: RecentEdits::default(),
         }
     }
 

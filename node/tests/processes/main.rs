@@ -43,6 +43,7 @@ mod sql_table;
 mod standstill;
 mod stop;
 mod strangers;
+mod string_edits;
 mod support;
 mod upgrade;
 mod usage;

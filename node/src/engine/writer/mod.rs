@@ -184,7 +184,16 @@ impl<'a> Writer<'a> {
         // With compression, each append would take time proportional to the whole value.
         self.rules.compresses = false;
         self.set(value.freeze(), SetExpiry::Keep);
+        self.mark_as_edit();
         self.tag(tags.unwrap_or_default());
+    }
+
+    /// Records that the value that was just [set](Self::set) was computed from the key's previous value.
+    #[cfg(feature = "redis")]
+    pub(crate) fn mark_as_edit(&self) {
+        if let Some(entry) = self.state.as_ref() {
+            self.store.note_edit(self.key, entry.stamp());
+        }
     }
 
     /// Deletes the key, and returns whether it had a value. A key without a value gets a tombstone too, because an
