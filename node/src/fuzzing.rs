@@ -52,6 +52,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<snapshot::protocol::Request>(),
     rpc::<reads::ReadRequest>(),
     rpc::<reads::KeysRequest>(),
+    rpc::<reads::ListRequest>(),
     rpc::<invalidation::Invalidated>(),
     rpc::<loading::LoadRequest>(),
     rpc::<Poll>(),

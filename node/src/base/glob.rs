@@ -36,8 +36,7 @@ pub(crate) fn selective(pattern: &[u8]) -> Option<&[u8]> {
     (pattern != b"*").then_some(pattern)
 }
 
-/// Whether a text matches a [`selective`] pattern. Without a pattern, every text does.
-#[cfg(feature = "redis")]
+/// Whether a text matches a pattern. Without a pattern, every text does.
 pub(crate) fn fits(pattern: Option<&[u8]>, text: &[u8]) -> bool {
     pattern.is_none_or(|pattern| matches(pattern, text, false))
 }

@@ -1,6 +1,7 @@
 //! Scanning, counting and flushing all keys.
 
 use bytes::Bytes;
+use rumour_crdt::Kind;
 #[cfg(feature = "redis")]
 use rumour_crdt::reconcile::Position;
 
@@ -10,21 +11,55 @@ use crate::base::database::DATABASES;
 use crate::error::CacheError;
 #[cfg(feature = "redis")]
 use crate::services::reads::ExportPage;
-#[cfg(feature = "redis")]
-use crate::store::CURSORS_END;
+use crate::services::reads::{Listed, ScanScope};
+use crate::store::{CURSORS_END, KeySelection};
 
 impl Engine {
     /// Returns the next cursor and up to about `count` keys, starting at `cursor`. A scan starts and ends
     /// with cursor zero. A key that exists during the whole scan is returned. A key is returned twice only if
-    /// it was rewritten.
+    /// it was rewritten. This covers only this node's memory, unlike [`scan_cluster`](Self::scan_cluster).
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
-        self.scan_database(0, cursor, count)
+        self.inner.store.scan(0, cursor, count, self.now_ms())
     }
 
-    /// Like `scan`, for the given database.
-    pub(crate) fn scan_database(&self, database: u8, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
-        self.inner.store.scan(database, cursor, count.max(1), self.now_ms())
+    /// Like [`scan`](Self::scan), for the keys of one database that any connected node holds, in memory or on
+    /// disk. A node that does not answer within about two seconds is left out.
+    ///
+    /// # Errors
+    /// [`CacheError::Unanswered`] if no owner of some slot responds.
+    pub async fn scan_cluster(
+        &self,
+        database: u8,
+        cursor: u64,
+        count: usize,
+    ) -> Result<Listed<Kind>, CacheError> {
+        let selection = KeySelection { database, cursors: cursor..CURSORS_END, pattern: None, count };
+        let (next, keys) = self.list_keys(selection, ScanScope::Cluster).await?;
+        Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
+    }
+
+    /// Returns the next cursor, which is zero at the end of `selection`, and the keys before it.
+    pub(crate) async fn list_keys(
+        &self,
+        selection: KeySelection,
+        scope: ScanScope,
+    ) -> Result<Listed, CacheError> {
+        self.check_serving()?;
+        self.services().reads.list(selection, scope).await
+    }
+
+    /// Like [`list_keys`](Self::list_keys), for this node's memory.
+    #[cfg(feature = "redis")]
+    pub(crate) fn list_keys_in_memory(&self, selection: &KeySelection) -> Listed {
+        let (next, keys) = self.inner.store.list_memory(selection, self.now_ms());
+        (if next < selection.cursors.end { next } else { 0 }, keys)
+    }
+
+    /// Returns whether this node's memory holds all keys of `scope`, apart from writes in flight.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_all_in_memory(&self, scope: ScanScope) -> bool {
+        !self.has_evicted_keys() && (scope == ScanScope::Node || self.serves_all())
     }
 
     /// Returns the first keys of the cluster from `start` on, in all databases. They include those that only
@@ -39,30 +74,13 @@ impl Engine {
     /// key.
     #[must_use]
     pub fn random_key(&self, chance: u64) -> Option<Bytes> {
-        self.random_key_of(0, chance)
-    }
-
-    /// Like `random_key`, for the given database.
-    pub(crate) fn random_key_of(&self, database: u8, chance: u64) -> Option<Bytes> {
-        self.inner.store.random_key(database, chance, self.now_ms())
-    }
-
-    /// Returns whether this node may hold keys of several databases.
-    #[cfg(feature = "redis")]
-    pub(crate) fn has_databases(&self) -> bool {
-        self.inner.store.has_databases()
+        self.inner.store.random_key(0, chance, self.now_ms())
     }
 
     /// Returns, for each database, the number of local keys with a value and how many of them have an expiry.
     #[cfg(feature = "redis")]
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
         self.inner.store.databases()
-    }
-
-    /// Returns a starting cursor for a scan, selected by the random number `chance`.
-    #[cfg(feature = "redis")]
-    pub(crate) fn random_cursor(&self, chance: u64) -> u64 {
-        chance % CURSORS_END
     }
 
     /// Returns the number of local keys with a value. Expired values may be counted for a moment longer.

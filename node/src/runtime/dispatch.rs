@@ -33,7 +33,7 @@ use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
     CompareRequest, ExportRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest,
-    PositionsRequest, Prompt, PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
+    ListRequest, PositionsRequest, Prompt, PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
@@ -100,6 +100,7 @@ impl Runtime {
             CompareRequest::KIND => request.serve::<CompareRequest>(reads).await,
             PullRequest::KIND => request.serve::<PullRequest>(reads).await,
             KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
+            ListRequest::KIND => request.serve::<ListRequest>(reads).await,
             ExportRequest::KIND => request.serve::<ExportRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,

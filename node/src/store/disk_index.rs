@@ -10,20 +10,23 @@ pub(super) struct OnDisk {
     pub(super) hash: u64,
     pub(super) version: u64,
     pub(super) epoch: Hlc,
-    /// [`ends_at_ms`](Self::ends_at_ms), and the bit [`UNFLUSHED`].
+    /// [`ends_at_ms`](Self::ends_at_ms), and above it the key's database.
     ends: u64,
 }
 
-/// Set for keys that a flush does not affect.
-const UNFLUSHED: u64 = 1 << 63;
+const TIME_BITS: u32 = 59;
 /// The bits of the expiry, which are all set if there is none.
-const TIME: u64 = !UNFLUSHED;
+const TIME: u64 = (1 << TIME_BITS) - 1;
 
 impl OnDisk {
-    pub(super) fn new(hash: u64, entry: &Entry, is_flushable: bool) -> Self {
+    pub(super) fn new(hash: u64, entry: &Entry, database: u8) -> Self {
         let ends = entry.expiry().at_ms.map_or(TIME, |at_ms| at_ms.min(TIME));
-        let ends = if is_flushable { ends } else { ends | UNFLUSHED };
+        let ends = ends | u64::from(database) << TIME_BITS;
         Self { hash, version: entry.version(), epoch: entry.stamp().time, ends }
+    }
+
+    pub(super) fn database(&self) -> u8 {
+        (self.ends >> TIME_BITS) as u8
     }
 
     /// When the value expires, or [`u64::MAX`].
@@ -36,7 +39,7 @@ impl OnDisk {
 
     /// Whether a flush may have removed the value.
     pub(super) fn may_be_flushed(&self, watermark: Stamp) -> bool {
-        self.epoch <= watermark.time && self.ends & UNFLUSHED == 0
+        self.epoch <= watermark.time && self.database() == 0
     }
 }
 

@@ -86,7 +86,9 @@ use removal::merged_writes::MergedWrites;
 pub(crate) use removal::open_writes::LongWrite;
 pub(crate) use removal::open_writes::{EarlierWrites, OpenWrites};
 pub(crate) use removal::tombstone_collection::{Collected, Pressure, Rule};
-pub(crate) use scan::{CURSORS_END, ScannedKeys, cut, slot_at};
+pub(crate) use scan::{
+    CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, cursor_at, slot_at, slots_of,
+};
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};
 
@@ -320,13 +322,6 @@ impl Store {
             }
             reply
         })
-    }
-
-    /// Returns whether the store has ever held keys of a database other than 0. If so, the keys of one
-    /// database may be sparse.
-    #[cfg(feature = "redis")]
-    pub(crate) fn has_databases(&self) -> bool {
-        self.memory.has_databases.load(Relaxed)
     }
 
     /// Turns the invalidated keys of one database, or of all databases except 0, into tombstones.

@@ -171,8 +171,11 @@ fn assert_exports_evicted_keys(writer: &Node, node: &Node) {
     let mut client = writer.client_with("RUMOUR.CONSISTENCY WRITE ALL");
     client.say_all(&Vec::from_iter((0..MANY).map(|number| format!("SET key:{number} {value}"))));
     client.say("DEL key:0");
-    let held = || node.client().scan("COUNT 1000").0.len();
-    wait_value("evictions", held, |held| *held < MANY - 100);
+    wait_value(
+        "evictions",
+        || node.say("DBSIZE"),
+        |held| matches!(held, Reply::Number(held) if *held < MANY as i64 - 100),
+    );
     assert_contains(&printed(run_at(node, &["export", "out.rdb"])), &["exported 599 keys"]);
 }
 

@@ -32,6 +32,7 @@ mod operating;
 mod output;
 mod replacement;
 mod replication;
+mod scans;
 mod security;
 mod seeds;
 #[path = "../support/mod.rs"]

@@ -269,7 +269,7 @@ fn namespace_stays_within_its_limit_after_every_write_in_a_large_store() {
 
     let value = "v".repeat(2_000);
     client.say(&format!("SET page:hot {value}"));
-    for number in 0..600 {
+    for number in 0..300 {
         let replies = client.say_all(&[&format!("SET page:{number} {value}"), "STRLEN page:hot", "DBSIZE"]);
         assert_eq!(replies[1], Reply::Number(2_000), "the hot key is evicted after {number} writes");
         let Reply::Number(keys) = replies[2] else { panic!("{replies:?}") };

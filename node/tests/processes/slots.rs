@@ -187,8 +187,8 @@ fn release_only_long_scan_returns_all_keys_unless_limited_to_the_node() {
             "{typed:?}"
         );
         client.say("MULTI");
-        client.say("SCAN 0");
-        assert!(matches!(&client.say("EXEC"), Reply::Many(replies) if matches!(replies[0], Reply::Error(_))));
+        client.say("KEYS key:*");
+        assert_eq!(client.say("EXEC"), Reply::Many(vec![Reply::Many(keys)]));
     }
     let own = walk(&nodes[4]).0;
     assert!(own.len() > 50 && own.len() < 400 && own.is_subset(&all), "{}", own.len());

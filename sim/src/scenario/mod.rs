@@ -249,6 +249,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::restart::SCENARIO,
         full_cache::restart_in_outage::SCENARIO,
         full_cache::notices::SCENARIO,
+        full_cache::scan::SCENARIO,
         divergent_views::SCENARIO,
         quorum::SCENARIO,
         quorum::SKEWED,

@@ -38,3 +38,8 @@ fn unseen_writes() {
 fn release_only_long_swarm() {
     assert_passes("swarm", 7);
 }
+
+#[test]
+fn scan() {
+    assert_passes("scan", 4);
+}

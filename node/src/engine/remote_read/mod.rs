@@ -9,40 +9,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rumour_crdt::Kind;
 
 use super::Engine;
 use crate::error::CacheError;
 use crate::replica::Replica;
-use crate::services::reads::{Access, Fetched, Intent, Listed, Wanted};
+use crate::services::reads::{Access, Fetched, Intent, Wanted};
 
 impl Engine {
-    /// Like [`scan`](Self::scan), over one database of the whole cluster. Keys in slots that this node does
-    /// not own are requested from their owners. A key that the queried owner has evicted may be omitted.
-    ///
-    /// # Errors
-    /// [`CacheError::Unanswered`] if no owner of some slot responds.
-    pub async fn scan_cluster(
-        &self,
-        database: u8,
-        cursor: u64,
-        count: usize,
-    ) -> Result<Listed<Kind>, CacheError> {
-        let (next, keys) = self.scan_cluster_with_types(database, cursor, count).await?;
-        Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
-    }
-
-    /// Like [`scan_cluster`](Self::scan_cluster), with the type of each key instead of its kind.
-    pub(crate) async fn scan_cluster_with_types(
-        &self,
-        database: u8,
-        cursor: u64,
-        count: usize,
-    ) -> Result<Listed, CacheError> {
-        self.check_serving()?;
-        self.services().reads.list(database, cursor, count.max(1)).await
-    }
-
     /// Returns whether any key may have to be [recalled](Self::recall) after an eviction. Takes no lock, and
     /// returns `false` as long as no node evicts.
     #[must_use]

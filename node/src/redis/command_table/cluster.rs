@@ -24,10 +24,10 @@ pub(super) static COMMANDS: &[Command] = &[
 
 const CLUSTER: &[Command] = &[
     Command::new("cluster|countkeysinslot", 3, STALE, 0)
-        .doc("cluster", "3.0.0", cost::SLOT_KEYS, "Counts the keys of a slot that this node holds.")
+        .doc("cluster", "3.0.0", cost::SLOT_KEYS, "Counts the cluster's keys in a slot.")
         .run(slot_keys::count_keys),
     Command::new("cluster|getkeysinslot", 4, STALE, 0)
-        .doc("cluster", "3.0.0", cost::SLOT_KEYS, "Lists keys of a slot that this node holds.")
+        .doc("cluster", "3.0.0", cost::SLOT_KEYS, "Lists the cluster's keys in a slot.")
         .tips(&[UNSTABLE])
         .run(slot_keys::get_keys),
     help("cluster|help", 0),

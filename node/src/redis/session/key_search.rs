@@ -1,175 +1,192 @@
-//! Key searches for `SCAN`, `KEYS` and `RANDOMKEY`, on this node or in the whole cluster.
+//! Key searches for `SCAN`, `KEYS`, `RANDOMKEY` and the commands that list a slot.
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use rumour_crdt::ValueType;
 
+use super::Session;
 use crate::base::database::name_of;
-use crate::base::glob;
 use crate::base::worker;
 use crate::engine::Engine;
 use crate::redis::protocol::{CommandError, CommandResult, REPLY_BYTES_LIMIT, Reply};
-use rumour_crdt::ValueType;
+use crate::services::reads::ScanScope;
+use crate::store::{CURSORS_END, KeySelection};
 
 /// The maximum number of keys that one `SCAN` examines, so that no call delays other clients for long.
 pub(crate) const SCAN_COUNT_LIMIT: usize = 10_000;
-/// The number of keys that `KEYS` examines before yielding to other connections. This takes about a
-/// millisecond.
-const KEYS_PER_STEP: usize = 2_000;
 /// Approximate bytes of framing around one key in a reply.
 const FRAMING_BYTES: usize = 8;
+/// The number of keys from which `RANDOMKEY` chooses. Always taking the first would favour keys that follow a
+/// wide gap.
+const RANDOM_CANDIDATES: usize = 32;
 
 /// The parameters of a key search.
 #[derive(Debug)]
 pub(crate) enum KeySearch {
-    /// `SCAN`. `kind` is the type that keys must have; `Some(None)` is a type that does not exist.
-    Page { cursor: u64, count: usize, pattern: Option<Bytes>, kind: Option<Option<ValueType>>, spans: bool },
-    /// `KEYS`. If `spans` is set, other nodes are searched as well.
-    All { pattern: Option<Bytes>, spans: bool },
+    /// `SCAN`. `kind` is the type that keys must have.
+    Page { cursor: u64, count: usize, pattern: Option<Bytes>, kind: Option<ValueType> },
+    /// `KEYS`.
+    All { pattern: Option<Bytes> },
     /// `RANDOMKEY`.
-    Any { chance: u64, spans: bool },
+    Any { chance: u64 },
+    /// `CLUSTER GETKEYSINSLOT`.
+    SlotKeys { slot: u16, limit: usize },
+    /// `CLUSTER COUNTKEYSINSLOT`.
+    SlotCount { slot: u16 },
+}
+
+/// The result of a search.
+#[derive(Default)]
+struct Found {
+    next: u64,
+    /// The keys of the reply, which are the first of `count` keys.
+    keys: Vec<Bytes>,
+    count: usize,
+}
+
+/// The place in which a search looks for keys.
+#[derive(Clone, Copy)]
+struct KeySource<'a> {
+    engine: &'a Engine,
+    /// `None` stands for this node's memory alone, which a search reads without ever waiting.
+    scope: Option<ScanScope>,
+}
+
+impl Session {
+    /// Runs a search and writes its reply. Outside a transaction, other connections are served meanwhile.
+    pub(crate) fn search_keys(&mut self, search: KeySearch, reply: &mut Reply<'_>) -> CommandResult {
+        // Any key is a right answer to `RANDOMKEY`.
+        let is_local = matches!(search, KeySearch::Any { .. }) && self.engine.serves_all();
+        let scope = if is_local || self.server.lists_own_keys { ScanScope::Node } else { ScanScope::Cluster };
+        if self.in_transaction {
+            let found = self.search_in_transaction(&search, scope)?;
+            search.write(&found, reply);
+            return Ok(());
+        }
+
+        self.defer(move |session, reply| {
+            Box::pin(async move {
+                let source = KeySource { engine: &session.engine, scope: Some(scope) };
+                let found = search.run(source, session.database).await?;
+                if found.keys.len() > SCAN_COUNT_LIMIT {
+                    worker::occupy(|| search.write(&found, reply));
+                } else {
+                    search.write(&found, reply);
+                }
+                Ok(())
+            })
+        });
+        Ok(())
+    }
+
+    /// Searches while all other clients of this node wait. Peers and the disk are therefore asked only if keys
+    /// may be missing from memory.
+    fn search_in_transaction(&self, search: &KeySearch, scope: ScanScope) -> Result<Found, CommandError> {
+        let engine = &self.engine;
+        if !engine.has_all_in_memory(scope) {
+            let complete = search.run(KeySource { engine, scope: Some(scope) }, self.database);
+            if let Ok(found) = worker::block_on(complete) {
+                return found;
+            }
+            // A runtime with one thread cannot wait. Evicted keys then count as missing, as they do in a script.
+            if scope == ScanScope::Cluster && !engine.serves_all() {
+                return Err(CommandError::KeysInTransaction);
+            }
+        }
+        let in_memory = search.run(KeySource { engine, scope: None }, self.database);
+        in_memory.now_or_never().unwrap_or(Err(CommandError::KeysInTransaction))
+    }
 }
 
 impl KeySearch {
-    /// Searches `database`, and returns the next cursor and the keys found.
-    pub(crate) async fn gather(
-        &self,
-        engine: &Engine,
-        database: u8,
-    ) -> Result<(u64, Vec<Bytes>), CommandError> {
-        match self {
-            Self::Page { kind: Some(None), .. } => Ok((0, Vec::new())),
-            Self::Page { cursor, count, pattern, kind, spans } => {
-                let (mut next, mut looked, mut keys) = (*cursor, 0, Vec::new());
-                loop {
-                    let (after, found) = list(engine, database, next, count - looked, *spans).await?;
-                    (next, looked) = (after, looked + found.len());
-                    let wanted = found.into_iter().filter(|(key, of)| {
-                        glob::fits(pattern.as_deref(), name_of(key))
-                            && kind.is_none_or(|kind| kind == Some(redis_type(*of)))
-                    });
-                    keys.extend(wanted.map(|(key, _)| key));
-                    if next == 0 || looked >= *count {
-                        return Ok((next, keys));
-                    }
-                }
+    async fn run(&self, source: KeySource<'_>, database: u8) -> Result<Found, CommandError> {
+        let all = KeySelection { database, cursors: 0..CURSORS_END, pattern: None, count: SCAN_COUNT_LIMIT };
+        match *self {
+            Self::Page { cursor, count, ref pattern, kind } => {
+                let selection =
+                    KeySelection { database, cursors: cursor..CURSORS_END, pattern: pattern.clone(), count };
+                source.page(selection, kind).await
             }
-            Self::All { pattern, spans } => {
-                let (mut next, mut found) = (0, Matches::default());
-                loop {
-                    if *spans {
-                        let (after, keys) = engine.scan_cluster(database, next, SCAN_COUNT_LIMIT).await?;
-                        found.take(keys.into_iter().map(|(key, _)| key), pattern.as_deref())?;
-                        next = after;
-                    } else {
-                        let (after, keys) = engine.scan_database(database, next, KEYS_PER_STEP);
-                        found.take(keys, pattern.as_deref())?;
-                        next = after;
-                        worker::yield_between_steps().await;
-                    }
-                    if next == 0 {
-                        return Ok((0, found.keys));
-                    }
-                }
+            Self::All { ref pattern } => {
+                source.collect(KeySelection { pattern: pattern.clone(), ..all }, usize::MAX, usize::MAX).await
             }
-            Self::Any { chance, spans } => {
-                /// The number of keys to choose from. Always taking the first would favour keys that follow a
-                /// wide gap.
-                const CANDIDATES: usize = 32;
-                for mut next in [engine.random_cursor(*chance), 0] {
-                    loop {
-                        let (after, mut keys) = list(engine, database, next, CANDIDATES, *spans).await?;
-                        if !keys.is_empty() {
-                            let chosen = (chance >> 32) as usize % keys.len();
-                            return Ok((0, vec![keys.swap_remove(chosen).0]));
-                        }
-                        next = after;
-                        if next == 0 {
-                            break;
-                        }
-                    }
-                }
-                Ok((0, Vec::new()))
+            Self::Any { chance } => source.random(all, chance).await,
+            Self::SlotKeys { slot, limit } => {
+                source.collect(KeySelection::of_slot(slot, limit), limit, limit).await
+            }
+            Self::SlotCount { slot } => {
+                source.collect(KeySelection::of_slot(slot, SCAN_COUNT_LIMIT), usize::MAX, 0).await
             }
         }
     }
 
-    /// Writes the reply for the result of `gather`.
-    pub(crate) fn write(&self, (next, mut keys): (u64, Vec<Bytes>), reply: &mut Reply<'_>) -> CommandResult {
+    fn write(&self, found: &Found, reply: &mut Reply<'_>) {
+        let mut names = found.keys.iter().map(|key| name_of(key));
         match self {
-            Self::Page { .. } => write_page(next, &keys, reply),
-            Self::All { .. } => write_keys(&keys, reply),
-            Self::Any { .. } => reply.bulk_or_null(keys.pop().as_deref().map(name_of)),
+            Self::Page { .. } => {
+                reply.array(2);
+                reply.bulk(found.next.to_string());
+                reply.bulk_array(names);
+            }
+            Self::All { .. } | Self::SlotKeys { .. } => reply.bulk_array(names),
+            Self::Any { .. } => reply.bulk_or_null(names.next()),
+            Self::SlotCount { .. } => reply.count(found.count),
         }
-        Ok(())
+    }
+}
+
+impl KeySource<'_> {
+    async fn page(self, selection: KeySelection, kind: Option<ValueType>) -> Result<Found, CommandError> {
+        let (next, mut keys) = match self.scope {
+            Some(scope) => self.engine.list_keys(selection, scope).await?,
+            None => self.engine.list_keys_in_memory(&selection),
+        };
+        keys.retain(|(_, value_type)| kind.is_none_or(|kind| kind == redis_type(*value_type)));
+        Ok(Found { next, count: keys.len(), keys: keys.into_iter().map(|(key, _)| key).collect() })
+    }
+
+    /// Scans until `wanted` keys are counted, and keeps the first `kept` of them. Fails once they are too long
+    /// for a reply.
+    async fn collect(
+        self,
+        mut selection: KeySelection,
+        wanted: usize,
+        kept: usize,
+    ) -> Result<Found, CommandError> {
+        let mut found = Found::default();
+        let mut bytes = 0;
+        loop {
+            let mut page = self.page(selection.clone(), None).await?;
+            page.keys.truncate(kept - found.keys.len());
+            bytes += page.keys.iter().map(|key| key.len() + FRAMING_BYTES).sum::<usize>();
+            if bytes > REPLY_BYTES_LIMIT {
+                return Err(CommandError::ReplyTooLong { limit: REPLY_BYTES_LIMIT });
+            }
+
+            found.keys.append(&mut page.keys);
+            found.count += page.count;
+            if page.next == 0 || found.count >= wanted {
+                return Ok(found);
+            }
+            selection.cursors.start = page.next;
+        }
+    }
+
+    async fn random(self, all: KeySelection, chance: u64) -> Result<Found, CommandError> {
+        let start = chance % CURSORS_END;
+        for cursors in [start..CURSORS_END, 0..start] {
+            let selection = KeySelection { cursors, count: RANDOM_CANDIDATES, ..all.clone() };
+            let mut found = self.collect(selection, 1, RANDOM_CANDIDATES).await?;
+            if let Some(chosen) = ((chance / CURSORS_END) as usize).checked_rem(found.keys.len()) {
+                found.keys.swap(0, chosen);
+                return Ok(found);
+            }
+        }
+        Ok(Found::default())
     }
 }
 
 /// Returns the type that Redis would report. It stores a HyperLogLog as a string.
 pub(crate) fn redis_type(value_type: ValueType) -> ValueType {
     if value_type == ValueType::HyperLogLog { ValueType::String } else { value_type }
-}
-
-/// Returns the next cursor and some keys of `database` with their types, from the whole cluster if `spans` is
-/// set, or else from this node.
-async fn list(
-    engine: &Engine,
-    database: u8,
-    cursor: u64,
-    count: usize,
-    spans: bool,
-) -> Result<(u64, Vec<(Bytes, ValueType)>), CommandError> {
-    if spans {
-        return Ok(engine.scan_cluster_with_types(database, cursor, count).await?);
-    }
-    worker::yield_between_steps().await;
-    let (next, keys) = engine.scan_database(database, cursor, count);
-    let typed =
-        |key: Bytes| engine.inspect(&key, |view| view.map(|view| view.value_type())).map(|kind| (key, kind));
-    Ok((next, keys.into_iter().filter_map(typed).collect()))
-}
-
-/// Returns the next cursor and about `count` local keys of `database`, starting at `cursor`. Shards with few
-/// keys do not end the call early.
-pub(crate) fn keys_from(engine: &Engine, database: u8, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
-    let (mut next, mut keys) = engine.scan_database(database, cursor, count);
-    while next != 0 && keys.len() < count {
-        let (after, more) = engine.scan_database(database, next, count - keys.len());
-        next = after;
-        keys.extend(more);
-    }
-    (next, keys)
-}
-
-pub(crate) fn write_page(next: u64, keys: &[Bytes], reply: &mut Reply<'_>) {
-    reply.array(2);
-    reply.bulk(next.to_string());
-    write_keys(keys, reply);
-}
-
-pub(crate) fn write_keys(keys: &[Bytes], reply: &mut Reply<'_>) {
-    reply.bulk_array(keys.iter().map(|key| name_of(key)));
-}
-
-/// The keys that match a pattern, up to the size of a reply.
-#[derive(Debug, Default)]
-pub(crate) struct Matches {
-    pub(crate) keys: Vec<Bytes>,
-    bytes: usize,
-}
-
-impl Matches {
-    /// Adds the keys that match. Fails once they are too long for a reply.
-    pub(crate) fn take(
-        &mut self,
-        keys: impl IntoIterator<Item = Bytes>,
-        pattern: Option<&[u8]>,
-    ) -> CommandResult {
-        for key in keys.into_iter().filter(|key| glob::fits(pattern, name_of(key))) {
-            self.bytes += key.len() + FRAMING_BYTES;
-            self.keys.push(key);
-        }
-        match self.bytes > REPLY_BYTES_LIMIT {
-            true => Err(CommandError::ReplyTooLong { limit: REPLY_BYTES_LIMIT }),
-            false => Ok(()),
-        }
-    }
 }

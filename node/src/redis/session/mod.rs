@@ -35,9 +35,7 @@ use crate::services::pubsub::Subscriber;
 pub(crate) use deferred::DeferredReply;
 pub(crate) use forwarded_tracking::ForwardedTracking;
 pub(crate) use key_log::KeyLog;
-pub(crate) use key_search::{
-    KeySearch, Matches, SCAN_COUNT_LIMIT, keys_from, redis_type, write_keys, write_page,
-};
+pub(crate) use key_search::{KeySearch, SCAN_COUNT_LIMIT, redis_type};
 pub(crate) use long_change::{LongChange, RemovedElements};
 pub(crate) use reply_mode::ReplyMode;
 pub(crate) use tracking::{Tracking, TrackingMode};
@@ -199,17 +197,6 @@ impl Session {
         });
     }
 
-    /// Searches keys after the current batch, on several nodes or among many keys.
-    pub(crate) fn defer_search(&mut self, search: KeySearch) {
-        self.defer(move |session, reply| {
-            Box::pin(async move {
-                let found = search.gather(&session.engine, session.database).await?;
-                let write = || search.write(found, reply);
-                if matches!(search, KeySearch::All { .. }) { worker::occupy(write) } else { write() }
-            })
-        });
-    }
-
     /// Suggests routing in the log, unless the conditional command on `key` is routed or the client has chosen.
     pub(crate) fn suggest_routing(&self, key: &[u8]) {
         if !self.is_routed && self.route.is_none() {
@@ -248,19 +235,6 @@ impl Session {
         if self.engine.is_outdated() && !self.engine.is_unconfirmed() {
             self.set_consistency(self.engine.levels());
         }
-    }
-
-    /// Returns whether `SCAN`, `KEYS` and `RANDOMKEY` must ask other nodes, because this node does not hold
-    /// all keys.
-    pub(crate) fn spans_cluster(&self) -> Result<bool, CommandError> {
-        let spans = !self.server.lists_own_keys && !self.engine.serves_all();
-        if spans && self.in_transaction { Err(CommandError::KeysInTransaction) } else { Ok(spans) }
-    }
-
-    /// Returns whether the selected database's keys may be sparse among those of other databases, so that a
-    /// search must run in steps. Always false in a transaction.
-    pub(crate) fn are_keys_scattered(&self) -> bool {
-        self.engine.has_databases() && !self.in_transaction
     }
 
     /// Runs the first step of a change and defers the rest, so that other connections are served in between.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Entry, Hlc, Stamp, ValueType};
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
@@ -107,35 +107,6 @@ pub(crate) struct ReadReply {
     /// The keys that the replier may have evicted, by index in the request, with its doubts about other
     /// owners' copies.
     pub(crate) evicted: BTreeMap<u32, Vec<Doubt>>,
-}
-
-/// A request to scan the given slots for keys that have a value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeysRequest {
-    pub(crate) database: u8,
-    /// The position at which the scan resumes.
-    pub(crate) cursor: u64,
-    pub(crate) slots: Vec<u16>,
-    /// The approximate number of keys to return.
-    pub(crate) count: u32,
-}
-
-impl Rpc for KeysRequest {
-    const KIND: u8 = 50;
-    const SINCE: u16 = VERSION_4;
-    const NEEDS_DATA: bool = true;
-    type Reply = KeysReply;
-}
-
-/// The response to a [`KeysRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeysReply {
-    /// The keys in scan order, each with its cursor and its type.
-    pub(crate) keys: Vec<(u64, Bytes, ValueType)>,
-    /// The cursor at which to continue the scan.
-    pub(crate) next: u64,
-    /// Requested slots that the replier does not hold completely. The reply does not cover them.
-    pub(crate) unserved: Vec<u16>,
 }
 
 /// A request to run read-only, single-key commands on an owner that holds the keys completely.

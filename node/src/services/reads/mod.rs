@@ -55,12 +55,13 @@ use crate::replica::Replica;
 pub(crate) use export::ExportRequest;
 pub(crate) use keys::{Key, Keys};
 pub(crate) use messages::{
-    Forward, ForwardReply, ForwardUpdates, HasMerged, KeyState, KeysReply, KeysRequest, PositionsReply,
-    PositionsRequest, QueryReply, QueryRequest, ReadReply, ReadRequest, RequestedKey, Spread, Wanted,
+    Forward, ForwardReply, ForwardUpdates, HasMerged, KeyState, PositionsReply, PositionsRequest, QueryReply,
+    QueryRequest, ReadReply, ReadRequest, RequestedKey, Spread, Wanted,
 };
 pub use outcome::Access;
 pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
 pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
+pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
 #[cfg(feature = "redis")]
 pub(crate) use {
     export::{ExportPage, KeyCopy},
@@ -97,6 +98,7 @@ pub(crate) struct ReadService {
     /// The writers that are being asked for their positions.
     prompts: Jobs<ActorId>,
     turns: Mutex<positions::Turns>,
+    scans: scan::Scans,
 }
 
 impl ReadService {
@@ -116,6 +118,7 @@ impl ReadService {
             late_owners: Jobs::default(),
             prompts,
             turns,
+            scans: scan::Scans::default(),
         }
     }
 

@@ -87,7 +87,7 @@ impl Store {
     }
 
     /// Returns whether this node or any other owner may evict, or any node has evicted.
-    pub(in crate::store) fn may_any_evict(&self) -> bool {
+    pub(crate) fn may_any_evict(&self) -> bool {
         self.has_evicted_keys() || self.is_eviction_enabled() || self.peers().confirmations.is_any_limited()
     }
 

@@ -20,7 +20,7 @@ use crate::base::counters::Counter;
 use crate::store::invalidations::{Hidden, Invalidation, Invalidations};
 
 /// The timeout of a read, after which the key counts as evicted.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of a read for a snapshot. It is longer because a snapshot cannot fall back on other replicas.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum time that a writer waits in one call for the disk to catch up.

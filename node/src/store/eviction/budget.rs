@@ -59,8 +59,6 @@ pub(in crate::store) struct Memory {
     /// Whether any namespace has or has had its own memory limit.
     pub(in crate::store) has_shares: AtomicBool,
     pub(in crate::store) shares: ArcSwapOption<ShareTable>,
-    /// Whether the store has ever held a key of a database other than 0.
-    pub(in crate::store) has_databases: AtomicBool,
     /// Whether this node or a peer has evicted anything.
     pub(in crate::store) has_evicted_keys: AtomicBool,
     /// Whether any shard may remember an eviction.
@@ -136,9 +134,6 @@ impl Memory {
         follow(&self.on_disk, before.on_disk, after.on_disk);
         follow(&self.version_bytes, before.version_bytes, after.version_bytes);
         follow(&self.live, before.live, after.live);
-        if after.in_databases > 0 && !self.has_databases.load(Relaxed) {
-            self.has_databases.store(true, Relaxed);
-        }
     }
 
     /// Updates the total after a change of only a shard's bytes.

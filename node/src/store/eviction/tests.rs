@@ -341,7 +341,7 @@ async fn store_with_disk_index() -> Store {
             tier.offer((key.as_bytes(), hash), &entry, true, &store.invalidations);
         }
         let mut shard = store.lock(n % 8);
-        shard.slot_mut(&store.digest_key, 0).list(OnDisk::new(hash, &entry, true));
+        shard.slot_mut(&store.digest_key, 0).list(OnDisk::new(hash, &entry, 0));
     }
     store.set_disk_tier(Arc::new(tier));
     store

@@ -16,8 +16,6 @@ pub(in crate::store) struct DatabaseCounts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(C)]
 pub(in crate::store) struct Counts {
-    /// Number of live records in those databases.
-    pub(in crate::store) in_databases: usize,
     /// Number of records with visible data.
     pub(in crate::store) live: usize,
     /// Number of live records with an expiry.
@@ -77,7 +75,6 @@ impl Counts {
         {
             database.keys += 1;
             database.expiring += u32::from(expires);
-            self.in_databases += 1;
         }
         self.dead += usize::from(!record.is_live);
         self.dead_bytes += if record.is_live { 0 } else { record.bytes };
@@ -104,7 +101,6 @@ impl Counts {
         {
             database.keys -= 1;
             database.expiring -= u32::from(expires);
-            self.in_databases -= 1;
         }
         self.dead -= usize::from(!record.is_live);
         self.dead_bytes -= if record.is_live { 0 } else { record.bytes };

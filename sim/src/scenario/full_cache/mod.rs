@@ -8,6 +8,7 @@ pub(super) mod outage;
 pub(super) mod quorum_race;
 pub(super) mod restart;
 pub(super) mod restart_in_outage;
+pub(super) mod scan;
 pub(super) mod snapshot;
 pub(super) mod stale;
 

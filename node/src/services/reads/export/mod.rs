@@ -129,7 +129,11 @@ fn serves(replica: &Replica, slot: u16) -> bool {
     replica.store.serves_slot(usize::from(slot)) && replica.phase.state() != MemberState::Joining
 }
 
-async fn entries_at(replica: &Replica, at: Position, now_ms: u64) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
+pub(super) async fn entries_at(
+    replica: &Replica,
+    at: Position,
+    now_ms: u64,
+) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
     let found = replica.store.entries_at(at, ENTRY_BYTES_LIMIT, now_ms, &mut Copies::default());
     let entries = match found {
         Found::Entries(entries) => entries,

@@ -289,7 +289,7 @@ impl Store {
             let was_used =
                 self.memory.limit.policy != EvictionPolicy::AllKeysLfu || record.access() & USES > 0;
             disk.offer((record.key(), hash), &entry, was_used, &self.invalidations);
-            open.list(OnDisk::new(hash, &entry, database_of(record.key()) == 0));
+            open.list(OnDisk::new(hash, &entry, database_of(record.key())));
         }
         open.record_ghost(hash, &record);
         drop(open);
