@@ -15,6 +15,8 @@ mod input;
 mod layout;
 mod output;
 mod packed;
+#[cfg(feature = "cli")]
+mod padding;
 pub mod payload;
 mod skip;
 mod stream;

@@ -28,7 +28,7 @@ pub(super) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    fn new(packing: Packing, packed: &'a [u8]) -> Result<Self, Error> {
+    pub(super) fn new(packing: Packing, packed: &'a [u8]) -> Result<Self, Error> {
         let mut items = Self { packing, rest: packed, left: None, number_bytes: 0 };
         let bytes = u32::from_le_bytes(items.array()?) as usize;
         if let Packing::Intset = packing {
@@ -73,6 +73,16 @@ impl<'a> Items<'a> {
 
     pub(super) fn skip_rest(&mut self) {
         (self.rest, self.left) = (&[], None);
+    }
+
+    /// Skips an item of a listpack. If its trailing length is [padded](super::padding), returns the distance of the
+    /// padding from the end of the listpack.
+    #[cfg(feature = "cli")]
+    pub(super) fn skip_and_find_padding(&mut self) -> Result<Option<usize>, Error> {
+        let mut ahead = self.clone();
+        ahead.listpack_content()?;
+        self.skip(1)?;
+        Ok(ahead.rest.starts_with(&[0]).then_some(ahead.rest.len() + size_of_val(&END)))
     }
 
     fn ziplist_item(&mut self) -> Result<Vec<u8>, Error> {

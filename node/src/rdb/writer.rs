@@ -6,17 +6,34 @@ use super::file::{DATABASE, END, EXPIRY_MS};
 use super::input::CRC;
 use super::output::Output;
 use super::payload::{self, BASIC_VERSION, VALKEY_VERSION};
-use super::{Key, Value, layout};
+use super::{Key, Value, layout, padding};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// The server that will load a file. Redis and Valkey store the expiries of hash fields differently.
+/// The server that will load a file. Redis and Valkey store the expiries of hash fields differently, and their
+/// versions pack some stream values differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Target {
-    /// Redis
+    /// Redis up to 8.6
     Redis,
-    /// Valkey
+    /// Valkey 9.1 or later
     Valkey,
+    /// Redis 8.8 or later
+    #[value(name = "redis-8.8")]
+    NewerRedis,
+    /// Valkey up to 9.0
+    #[value(name = "valkey-9.0")]
+    OlderValkey,
+}
+
+impl Target {
+    fn is_valkey(self) -> bool {
+        matches!(self, Self::Valkey | Self::OlderValkey)
+    }
+
+    fn needs_padding(self) -> bool {
+        matches!(self, Self::Redis | Self::OlderValkey)
+    }
 }
 
 /// An RDB file, while it is being written.
@@ -28,6 +45,8 @@ pub struct Writer<F: Write> {
     target: Target,
     version: u16,
     database: u64,
+    /// Whether a stream has a length that only some servers pad.
+    depends_on_padding: bool,
 }
 
 impl<F: Read + Write + Seek> Writer<F> {
@@ -35,14 +54,14 @@ impl<F: Read + Write + Seek> Writer<F> {
     pub fn new(file: F, target: Target) -> io::Result<Self> {
         let mut file = BufWriter::with_capacity(BUFFER_BYTES, file);
         file.write_all(header(BASIC_VERSION).as_bytes())?;
-        Ok(Self { file, target, version: BASIC_VERSION, database: 0 })
+        Ok(Self { file, target, version: BASIC_VERSION, database: 0, depends_on_padding: false })
     }
 
     /// Adds a key with the payload of its value. Servers refuse a file that has a key twice.
     pub fn key(&mut self, key: &Key, dumped: &[u8]) -> io::Result<()> {
         let (body, version) = payload::split(dumped).map_err(damaged)?;
         let (&code, value) = body.split_first().ok_or_else(|| damaged(()))?;
-        if (code, self.target) == (layout::EXPIRING_HASH, Target::Valkey) {
+        if code == layout::EXPIRING_HASH && self.target.is_valkey() {
             let Value::Collection(_, fields) = payload::decode(dumped).map_err(damaged)? else {
                 return Err(damaged(()));
             };
@@ -61,7 +80,25 @@ impl<F: Read + Write + Seek> Writer<F> {
         head.string(&key.name);
         self.version = self.version.max(version);
         self.file.write_all(head.written())?;
+        if matches!(code, layout::STREAM | layout::STREAM_WITH_ACTIVE_TIMES)
+            && let Some(stripped) = padding::strip_from_stream(value).map_err(damaged)?
+        {
+            self.depends_on_padding = true;
+            if !self.target.needs_padding() {
+                return self.file.write_all(&stripped);
+            }
+        }
         self.file.write_all(value)
+    }
+
+    /// Returns the servers that can read the streams so far, unless all can.
+    pub fn streams_need(&self) -> Option<&'static str> {
+        let servers = if self.target.needs_padding() {
+            "a server before Redis 8.8 or Valkey 9.1"
+        } else {
+            "Redis 8.8, Valkey 9.1 or later"
+        };
+        self.depends_on_padding.then_some(servers)
     }
 
     /// Adds the function libraries in a payload of `FUNCTION DUMP`, and returns their sources.
@@ -110,7 +147,7 @@ mod tests {
     use std::io::Cursor;
 
     use super::*;
-    use crate::rdb::{About, Reader, Record};
+    use crate::rdb::{About, Reader, Record, StreamHistory, StreamId};
 
     fn key(database: u64, name: &str, expires_at_ms: Option<u64>) -> Key {
         Key { database, name: name.into(), expires_at_ms }
@@ -159,6 +196,27 @@ mod tests {
         for (target, version) in [(Target::Redis, 12), (Target::Valkey, 80)] {
             let keys = vec![(key(0, "hash", Some(9_000)), hash.clone())];
             assert_eq!(round_trip(target, &[], keys).rdb_version, version);
+        }
+    }
+
+    #[test]
+    fn stream_lengths_are_padded_only_for_older_servers() {
+        let value = [b'x'; 16_378];
+        let id = StreamId { ms: 1, seq: 1 };
+        let history = StreamHistory { last_id: id, max_deleted_id: StreamId::MIN, entries_added: 1 };
+        let dumped = payload::stream([(id, vec![&value[..]; 2])].into_iter(), history, &[]);
+        for (target, ending) in [
+            (Target::Redis, b"x\x00\xFF"),
+            (Target::OlderValkey, b"x\x00\xFF"),
+            (Target::NewerRedis, b"x\x7F\xFF"),
+            (Target::Valkey, b"x\x7F\xFF"),
+        ] {
+            let mut file = Cursor::new(Vec::new());
+            let mut writer = Writer::new(&mut file, target).unwrap();
+            writer.key(&key(0, "a", None), &dumped).unwrap();
+            writer.finish().unwrap();
+            assert_eq!(file.get_ref().windows(3).filter(|bytes| bytes == ending).count(), 2, "{target:?}");
+            round_trip(target, &[], vec![(key(0, "a", None), dumped.clone())]);
         }
     }
 

@@ -19,7 +19,7 @@ use report::Report;
 pub(crate) struct ExportArgs {
     /// The RDB file to write
     file: PathBuf,
-    /// The server that will load the file; this matters only if hash fields have expiries
+    /// The server that will load the file; this matters for expiring hash fields and some stream values
     #[arg(long = "for", value_enum, default_value = "redis", value_name = "SERVER")]
     target: Target,
     #[command(flatten)]
@@ -48,6 +48,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     reader::read(&mut connection, &mut report, |key, dumped| {
         file.key(key, dumped).map_err(|error| draft.failure(error))
     })?;
+    report.streams_need = file.streams_need();
     report.rdb_version = file.finish().map_err(|error| draft.failure(error))?;
     draft.publish()?;
     if args.json { print_json(&report) } else { say!("{report}") }

@@ -10,6 +10,8 @@ use crate::cli::left_out::{LeftOut, keys};
 #[derive(Default, Serialize)]
 pub(super) struct Report {
     pub(super) rdb_version: u16,
+    /// The servers that can read the streams, unless all can.
+    pub(super) streams_need: Option<&'static str>,
     pub(super) exported: u64,
     pub(super) function_libraries: usize,
     pub(super) left_out: BTreeMap<Reason, LeftOut>,
@@ -42,6 +44,9 @@ impl Display for Report {
             _ => "Redis 7.4 or later; see --for",
         };
         write!(out, "exported {} (RDB {}, for {servers})", keys(self.exported), self.rdb_version)?;
+        if let Some(servers) = self.streams_need {
+            write!(out, "\na stream in this file needs {servers}, and aborts other versions; see --for")?;
+        }
         if self.function_libraries > 0 {
             write!(out, "\nexported function libraries: {}", self.function_libraries)?;
         }

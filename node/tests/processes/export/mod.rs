@@ -1,5 +1,7 @@
 //! `rumour export`, with a real server that loads the file.
 
+mod boundaries;
+
 use std::process::Output;
 
 use crate::shared::server::Server;
