@@ -34,6 +34,8 @@ pub struct Loaded {
     tags: Result<Vec<u64>, CacheError>,
     parents: Vec<Bytes>,
     stale_ms: Option<u64>,
+    /// The latest expiry in Unix milliseconds, whatever the lifetime is.
+    pub(super) ends_by_ms: Option<u64>,
 }
 
 impl Loaded {
@@ -78,7 +80,7 @@ impl Loaded {
 impl<V: Into<Bytes>> From<Option<V>> for Loaded {
     fn from(value: Option<V>) -> Self {
         let (lifetime, tags, parents) = (Lifetime::AsUsual, Ok(Vec::new()), Vec::new());
-        Self { value: value.map(Into::into), lifetime, tags, parents, stale_ms: None }
+        Self { value: value.map(Into::into), lifetime, tags, parents, stale_ms: None, ends_by_ms: None }
     }
 }
 
@@ -337,7 +339,7 @@ pub(super) async fn keeping_error<L, E: Display>(
 /// Ends the turn with the result of its load, and returns the outcome for the caller that loaded.
 async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> Outcome {
     let (outcome, keep) = match loaded {
-        Ok(Loaded { value, lifetime, tags, parents, stale_ms }) => {
+        Ok(Loaded { value, lifetime, tags, parents, stale_ms, ends_by_ms }) => {
             let basis = match tags {
                 Ok(tags) => basis(turn.engine(), turn.key(), tags, &parents, Some(turn.began())).await,
                 Err(error) => Err(error),
@@ -345,7 +347,10 @@ async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> Outcome
             let stale_ms = stale_ms.filter(|_| value.is_some());
             let outcome = value.map_or(Outcome::Nothing, Outcome::Value);
             match basis {
-                Ok(basis) => (outcome, Keep { lifetime, basis: basis.stale_for(stale_ms) }),
+                Ok(mut basis) => {
+                    basis.ends_by_ms = basis.end(ends_by_ms);
+                    (outcome, Keep { lifetime, basis: basis.stale_for(stale_ms) })
+                }
                 // The load succeeded, but a parent may have changed, so return the value to this caller only.
                 Err(CacheError::NoQuorum { .. } | CacheError::Unanswered) => return outcome,
                 Err(error) => (Outcome::Failed(error.to_string()), Lifetime::Not.into()),

@@ -115,6 +115,17 @@ pub(crate) fn open(stored: &[u8], own_version: u32) -> Result<Opened<'_>, Unusab
     Ok(Opened { codec: CodecId(codec), version, payload })
 }
 
+/// Returns whether a value is [too new](Unusable::TooNew). Of any other value it reads only the header.
+#[inline]
+pub(crate) fn is_too_new(stored: &[u8], own_version: u32) -> bool {
+    let Some(&[_, _, format, _, _, _, ref version @ ..]) = stored.first_chunk::<HEADER_BYTES>() else {
+        return false;
+    };
+    stored.starts_with(&MAGIC)
+        && (format > FORMAT || u32::from_le_bytes(*version) > own_version)
+        && open(stored, own_version) == Err(Unusable::TooNew)
+}
+
 fn expand(method: u8, payload: &[u8]) -> Option<Vec<u8>> {
     let (bytes, compressed) = payload.split_first_chunk()?;
     let bytes =

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rumour_crdt::{
-    ElementRef, Entry, Fields, HyperLogLog, Kind, List, Registers, Score, Stream, Tags, ValueType,
+    ElementRef, Entry, Fields, HyperLogLog, Kind, List, Registers, Score, Stamp, Stream, Tags, ValueType,
 };
 
 use super::Ttl;
@@ -176,6 +176,11 @@ impl<'a> View<'a> {
             Held::Packed(lazy) => lazy.version(),
             Held::Entry(entry) => entry.version(),
         }
+    }
+
+    /// Returns the stamp of the write that set the value. A change of the expiry leaves it as it is.
+    pub(crate) fn stamp(&self) -> Stamp {
+        self.entry().map_or_else(|| self.held.newest(), Entry::stamp)
     }
 
     /// Returns when the key was last changed, in milliseconds since the Unix epoch on the writer's clock.

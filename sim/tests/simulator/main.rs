@@ -22,6 +22,7 @@ mod service_tests;
 mod stop;
 mod sweep;
 mod sync;
+mod typed_versions;
 
 use rumour_sim::runner::{Outcome, RunError};
 

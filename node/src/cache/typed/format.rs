@@ -58,9 +58,10 @@ impl<T, C, K> TypedCache<T, C, K> {
     /// Sets the schema version of `T`, which is 0 by default. Raise it when the type changes, so that two releases
     /// of a service can share the cache during a deployment.
     ///
-    /// A value of a newer version is a miss, and [`get_with`](Self::get_with) loads for its caller without
-    /// replacing it. A value of an older version is [migrated](Self::migrate), or else is a miss that a load
-    /// replaces. [`set`](Self::set) and [`remove`](Self::remove) apply to values of any version.
+    /// A value of an older version is [migrated](Self::migrate), or else is a miss that a load replaces. A value of a
+    /// newer version is a miss too. For five minutes after it was written, [`get_with`](Self::get_with) leaves it
+    /// and caches its own value under a second key. Later loads replace it, so that a rollback leaves nothing behind.
+    /// [`set`](Self::set) and [`remove`](Self::remove) apply to values of any version.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -2,6 +2,7 @@
 
 mod format;
 mod keys;
+mod newer;
 
 use std::fmt::{self, Display};
 use std::future::Future;
@@ -19,6 +20,7 @@ use crate::engine::{Access, Engine, Levels};
 use crate::error::{CacheError, LoadError};
 use format::Migration;
 pub use keys::{ByteKeys, TypedKey};
+use newer::{GRACE, Newer};
 
 /// A typed view of the keys with one prefix, returned by [`Cache::typed`].
 ///
@@ -131,7 +133,9 @@ impl<T, C: Decode<T>, K> TypedCache<T, C, K> {
         if self.cache.engine.has_sources() {
             return Ok(Box::pin(self.decoded(&[Bytes::copy_from_slice(&full)])).await?.pop().flatten());
         }
-        let value = self.cache.cached(&full).await?.and_then(|stored| self.decode(&full, &stored).ok());
+        let stored = self.cache.cached(&full).await?;
+        let value =
+            self.own_version(&full, stored).await?.and_then(|stored| self.decode(&full, &stored).ok());
         self.cache.engine.count_lookup(&full, value.is_some());
         Ok(value)
     }
@@ -150,7 +154,10 @@ impl<T, C: Decode<T>, K> TypedCache<T, C, K> {
     async fn decoded(&self, keys: &[Bytes]) -> Result<Vec<Option<T>>, CacheError> {
         let found = self.cache.fetch_many(keys).await?;
         let were_cached: Vec<bool> = found.iter().map(Option::is_some).collect();
-        let found = self.cache.complete(keys, found).await?;
+        let mut found = self.cache.complete(keys, found).await?;
+        for (key, stored) in keys.iter().zip(&mut found) {
+            *stored = self.own_version(key, stored.take()).await?;
+        }
         let decode = |((key, value), was_cached): ((&Bytes, Option<Bytes>), bool)| {
             let value = value.and_then(|value| self.decode(key, &value).ok());
             self.cache.engine.count_lookup(key, was_cached && value.is_some());
@@ -163,8 +170,9 @@ impl<T, C: Decode<T>, K> TypedCache<T, C, K> {
 enum BeforeLoad<T> {
     Hit(T),
     Load,
-    /// The value belongs to a later release, and must stay.
-    TooNew,
+    /// The value belongs to a later release, so this one uses a side key.
+    LoadBeside(Bytes),
+    LoadUnshared,
 }
 
 impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
@@ -272,14 +280,21 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
         L: Into<Option<T>>,
         E: Display,
     {
-        let key = self.full(key);
-        let decode = |stored: Option<Bytes>| stored.map(|stored| self.decode(&key, &stored)).transpose();
+        let mut key = self.full(key);
+        let mut ends_by_ms = None;
         let shares = match self.before_load(&key).await {
             Ok(BeforeLoad::Hit(value)) => return Ok(Some(value)),
-            Ok(next) => matches!(next, BeforeLoad::Load),
+            Ok(BeforeLoad::Load) => true,
+            Ok(BeforeLoad::LoadBeside(side_key)) => {
+                key = side_key;
+                ends_by_ms = Some(self.cache.engine.now_ms() + GRACE.as_millis() as u64);
+                true
+            }
+            Ok(BeforeLoad::LoadUnshared) => false,
             Err(error) if self.cache.bypasses(&error) => false,
             Err(error) => return Err(error),
         };
+        let decode = |stored: Option<Bytes>| stored.map(|stored| self.decode(&key, &stored)).transpose();
         let unshared = || self.cache.unshared_load(&key);
         let own = match if shares { self.cache.begin_load(&key).await? } else { Step::Load(unshared()) } {
             Step::Load(own) => own,
@@ -292,7 +307,11 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
         // No `T` is held across an await, so the future is `Send` whether or not `T` is.
         let loaded = match own.run(load()).await.map(Into::<Option<T>>::into) {
             Ok(value) => match value.as_ref().map(|value| self.encode_readable(&key, value)).transpose() {
-                Ok(stored) => Ok(options(stored.into(), value.as_ref())),
+                Ok(stored) => {
+                    let mut loaded = options(stored.into(), value.as_ref());
+                    loaded.ends_by_ms = ends_by_ms;
+                    Ok(loaded)
+                }
                 Err(problem) => {
                     own.discard(&problem);
                     return Ok(value);
@@ -309,17 +328,23 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     async fn before_load(&self, key: &Bytes) -> Result<BeforeLoad<T>, CacheError> {
         let Some(present) = self.cache.cached(key).await? else { return Ok(BeforeLoad::Load) };
         let engine = &self.cache.engine;
-        match self.decode(key, &present) {
+        let unusable = match self.decode(key, &present) {
             Ok(_) if engine.is_due_for_refresh(key) => return Ok(BeforeLoad::Load),
             Ok(value) => {
                 engine.count_lookup(key, true);
                 return Ok(BeforeLoad::Hit(value));
             }
-            Err(Unusable::TooNew) => {
-                engine.count_lookup(key, false);
-                return Ok(BeforeLoad::TooNew);
+            Err(unusable) => unusable,
+        };
+        if unusable == Unusable::TooNew {
+            match self.judge_newer(key).await? {
+                Newer::Beside(side_key) => return Ok(BeforeLoad::LoadBeside(side_key)),
+                Newer::Replace => {}
+                Newer::Bypass => {
+                    engine.count_lookup(key, false);
+                    return Ok(BeforeLoad::LoadUnshared);
+                }
             }
-            Err(Unusable::Undecodable(_)) => {}
         }
         self.remove_undecodable(key, present).await.map(|()| BeforeLoad::Load)
     }

@@ -70,7 +70,7 @@ pub struct NamespaceStats {
     /// The number of values that a typed cache has read from an older schema version.
     pub migrated: u64,
     /// The number of values that a typed cache has skipped because their schema version is newer. They count as
-    /// misses.
+    /// misses, unless the cache has loaded a value of its own version.
     pub too_new: u64,
 }
 
