@@ -12,6 +12,7 @@ use rumour_transport::{ClusterKey, ClusterName, NodeId};
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::base::timeouts::DEFAULT_SKEW;
 use crate::base::traces::SpanSink;
 #[cfg(feature = "redis")]
 pub use crate::caching::namespace::InvalidRule;
@@ -83,7 +84,8 @@ pub struct Tuning {
     pub sync_rate: usize,
     /// Maximum difference between this node's clock and the median of its peers' clocks. Beyond it, the node
     /// refuses writes. The node also refuses data from peers whose timestamp is more than this far ahead of
-    /// its own clock. Use the same value on all nodes. Default 500 ms.
+    /// its own clock. Use the same value on all nodes. A higher limit makes writes wait longer for a node that
+    /// hangs, and keeps tombstones longer. The timeouts allow for at most 60 s. Default 500 ms.
     pub max_clock_skew: Duration,
     /// How long a member must be down before the majority removes it from the configuration and reassigns its
     /// keys. Default 30 s.
@@ -119,7 +121,7 @@ impl Default for Tuning {
             suspicion: Duration::from_secs(3),
             sync_interval: Duration::from_secs(10),
             sync_rate: 256_000_000,
-            max_clock_skew: Duration::from_millis(500),
+            max_clock_skew: DEFAULT_SKEW,
             rebalance_after: Duration::from_secs(30),
             outbox_keys_limit: 100_000,
             tombstones_limit: 1_000_000,

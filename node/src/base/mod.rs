@@ -23,6 +23,7 @@ pub mod secrets;
 pub(crate) mod shutdown;
 pub(crate) mod standstill;
 pub mod text;
+pub(crate) mod timeouts;
 pub mod traces;
 #[cfg(test)]
 pub(crate) mod trials;

@@ -9,7 +9,7 @@ use rumour_crdt::Hlc;
 use super::{Access, Engine, Intent, PinGuard};
 use crate::base::consistency::Consistency;
 use crate::base::traces::Tracer;
-use crate::services::reads::{ForwardedCommands, Query, UPDATE_AGE_LIMIT, UPDATE_WAIT_LIMIT, Wanted};
+use crate::services::reads::{ForwardedCommands, Query, UPDATE_WAIT_LIMIT, Wanted};
 
 impl Engine {
     /// Returns whether this node holds the complete state of a key, and can serve a read of it.
@@ -93,7 +93,7 @@ impl Engine {
             return Err("this node does not accept writes");
         }
         let age = Duration::from_millis(clock.now_ms().saturating_sub(sent.millis()));
-        if age > UPDATE_AGE_LIMIT + clock.max_skew() {
+        if age > clock.timeouts.request_age_limit {
             Err("the updates were sent too long ago")
         } else {
             Ok(())

@@ -14,6 +14,7 @@ use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::base::timeouts::Timeouts;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
@@ -114,7 +115,11 @@ pub(super) fn offline_replica(
         event_log: crate::report::events::EventLog::default(),
         invalidated: tokio::sync::Notify::new(),
         unswept: RankedMutex::default(),
-        watermarks: Arc::new(RankedMutex::new(Watermarks::new(name, ActorId::new(actor)))),
+        watermarks: Arc::new(RankedMutex::new(Watermarks::new(
+            name,
+            ActorId::new(actor),
+            Timeouts::default().publish_delay,
+        ))),
         granted: Loads::default(),
         wanted: Loads::default(),
         subscriptions: Mutex::default(),

@@ -26,8 +26,6 @@ use super::outbox::AckTracker;
 const OPEN_WRITES_PATIENCE: Duration = Duration::from_millis(50);
 /// How long entries from a third node wait for the log of their writer, which may have crashed.
 const LOG_PATIENCE: Duration = Duration::from_secs(1);
-/// The age from which a unit counts as delivered to all owners that its writer reaches.
-const UNIT_AGE_MS_MAX: u64 = 2_000;
 
 /// Writers, each with a time that its log must have reached.
 pub(crate) type LogTimes = BTreeMap<ActorId, Hlc>;
@@ -81,15 +79,15 @@ impl Units {
     }
 
     /// Returns how far a peer needs the logs of other writers before it merges entries with these latest stamps,
-    /// because they may show the recent units of those writers.
-    pub(crate) fn shown_by(&self, stamps: impl Iterator<Item = Stamp>, now_ms: u64) -> LogTimes {
+    /// because they may show the recent units of those writers. Units up to `delivered_ms` have reached all owners.
+    pub(crate) fn shown_by(&self, stamps: impl Iterator<Item = Stamp>, delivered_ms: u64) -> LogTimes {
         let mut times = latest_of(stamps);
         if !times.is_empty() {
             let writers = self.writers.lock();
             times.retain(|writer, time| {
                 let units_until = writers.get(writer).map_or(Hlc::ZERO, |it| it.units_until);
                 *time = units_until.min(*time);
-                units_until > Hlc::ZERO && now_ms.saturating_sub(units_until.millis()) < UNIT_AGE_MS_MAX
+                units_until.millis() > delivered_ms
             });
         }
         times
@@ -232,7 +230,7 @@ mod tests {
         units.note_frame(a, Hlc::from_parts(10, 0), true);
         units.note_frame(a, Hlc::from_parts(20, 0), false);
         let stamps = [a, b].map(|actor| Stamp { time: Hlc::from_parts(20, 0), actor, seq: 1 });
-        assert_eq!(units.shown_by(stamps.into_iter(), 20), at(a, 10));
-        assert!(units.shown_by(stamps.into_iter(), 10 + UNIT_AGE_MS_MAX).is_empty());
+        assert_eq!(units.shown_by(stamps.into_iter(), 9), at(a, 10));
+        assert!(units.shown_by(stamps.into_iter(), 10).is_empty());
     }
 }

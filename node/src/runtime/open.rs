@@ -21,6 +21,7 @@ use super::{Outcome, Runtime, Seed, certificate};
 use crate::base::counters::Counters;
 use crate::base::env::Environment;
 use crate::base::lock_order::RankedMutex;
+use crate::base::timeouts::COVERED_SKEW_MAX;
 use crate::base::traces::Tracer;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
@@ -176,6 +177,11 @@ fn replica(
 ) -> Arc<Replica> {
     let counters = Arc::new(Counters::default());
     let max_skew_ms = u64::try_from(config.tuning.max_clock_skew.as_millis()).unwrap_or(u64::MAX);
+    if config.tuning.max_clock_skew > COVERED_SKEW_MAX {
+        tracing::warn!(
+            "max_clock_skew exceeds what timeouts allow for: keep clocks within {COVERED_SKEW_MAX:?}"
+        );
+    }
     config.namespaces.iter().for_each(NamespaceSettings::warn_about_prefix);
     let namespaces = Arc::new(Namespaces::new(&config.namespaces));
     let conflicts = ConflictLog::new(namespaces.clone(), events);
@@ -183,13 +189,16 @@ fn replica(
     let (tracked, actor) = (Arc::default(), ActorId::new(incarnation));
     let store =
         Store::new(config.name.clone(), actor, digest_key, environment.observer.clone(), config.memory);
+    let clock = NodeClock::new(environment.wall.clone(), actor, max_skew_ms, store.standstill().clone());
+    let watermarks = Watermarks::new(config.name.clone(), actor, clock.timeouts.publish_delay);
+    store.peers().confirmations.notice_delay = clock.timeouts.notice_delay;
     let replica = Arc::new(Replica {
         conflicts,
         namespaces,
         strong: StrongPrefixes::new(&config.locks.declared.strong),
         node: config.name.clone(),
         incarnation,
-        clock: NodeClock::new(environment.wall.clone(), actor, max_skew_ms, store.standstill().clone()),
+        clock,
         store,
         fanout: Fanout::new(
             config.tuning.outbox_keys_limit,
@@ -205,10 +214,7 @@ fn replica(
         event_log: EventLog::default(),
         invalidated: Notify::new(),
         unswept: RankedMutex::default(),
-        watermarks: Arc::new(RankedMutex::new(Watermarks::new(
-            config.name.clone(),
-            ActorId::new(incarnation),
-        ))),
+        watermarks: Arc::new(RankedMutex::new(watermarks)),
         granted: Loads::default(),
         wanted: Loads::default(),
         subscriptions: Mutex::default(),

@@ -29,6 +29,7 @@ const DRAIN_TICK: Duration = Duration::from_millis(20);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stop waits for the replies to forwarded commands. It is shorter than `GOODBYE_TIMEOUT`.
 const FORWARDED_TIMEOUT: Duration = Duration::from_millis(500);
+const _: () = assert!(FORWARDED_TIMEOUT.as_millis() < GOODBYE_TIMEOUT.as_millis());
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A future that completes when the node must stop quickly.

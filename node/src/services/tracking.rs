@@ -19,6 +19,7 @@ use crate::replica::Replica;
 
 /// Time after which a poll is answered even if nothing has changed.
 const HEARTBEAT: Duration = Duration::from_secs(1);
+const _: () = assert!(2 * HEARTBEAT.as_millis() < SILENCE_LIMIT.as_millis(), "idle peers are not silent");
 /// Maximum total size of the keys in one reply. Above it, the reply reports that everything has changed.
 const REPLY_BYTES_LIMIT: usize = 1024 * 1024;
 

@@ -22,7 +22,7 @@ const MANIFEST: &str = "manifest";
 /// Marker file of a round. A node that sees it shares its storage with the round's leader.
 const MARKER: &str = "begun";
 /// Timeout for a storage operation on one file.
-const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ATTEMPTS: u32 = 4;
 /// Delay after the first attempt. It grows with each attempt.
 const CREATE_PAUSE: Duration = Duration::from_millis(100);

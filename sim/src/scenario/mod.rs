@@ -60,6 +60,7 @@ mod swarm;
 mod traces;
 mod transfer;
 mod units;
+mod wide_skew;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -259,6 +260,7 @@ pub fn all() -> &'static [Scenario] {
         key_memory::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
+        wide_skew::SCENARIO,
         minority::SCENARIO,
         placement::PLACEMENT,
         placement::REBALANCE,

@@ -1,10 +1,14 @@
 //! Tests wall clocks that all jump at once, as when the nodes' shared machine sets its clock or resumes from
-//! suspend.
+//! suspend, and clocks that are allowed to differ widely.
 
 use std::time::Duration;
 
 use rumour_sim::Simulation;
+use rumour_sim::runner::Settings;
+use rumour_sim::scenario::find;
 use tokio::time::sleep;
+
+use crate::determinism::WALL_BUDGET;
 
 #[test]
 fn simultaneous_clock_jump_does_not_block_writes() {
@@ -24,4 +28,11 @@ fn simultaneous_clock_jump_does_not_block_writes() {
         });
         assert_eq!(outcome.unwrap().output, Some(vec![]), "clocks were set by {jump_ms} ms");
     }
+}
+
+#[test]
+fn timeouts_follow_the_allowed_skew() {
+    let settings = Settings { wall_budget: WALL_BUDGET, ..Settings::new(0) };
+    let report = find("wide-skew").unwrap().run(4, settings).unwrap();
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
 }

@@ -27,6 +27,7 @@ pub(crate) use sources::{Breaker, Sources};
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// The time without a renewal after which a lease expires.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const _: () = assert!(LEASE_TIMEOUT.as_millis() > 2 * RENEW_INTERVAL.as_millis(), "a renewal may be lost");
 /// The interval between checks for expired leases.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent loads, and of keys remembered as having no value.

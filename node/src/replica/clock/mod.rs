@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::base::env::WallClock;
 use crate::base::standstill::Standstill;
+use crate::base::timeouts::Timeouts;
 use crate::consensus::client::Moment;
 use crate::error::CacheError;
 pub(crate) use skew::Reading;
@@ -43,6 +44,7 @@ pub(crate) struct NodeClock {
     /// fields.
     minter: CachePadded<Mutex<Minter>>,
     max_skew_ms: u64,
+    pub(crate) timeouts: Timeouts,
     skew: Mutex<Skew>,
     /// The offset from steady time to the current time.
     offset_ms: AtomicI64,
@@ -113,6 +115,7 @@ impl NodeClock {
             began,
             minter: CachePadded::new(Mutex::new(Minter::new(actor))),
             max_skew_ms,
+            timeouts: Timeouts::new(Duration::from_millis(max_skew_ms)),
             skew: Mutex::new(Skew::new(max_skew_ms, offset_ms)),
             offset_ms: AtomicI64::new(offset_ms),
             latest_offset_ms: AtomicI64::new(offset_ms),

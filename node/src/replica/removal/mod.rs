@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use super::Replica;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
+use crate::replica::watermarks::CollectedKey;
 use crate::store::{Dead, Evictable, Layer, Pressure};
 use coverage::Coverage;
 use floor::{Absences, Floor};
@@ -261,7 +261,7 @@ impl Replica {
     /// removed.
     pub(crate) fn is_stale(&self, clock: Hlc) -> bool {
         let age_ms = self.clock.now_ms().saturating_sub(clock.millis());
-        let stale = u128::from(age_ms) > MESSAGE_AGE_LIMIT.as_millis()
+        let stale = u128::from(age_ms) > self.clock.timeouts.message_age_limit.as_millis()
             || clock.millis() < self.removals.stale_before_ms.load(Relaxed);
         if stale {
             self.counters.refused_stale.add(1);

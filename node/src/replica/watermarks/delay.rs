@@ -7,7 +7,7 @@ use std::time::Duration;
 use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
-use super::{PUBLISH_DELAY, Watermarks};
+use super::Watermarks;
 use crate::base::lock_order::RankedMutex;
 
 /// Minimum interval between two watermarks that wait to be published.
@@ -54,8 +54,8 @@ impl std::fmt::Debug for Transfer {
 }
 
 /// A watermark whose increases take effect after a delay.
-#[derive(Default)]
 pub(super) struct DelayedWatermark {
+    pub(super) delay: Duration,
     pub(super) ripe: Hlc,
     waiting: VecDeque<PendingWatermark>,
     /// The start times of the transfers in progress.
@@ -71,6 +71,10 @@ struct PendingWatermark {
 }
 
 impl DelayedWatermark {
+    pub(super) fn new(delay: Duration) -> Self {
+        Self { delay, ripe: Hlc::ZERO, waiting: VecDeque::new(), transfers: Vec::new() }
+    }
+
     /// Updates the watermark to `seen`. A decrease applies immediately, an increase only after the delay.
     pub(super) fn rise(&mut self, seen: Hlc, now: Instant) {
         self.ripe = self.ripe.min(seen);
@@ -78,7 +82,7 @@ impl DelayedWatermark {
             unripe.watermark = unripe.watermark.min(seen);
         }
         while let Some(front) = self.waiting.front()
-            && now.saturating_duration_since(front.since) >= PUBLISH_DELAY
+            && now.saturating_duration_since(front.since) >= self.delay
             && self.transfers.iter().all(|began| front.learned <= *began)
         {
             self.ripe = front.watermark;
@@ -105,7 +109,7 @@ mod tests {
 
     #[test]
     fn progress_during_a_transfer_counts_only_after_it_ends() {
-        let (mut ripening, start) = (DelayedWatermark::default(), Instant::now());
+        let (mut ripening, start) = (DelayedWatermark::new(Duration::from_secs(30)), Instant::now());
         let at = |s: u64| start + Duration::from_secs(s);
         let seen = |s: u64| Hlc::from_parts(s, 0);
         ripening.rise(seen(1), at(0));

@@ -8,7 +8,7 @@
 //! have published watermarks for the same set, the lowest is *agreed*: every owner knows of each record that
 //! was deleted or expired on any owner by that time.
 //!
-//! A watermark is published only after a delay of [`PUBLISH_DELAY`], and messages older than [`MESSAGE_AGE_LIMIT`]
+//! A watermark is published only after a [delay](crate::base::timeouts), and messages that may be older than that
 //! are refused. Data that an owner sent before it knew of a tombstone is therefore no longer in flight when
 //! the tombstone is collected. A long transfer carries the time at which its last part was sent, and delays
 //! the watermarks reached since it began ([`Watermarks::transfer_began`]).
@@ -33,12 +33,6 @@ use delay::DelayedWatermark;
 pub(crate) use delay::Transfer;
 pub(crate) use messages::{CollectedKey, OwnerRow, OwnerTable};
 
-/// The delay between reaching a watermark and publishing it.
-pub(crate) const PUBLISH_DELAY: Duration = Duration::from_secs(30);
-/// Messages with entries are refused if the sender's clock in them is older than this. It exceeds
-/// replication's acknowledgement timeout, and is shorter than [`PUBLISH_DELAY`] by more than the allowed clock
-/// skew.
-pub(crate) const MESSAGE_AGE_LIMIT: Duration = Duration::from_secs(25);
 /// Interval at which the watermark is published even if no tombstone is waiting for it.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of owners, and of ended incarnations, that are remembered.
@@ -82,7 +76,7 @@ pub(crate) struct Watermarks {
 }
 
 impl Watermarks {
-    pub(crate) fn new(node: NodeId, me: ActorId) -> Self {
+    pub(crate) fn new(node: NodeId, me: ActorId, publish_delay: Duration) -> Self {
         Self {
             node,
             me,
@@ -95,7 +89,7 @@ impl Watermarks {
             told: None,
             pairs: false,
             vouches: true,
-            own: DelayedWatermark::default(),
+            own: DelayedWatermark::new(publish_delay),
             deliveries: Vec::new(),
             agreed: Hlc::ZERO,
             collected: Hlc::ZERO,
@@ -290,7 +284,7 @@ impl Watermarks {
         }
         for (actor, at) in &self.ended {
             // Any data that an ended incarnation sent reached an owner shortly after its end.
-            if self.agreed > later(*at, PUBLISH_DELAY) {
+            if self.agreed > later(*at, self.own.delay) {
                 self.held.insert(*actor, Hlc::MAX);
             }
         }
@@ -305,7 +299,7 @@ impl Watermarks {
             Some((actor, true)) => self.owners.get(actor).map(|row| row.at),
             _ => None,
         };
-        let is_replaced = |row: &&OwnerRow| bearer_at(&row.node) > Some(later(row.at, PUBLISH_DELAY));
+        let is_replaced = |row: &&OwnerRow| bearer_at(&row.node) > Some(later(row.at, self.own.delay));
         for actor in Vec::from_iter(self.owners.values().filter(is_replaced).map(|row| row.actor)) {
             self.retire(actor, clock);
         }
@@ -430,7 +424,7 @@ impl Watermarks {
     pub(crate) fn had_ended(&self, actor: ActorId, time: Hlc) -> bool {
         actor != self.me
             && !self.owners.contains_key(&actor)
-            && self.ended.get(&actor).is_none_or(|at| later(*at, PUBLISH_DELAY) < time)
+            && self.ended.get(&actor).is_none_or(|at| later(*at, self.own.delay) < time)
     }
 
     /// Returns the names of those of these incarnations that are owners, in order.

@@ -1,4 +1,6 @@
 use super::*;
+
+const PUBLISH_DELAY: Duration = Duration::from_secs(30);
 use crate::cluster::placement::testing::name;
 
 /// A set of nodes that know each other.
@@ -16,7 +18,7 @@ impl Nodes {
     fn new(count: usize) -> Self {
         let mut nodes = Self { all: Vec::new(), now: Instant::now(), clock_ms: 1_000_000 };
         for node in 0..count {
-            let mut fresh = Watermarks::new(name(node), actor(node));
+            let mut fresh = Watermarks::new(name(node), actor(node), PUBLISH_DELAY);
             (0..count).filter(|other| *other != node).for_each(|other| {
                 fresh.met(&name(other), actor(other), nodes.clock());
             });
@@ -73,7 +75,7 @@ fn entry(ms: u64, node: usize) -> Entry {
 
 #[test]
 fn single_node_advances_at_once() {
-    let mut alone = Watermarks::new(name(0), actor(0));
+    let mut alone = Watermarks::new(name(0), actor(0), PUBLISH_DELAY);
     let (now, clock) = (Instant::now(), Hlc::from_parts(5, 0));
     assert_eq!(alone.advance(now, clock), clock);
 }
@@ -133,7 +135,7 @@ fn restarted_node_stalls_the_watermark_without_lowering_it() {
     let (before, crashed) = (nodes.agreed(0), nodes.clock());
     assert!(before > Hlc::ZERO);
     let reborn = ActorId::new(99);
-    nodes.all[2] = Watermarks::new(name(2), reborn);
+    nodes.all[2] = Watermarks::new(name(2), reborn, PUBLISH_DELAY);
     for node in 0..2 {
         nodes.all[node].met(&name(2), reborn, crashed);
         nodes.all[2].met(&name(node), actor(node), crashed);
@@ -153,7 +155,7 @@ fn watermark_computed_without_an_owner_is_ignored() {
     let clock = nodes.clock();
     // Nodes 0 and 1 do not know node 2, which knows both.
     for node in 0..2 {
-        nodes.all[node] = Watermarks::new(name(node), actor(node));
+        nodes.all[node] = Watermarks::new(name(node), actor(node), PUBLISH_DELAY);
         nodes.all[node].met(&name(1 - node), actor(1 - node), clock);
     }
     nodes.sync_all(&[0, 1]);
@@ -271,7 +273,7 @@ fn departed_writer_may_leave_orphans_until_all_owners_sync() {
 fn old_incarnation_is_retired_when_its_name_is_reused() {
     let mut nodes = Nodes::new(2);
     let clock = nodes.clock();
-    let past = Watermarks::new(name(1), actor(9)).tell(nodes.now, clock);
+    let past = Watermarks::new(name(1), actor(9), PUBLISH_DELAY).tell(nodes.now, clock);
     nodes.all.iter_mut().for_each(|node| _ = node.hear(&past, clock));
     nodes.sync_all(&[0, 1]);
     nodes.sync_all(&[0, 1]);
@@ -334,7 +336,7 @@ fn dead_incarnation_is_retired_once_its_successor_is_reachable() {
     let mut nodes = Nodes::new(3);
     let (now, clock, one) = (nodes.now, nodes.clock(), &mut nodes.all[0]);
     for node in 0..3 {
-        one.hear(&Watermarks::new(name(node), actor(10 + node)).tell(now, clock), clock);
+        one.hear(&Watermarks::new(name(node), actor(10 + node), PUBLISH_DELAY).tell(now, clock), clock);
     }
     one.away(&name(2));
     one.retire_dead(|_| false, clock);

@@ -26,12 +26,12 @@ use crate::error::CacheError;
 use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{
-    Activity, Archive, Progress, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotReason,
-    SnapshotSettings, SnapshotStatus,
+    Activity, Archive, Progress, RestoreOptions, Restored, STORAGE_TIMEOUT, SnapshotError, SnapshotInfo,
+    SnapshotReason, SnapshotSettings, SnapshotStatus,
 };
 
 /// Timeout for a node's answer. It is longer than the timeout of the node's storage.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
+const ANSWER_TIMEOUT: Duration = STORAGE_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// Time after which a node answers that it is still working.
 const POLL: Duration = Duration::from_secs(1);
 

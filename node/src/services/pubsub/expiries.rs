@@ -13,8 +13,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::caching::key_signals::Signal;
 
-/// How long an ID is remembered at least, unless that many others follow it.
-const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// The number of IDs in one generation.
 const REMEMBERED_LIMIT: usize = 500_000;
 /// The number of expiries that may be kept. Further ones are reported at once.
 const KEPT_LIMIT: usize = 100_000;
@@ -26,14 +25,20 @@ pub(super) fn id_of(key: &[u8], Expiry { at_ms, stamp }: Expiry) -> u64 {
 }
 
 /// The IDs of the latest messages about expiries that this node has delivered, in two generations.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Delivered {
+    /// How long an ID is remembered at least, unless a full generation follows it.
+    lifetime: Duration,
     newer: BTreeSet<u64>,
     older: BTreeSet<u64>,
     newer_since: Option<Instant>,
 }
 
 impl Delivered {
+    pub(super) fn new(lifetime: Duration) -> Self {
+        Self { lifetime, newer: BTreeSet::new(), older: BTreeSet::new(), newer_since: None }
+    }
+
     pub(super) fn contains(&self, id: u64) -> bool {
         self.newer.contains(&id) || self.older.contains(&id)
     }
@@ -45,8 +50,7 @@ impl Delivered {
     }
 
     pub(super) fn forget_old(&mut self, now: Instant) {
-        if self.newer.len() >= REMEMBERED_LIMIT
-            || *self.newer_since.get_or_insert(now) + REMEMBERED_FOR <= now
+        if self.newer.len() >= REMEMBERED_LIMIT || *self.newer_since.get_or_insert(now) + self.lifetime <= now
         {
             (self.older, self.newer_since) = (std::mem::take(&mut self.newer), Some(now));
         }
@@ -110,9 +114,11 @@ impl Kept {
 mod tests {
     use super::*;
 
+    const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+
     #[test]
     fn an_id_is_remembered_for_one_to_two_generations() {
-        let (mut delivered, now) = (Delivered::default(), Instant::now());
+        let (mut delivered, now) = (Delivered::new(REMEMBERED_FOR), Instant::now());
         assert!(delivered.insert(1, now) && !delivered.insert(1, now));
         assert!(!delivered.insert(1, now + REMEMBERED_FOR) && delivered.insert(2, now + REMEMBERED_FOR));
         delivered.forget_old(now + 2 * REMEMBERED_FOR);

@@ -62,7 +62,7 @@ impl PubSubService {
             complete: watch::Sender::new(0),
             senders: Mutex::default(),
             kept: Mutex::default(),
-            delivered: Mutex::default(),
+            delivered: Mutex::new(expiries::Delivered::new(peers.replica.clock.timeouts.report_memory)),
             setting: Mutex::new(EventSetting { stamp: Stamp::ZERO, events: KeyspaceEvents::default() }),
         }
     }

@@ -10,14 +10,11 @@ use tokio::time::Instant;
 use super::expiries::{Kept, Verdict, id_of};
 use super::keyspace::notifications;
 use super::{Audience, Message, PubSubService};
+use crate::base::timeouts::FAILOVER_PATIENCE;
 use crate::caching::key_signals::Signal;
 use crate::cluster::slot::{SLOTS, slot_of};
 use crate::services::routing::Primary;
 
-/// How long the primary's report may take. Its clock may be behind, and its search for expired keys takes time.
-const REPORT_PATIENCE: Duration = Duration::from_secs(2);
-/// The time within which a crashed member is disconnected, and a key has a primary again.
-const FAILOVER_PATIENCE: Duration = Duration::from_secs(30);
 /// The time within which all members notice a crash. Until then, the first to notice it finds a relay to the primary.
 const RELAY_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -35,11 +32,16 @@ impl PubSubService {
         self.submit_or_keep(&mut kept);
         for key in keys {
             for signal in kept.take(key) {
-                if self.judge(key, signal, REPORT_PATIENCE) != Verdict::Forget {
+                if self.judge(key, signal, self.report_patience()) != Verdict::Forget {
                     self.report(key, signal);
                 }
             }
         }
+    }
+
+    /// Returns how long the primary's report may take. Its clock may be behind, and its search takes time.
+    fn report_patience(&self) -> Duration {
+        self.peers.replica.clock.timeouts.notice_delay
     }
 
     fn submit_or_keep(self: &Arc<Self>, kept: &mut Kept) {
@@ -94,11 +96,15 @@ impl PubSubService {
         match replica.store.peek(key, replica.clock.due_ms(), later_write).flatten() {
             // The key was renewed or deleted in time, and this node learned of it late.
             Some(write) if Some(write.time.millis()) < expiry.at_ms => Verdict::Forget,
-            _ if age < REPORT_PATIENCE => Verdict::Keep,
+            _ if age < self.report_patience() => Verdict::Keep,
             // This node may have missed earlier renewals. The writer knows if it had time to receive the value, and
             // has reported a real expiry unless it turns out to have crashed.
-            Some(write) if lifetime > REPORT_PATIENCE && self.is_by_connected_owner(key, write) => {
-                if age < FAILOVER_PATIENCE { Verdict::Keep } else { Verdict::Forget }
+            Some(write) if lifetime > self.report_patience() && self.is_by_connected_owner(key, write) => {
+                if age < FAILOVER_PATIENCE {
+                    Verdict::Keep
+                } else {
+                    Verdict::Forget
+                }
             }
             _ => Verdict::Report,
         }

@@ -65,7 +65,7 @@ pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
 #[cfg(feature = "redis")]
 pub(crate) use {
     export::{ExportPage, KeyCopy},
-    forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_AGE_LIMIT, UPDATE_WAIT_LIMIT},
+    forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_WAIT_LIMIT},
     messages::Outcome,
     query::Query,
 };

@@ -1,12 +1,8 @@
 //! The timeout for a peer that does not acknowledge frames.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
-/// The time after which a peer with unanswered frames is considered gone. Every frame is answered, so a batch
-/// with many parts may take any time as long as parts keep arriving.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+use crate::base::timeouts::ACK_TIMEOUT;
 
 /// Tracks the frames that were sent and not yet answered.
 #[derive(Debug, Default)]
@@ -32,12 +28,14 @@ impl AckTimeout {
 
     /// Returns the deadline for the next response, or `None` if no response is outstanding.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.since.map(|since| since + ANSWER_TIMEOUT)
+        self.since.map(|since| since + ACK_TIMEOUT)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

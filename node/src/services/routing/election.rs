@@ -23,7 +23,8 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
 /// Extra time beyond `HANDOVER_LIMIT`, so that the writes of a command that ends late still reach the claimant.
 const DRAIN_RESERVE: Duration = Duration::from_millis(400);
-/// How long a stopping node waits for its running commands. It exceeds the time limit of a script.
+const _: () = assert!(HANDOVER_LIMIT.as_millis() + DRAIN_RESERVE.as_millis() < SILENCE_LIMIT.as_millis());
+/// How long a stopping node waits for its running commands. It exceeds the default time limit of a script.
 pub(super) const TERM_LIMIT: Duration = Duration::from_secs(6);
 
 /// A node's candidacy. The reply is the recipient's.

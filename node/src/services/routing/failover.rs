@@ -11,12 +11,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
 use super::primaries::Heartbeat;
+use super::primaries::PAUSE_MS;
 use crate::peers::{PeerError, Probe, Rpc, Serve, VERSION_4};
 
 /// The pause between two probes or heartbeats to one member. A tick may add to it.
 const BEAT_PAUSE: Duration = Duration::from_millis(400);
 /// How long a member may leave a probe or a heartbeat unanswered. A pause this long is noticed by the paused node.
-const BEAT_TIMEOUT: Duration = Duration::from_millis(2_250);
+const BEAT_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS + 250);
 
 /// One node's knowledge of the primary.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

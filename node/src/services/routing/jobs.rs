@@ -33,10 +33,7 @@ const JOBS_LIMIT: usize = 256;
 const INLINE_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 /// The time without a reply after which the primary is probed, and new commands are held.
 const QUIET_LIMIT: Duration = Duration::from_millis(500);
-/// The time limit for a primary that answers probes but not the request.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The age at which a request is refused, besides the clock skew. Its sender may have given up on it.
-const REQUEST_AGE_LIMIT: Duration = Duration::from_secs(3);
+const _: () = assert!(QUIET_LIMIT.as_millis() < SILENCE_LIMIT.as_millis());
 /// The longest pause between two attempts to find a primary.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -292,7 +289,7 @@ impl RoutingService {
             jobs,
             extensions,
         };
-        let reply = match request.send(peer, REPLY_TIMEOUT).await {
+        let reply = match request.send(peer, replica.clock.timeouts.routed_timeout).await {
             Ok(reply) => reply,
             Err(error) if error.has_not_run() => {
                 return (0..count).map(|_| Ok(JobResult::default())).collect();
@@ -321,7 +318,7 @@ impl RoutingService {
             return Err(malformed("the request has too many jobs, or a slot that does not exist"));
         }
         let age = Duration::from_millis(replica.clock.now_ms().saturating_sub(clock.millis()));
-        if age > REQUEST_AGE_LIMIT + replica.clock.max_skew() {
+        if age > replica.clock.timeouts.request_age_limit {
             return Err(unavailable("the request was sent too long ago"));
         }
         replica.follow(clock, flushed);

@@ -10,7 +10,7 @@ use super::SyncRequest;
 use super::messages::SyncReply;
 use crate::peers::{PeerError, Rpc};
 use crate::replica::Replica;
-use crate::replica::watermarks::{MESSAGE_AGE_LIMIT, Transfer};
+use crate::replica::watermarks::Transfer;
 
 /// How long one step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ pub(super) async fn await_units(
     link: Option<&Peer>,
 ) -> Result<(), PeerError> {
     let Some(tracker) = replica.track_units(peer).await else { return Ok(()) };
-    let deadline = Instant::now() + MESSAGE_AGE_LIMIT;
+    let deadline = Instant::now() + replica.clock.timeouts.message_age_limit;
     // The log also drops the tracker if the peer refuses a frame or restarts. Only sync can then deliver those writes.
     while Arc::weak_count(&tracker) > 0 && timeout(RECHECK_INTERVAL, tracker.news()).await.is_err() {
         if !link.is_some_and(Peer::is_open) {

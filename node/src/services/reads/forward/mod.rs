@@ -27,13 +27,14 @@ use super::{ReadService, Spread};
 use crate::peers::{PeerError, Rpc};
 
 #[cfg(feature = "redis")]
-pub(crate) use self::{queue::COMMANDS_LIMIT, sender::UPDATE_AGE_LIMIT};
+pub(crate) use self::queue::COMMANDS_LIMIT;
 pub(crate) use commands::{Answer, ForwardedCommands};
 
 /// How long an owner may take to reply, and an update to reach the other owners, besides three round trips.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
 /// How long an owner may keep updates waiting, besides two round trips. Its reply then arrives within the lag limit.
 pub(crate) const UPDATE_WAIT_LIMIT: Duration = Duration::from_millis(200);
+const _: () = assert!(UPDATE_WAIT_LIMIT.as_millis() < LAG_LIMIT.as_millis());
 /// How long an owner may take to confirm that it has replicated its updates, besides its lag limit.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 

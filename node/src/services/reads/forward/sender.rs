@@ -16,11 +16,6 @@ use crate::peers::{PeerError, Probe, Rpc};
 use crate::services::reads::batch::gather;
 use crate::services::reads::{ANSWER_TIMEOUT, Forward, ForwardUpdates, ReadService};
 
-/// The age at which an owner refuses updates, besides the clock skew.
-pub(crate) const UPDATE_AGE_LIMIT: Duration = Duration::from_secs(3);
-/// How long updates wait for their reply. It exceeds the age limit, so that an update that was reported as lost does
-/// not begin after its client's next command.
-const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before each probe of an owner that has failed.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -102,7 +97,7 @@ impl Sender {
         let request = Forward { clock, flushed, resp3: batch.resp3, commands };
         batch.is_sent = true;
         let reply = match batch.has_updates {
-            true => ForwardUpdates(request).send(peer, UPDATE_TIMEOUT).await,
+            true => ForwardUpdates(request).send(peer, replica.clock.timeouts.update_timeout).await,
             false => request.send(peer, ANSWER_TIMEOUT).await.map(|reply| (reply, Hlc::ZERO)),
         };
         batch.is_sent = !matches!(&reply, Err(PeerError::Request(error)) if !error.may_have_run());

@@ -167,7 +167,8 @@ impl SendLoop<'_> {
             Item::Entry(_, entry) => Some(entry.newest()),
             Item::Logged(_) => None,
         });
-        let mut after = replica.units.shown_by(stamps, batch.header.clock.millis());
+        let delay_ms = replica.clock.timeouts.notice_delay.as_millis() as u64;
+        let mut after = replica.units.shown_by(stamps, batch.header.clock.millis().saturating_sub(delay_ms));
         after.remove(&self.answers.link.1);
         let (units, encoded) = process(batch.bytes, || encode(replica, batch, TRANSFER_BYTES_LIMIT))?;
         // Allow for the maximum skew, because stamps can be ahead of real time and then stand still

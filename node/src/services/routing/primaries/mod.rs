@@ -35,6 +35,7 @@ use grants::Grant;
 pub(crate) use grants::Heartbeat;
 use syncing::CatchUp;
 pub(crate) use tenure::Mandate;
+pub(super) use tenure::PAUSE_MS;
 use tenure::Tenure;
 
 /// An incarnation, and the time at which its connection was established.

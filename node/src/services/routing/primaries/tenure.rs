@@ -11,7 +11,7 @@ use crate::cluster::configuration::Voters;
 use crate::cluster::placement::RingEpoch;
 
 /// The gap between two readings of the clock after which the members may have replaced this node.
-pub(super) const PAUSE_MS: u64 = 2_000;
+pub(crate) const PAUSE_MS: u64 = 2_000;
 /// How long a primary executes commands after it has sent a heartbeat that a majority grants.
 pub(super) const LEASE_MS: u64 = 2_000;
 

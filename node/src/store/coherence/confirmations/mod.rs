@@ -8,10 +8,12 @@ mod owner;
 mod repairs;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
+use crate::base::timeouts::Timeouts;
 use crate::cluster::configuration::OwnerProgress;
 use owner::Owner;
 pub(crate) use owner::{OwnerSlots, OwnerView};
@@ -42,6 +44,8 @@ pub(crate) struct Capacity {
 #[derive(Debug)]
 pub(crate) struct Confirmations {
     me: ActorId,
+    /// The time in which a connected owner begins to track this node, by either clock.
+    pub(crate) notice_delay: Duration,
     /// All owners have every write up to this time.
     floor: Hlc,
     /// The local time of the latest report. An owner read the data in any later message after its reported
@@ -81,6 +85,7 @@ impl Confirmations {
         let (is_joining, has_adopted) = (false, false);
         Self {
             me,
+            notice_delay: Timeouts::default().notice_delay,
             floor,
             updated,
             floor_adopted,

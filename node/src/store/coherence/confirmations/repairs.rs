@@ -5,15 +5,13 @@ use rumour_crdt::{ActorId, Hlc, Stamp};
 use super::Confirmations;
 use super::owner::Owner;
 
-/// The time in which a connected owner begins to track this node, with a margin for the skew between their clocks.
-const INTRODUCTION_MS: u64 = 2_000;
-
 impl Confirmations {
     /// Whether a node counted this one among the owners when its clock read `time`. A node behind a partition may not
     /// know the configuration, so only a connection proves that.
     pub(in crate::store) fn was_tracked_by(&self, node: ActorId, time: Hlc) -> bool {
         let connected = self.owners.get(&node).and_then(|owner| owner.first_connected);
-        node == self.me || connected.is_some_and(|since| since.millis() + INTRODUCTION_MS < time.millis())
+        let delay_ms = self.notice_delay.as_millis() as u64;
+        node == self.me || connected.is_some_and(|since| since.millis() + delay_ms < time.millis())
     }
 
     /// Dates the owners that a starting node met while its clock was still zero. They would otherwise inherit no
