@@ -311,7 +311,9 @@ fn unwritable_folder_fails_only_the_snapshot() {
 fn snapshots_of_every_format_version_load_completely() {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/snapshots");
     let text = |name: &str| files.join(name).display().to_string();
-    for (place, prefix) in [("v1", ""), ("v1-encrypted", ""), ("v1-types", "types-")] {
+    for (place, prefix) in
+        [("v1", ""), ("v1-encrypted", ""), ("v1-types", "types-"), ("v1-groups", "groups-")]
+    {
         let dir = TempDir::new();
         let spec = Spec::keyed(&dir, "a").with("--snapshots", &text(place));
         if place.ends_with("encrypted") {
