@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{is_upgraded, quorum_client, replace_under_load, start_released_cluster, wait_collected};
+use super::{quorum_client, replace_under_load, start_released_cluster, wait_collected};
 use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, check_replies, local, write_keys};
 
 const MAX_MEMORY: &str = "4mb";
@@ -27,7 +27,6 @@ const MIX_DURATION: Duration = Duration::from_secs(12);
 struct Outcome {
     /// Keys whose deletion was acknowledged.
     deleted: Vec<u32>,
-    /// This field and the following ones are counted only after the node's upgrade.
     errors: Vec<String>,
     hits: u32,
     misses: u32,
@@ -36,7 +35,6 @@ struct Outcome {
 /// One round of commands at consistency `One`.
 struct Round<'a> {
     client: Client,
-    is_upgraded: bool,
     outcome: &'a mut Outcome,
 }
 
@@ -45,7 +43,7 @@ impl Round<'_> {
     fn call(&mut self, command: &str) -> Option<Reply> {
         match self.client.say(command) {
             Reply::Error(error) => {
-                self.outcome.errors.extend(self.is_upgraded.then(|| format!("{command}: {error}")));
+                self.outcome.errors.push(format!("{command}: {error}"));
                 None
             }
             reply => Some(reply),
@@ -59,12 +57,12 @@ impl Round<'_> {
     fn read_through(&mut self, number: u32) {
         match self.call(&format!("GET key:{number}")) {
             Some(Reply::Nil) => {
-                self.outcome.misses += u32::from(self.is_upgraded);
+                self.outcome.misses += 1;
                 self.set(number);
             }
             Some(value) => {
                 assert_eq!(value, Reply::bulk(&format!("value:{number}:x")));
-                self.outcome.hits += u32::from(self.is_upgraded);
+                self.outcome.hits += 1;
             }
             None => {}
         }
@@ -108,8 +106,8 @@ impl Load {
     fn round(&mut self, port: u16, increments: &[AtomicI64]) {
         let Self { at, rounds, rng, outcome } = self;
         let deleted_in = |round: u32| (round * 3 + *at) * DELETED_ONE_IN;
-        let mut client = Client::connect(local(port));
-        let mut round = Round { is_upgraded: is_upgraded(&mut client), client, outcome };
+        let client = Client::connect(local(port));
+        let mut round = Round { client, outcome };
         for range in [HOT_KEYS, KEYS].repeat(20) {
             // Odd keys are never deleted.
             round.read_through(rng.random_range(0..range) | 1);

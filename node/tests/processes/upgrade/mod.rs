@@ -6,6 +6,7 @@ mod crash;
 mod full_cache;
 mod locks_and_queues;
 mod quorum_writes;
+mod removals;
 mod removed_increments;
 mod reused_keys;
 mod transactions;
@@ -18,8 +19,7 @@ use std::time::{Duration, SystemTime};
 use crate::shared::StopGuard;
 use crate::snapshots::save;
 use crate::support::{
-    Client, Node, PATIENCE, Reply, Spec, TempDir, check_replies, is_caught_up, local, run_by, wait_for,
-    write_keys,
+    Client, Node, PATIENCE, Reply, Spec, TempDir, check_replies, is_caught_up, local, wait_for, write_keys,
 };
 
 const KEYS: u32 = 100_000;
@@ -29,7 +29,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 const COLLECTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// One key of each type: the write, the read that checks it, and the expected value.
-const TYPED_KEYS: [(&str, &str, &str); 8] = [
+const TYPED_KEYS: [(&str, &str, &str); 9] = [
     ("SET text value EX 100000", "GET text", "value"),
     ("INCRBY counter 7", "GET counter", "7"),
     ("HSET hash field value", "HGET hash field", "value"),
@@ -38,11 +38,15 @@ const TYPED_KEYS: [(&str, &str, &str); 8] = [
     ("RPUSH list element", "LINDEX list 0", "element"),
     ("XADD stream 1-1 field value", "XLEN stream", "1"),
     ("PFADD visitors ada bob", "PFCOUNT visitors", "2"),
+    ("XGROUP CREATE jobs workers 0 MKSTREAM", "XPENDING jobs workers", "0"),
 ];
 
+/// Starts the previous release. Its log names every message that it refuses.
 fn start_released(spec: &Spec) -> Node {
     let binary = PathBuf::from(std::env::var_os("RUMOUR_RELEASED").expect("the path of the released binary"));
-    spec.start_as(|command| run_by(command, &binary, &[]))
+    let mut spec = spec.clone().with("--log", "info,rumour::cluster::membership::gossip=debug");
+    spec.binary = binary;
+    spec.start()
 }
 
 /// Starts three nodes of the previous release with one more flag. Returns them, and the specs with which they restart.
@@ -147,9 +151,8 @@ fn replace_under_load<T: Send, const N: usize>(
                 drop(turn);
                 wait_settled(nodes);
                 observe(nodes);
-                // 0.3.0 also counts a valid request that overtakes its sender's introduction.
-                for node in nodes.iter().filter(|node| is_upgraded(&mut node.client())) {
-                    assert_eq!(node.refused("messages"), 0, "{}", node.spec.name);
+                for node in nodes.iter() {
+                    assert_eq!(node.refused("messages"), 0, "{}", node.log());
                 }
             }
         }
