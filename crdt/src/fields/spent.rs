@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::tree::Tree;
-use super::{Field, FieldName, Fields, Name, OwnedName, Payload};
+use super::tree::{Record, Tree};
+use super::{Field, FieldName, Fields, Member, Name, OwnedName, Payload};
 use crate::counter::SpentShare;
 use crate::{Counter, Dot, DotSet, Origin};
 
@@ -157,9 +157,9 @@ impl<P: Payload> Fields<P> {
             small.filter(move |member| member.field().spent_shares().any(|share| share.is_final_for(origin)));
         let indexed = self.fields.large().into_iter().flat_map(move |large| {
             let index = large.spent();
-            index.0.between(index.ranks_for(origin), |record| record.name())
+            index.0.between(index.ranks_for(origin), Record::name)
         });
-        small.map(|member| member.name()).chain(indexed)
+        small.map(Member::name).chain(indexed)
     }
 
     /// See [`Contents::drop_own_shares`](crate::Contents::drop_own_shares).

@@ -78,11 +78,12 @@ impl Drop for Admitted {
 pub(super) async fn serve(admitted: Admitted, stream: TcpStream, tls: Option<DoorTls>) {
     let Err(error) = open_and_serve(&admitted, stream, tls).await else { return };
     let Admitted { server, client, .. } = &admitted;
-    let is_overflow = error.get_ref().is_some_and(|cause| cause.is::<Overflow>());
+    let cause = error.get_ref().unwrap_or(&error);
+    let is_overflow = cause.is::<Overflow>();
     if is_overflow {
         RedisStats::add(&server.stats.refused_for_memory, 1);
     }
-    if is_overflow || error.get_ref().is_some_and(|cause| cause.is::<Stalled>()) {
+    if is_overflow || cause.is::<Stalled>() {
         tracing::warn!(client = client.id, peer = %client.peer, "disconnecting a Redis client: {error}");
     } else {
         tracing::trace!(client = client.id, %error, "a Redis connection broke");
