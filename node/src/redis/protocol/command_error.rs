@@ -233,6 +233,10 @@ pub(crate) enum CommandError {
          command outside the transaction"
     )]
     KeysInTransaction,
+    #[error(
+        "ERR listing the keys would block this node for too long: use SCAN outside the transaction or script"
+    )]
+    SlowKeysInTransaction,
     #[error("OOM the reply was dropped because unread replies fill the memory for client buffers; try again")]
     NoRoomForReply,
     #[error("ERR Background save already in progress")]

@@ -1,8 +1,11 @@
 //! Key searches for `SCAN`, `KEYS`, `RANDOMKEY` and the commands that list a slot.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rumour_crdt::ValueType;
+use tokio::time::timeout;
 
 use super::Session;
 use crate::base::database::name_of;
@@ -19,6 +22,8 @@ const FRAMING_BYTES: usize = 8;
 /// The number of keys from which `RANDOMKEY` chooses. Always taking the first would favour keys that follow a
 /// wide gap.
 const RANDOM_CANDIDATES: usize = 32;
+/// How long a search in a transaction or script may wait for peers and disks, while all other clients wait for it.
+const TRANSACTION_TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// The parameters of a key search.
 #[derive(Debug)]
@@ -85,8 +90,8 @@ impl Session {
         let engine = &self.engine;
         if !engine.has_all_in_memory(scope) {
             let complete = search.run(KeySource { engine, scope: Some(scope) }, self.database);
-            if let Ok(found) = worker::block_on(complete) {
-                return found;
+            if let Ok(found) = worker::block_on(timeout(TRANSACTION_TIME_LIMIT, complete)) {
+                return found.unwrap_or(Err(CommandError::SlowKeysInTransaction));
             }
             // A runtime with one thread cannot wait. Evicted keys then count as missing, as they do in a script.
             if scope == ScanScope::Cluster && !engine.serves_all() {

@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, select_all};
 use parking_lot::Mutex;
 use rumour_crdt::ActorId;
 use rumour_transport::Peer;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{ANSWER_TIMEOUT, Listed, ReadService};
 use crate::cluster::membership::MemberState;
@@ -34,7 +34,7 @@ const KEYS_PER_COST: usize = 4;
 const CALL_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// How long a page waits for a peer that can only add writes in flight, in addition to three round trips.
 const QUICK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Scans skip a late peer until it has answered, or for this long.
+/// Scans skip a late peer until it answers in time, or for twice this long at most.
 const LATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes whose keys a scan lists.
@@ -105,7 +105,8 @@ impl ReadService {
         let selection = KeySelection { cursors: page.cursors.clone(), ..selection.clone() };
         let ask = |peer: &Peer| Arc::clone(self).list_at(peer.clone(), selection.clone()).boxed();
         let mut pending = Vec::from_iter(peers.iter().map(|peer| (peer, ask(peer))));
-        let expected = Instant::now() + 3 * longest_rtt(peers);
+        let began = Instant::now();
+        let expected = began + 3 * longest_rtt(peers);
         while !pending.is_empty() {
             let may_lack_keys = self.replica.store.may_any_evict() || !page.is_covered();
             let deadline = expected + if may_lack_keys { ANSWER_TIMEOUT } else { QUICK_TIMEOUT };
@@ -119,10 +120,25 @@ impl ReadService {
 
         for (peer, request) in pending {
             let node = peer.node().clone();
+            let recovered =
+                Arc::clone(self).await_timely_listing(peer.clone(), selection.clone(), began.elapsed());
             self.scans.late.spawn(&self.peers, actor_of(peer), async move {
                 tracing::warn!(peer = %node, "scans omit the keys that only this peer holds until it answers");
                 request.await;
+                let _ = timeout(LATE_TIMEOUT, recovered).await;
             });
+        }
+    }
+
+    /// Repeats a request until the peer answers it within `patience`. A peer that is always a little late would
+    /// otherwise delay nearly every page.
+    async fn await_timely_listing(self: Arc<Self>, peer: Peer, selection: KeySelection, patience: Duration) {
+        loop {
+            let began = Instant::now();
+            Arc::clone(&self).list_at(peer.clone(), selection.clone()).await;
+            if began.elapsed() <= patience {
+                return;
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::ValueType;
+use rumour_crdt::{Hlc, Stamp, ValueType};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
@@ -69,8 +69,8 @@ impl ReadService {
         let examined = reply.keys.len();
         let matching = reply.keys.into_iter().filter(|(_, key, _)| selection.matches(key));
         let keys = matching.map(|(at, key, value_type)| {
-            // The real stamp is unknown. This is the lowest that the key can have.
-            let newest = self.replica.store.floor(&key);
+            // The real stamp is unknown. The value must not lose to a tombstone, which may be older.
+            let newest = Stamp { time: Hlc::MAX, ..Stamp::ZERO };
             (at, ListedKey { key, newest, value_type: Some(value_type) })
         });
         let next = reply.next.min(cursor_at(slots.end));
