@@ -28,9 +28,15 @@ pub(crate) struct Lookups {
     misses: AtomicU64,
     /// Whether the client is another node, which counts the lookups for their namespaces itself.
     is_peer: AtomicBool,
+    /// Whether the client has left a tombstone for an absent key since it last had the chance to wait for room.
+    has_deleted_absent: AtomicBool,
 }
 
 impl Lookups {
+    pub(crate) fn note_absent_delete(&self) {
+        self.has_deleted_absent.store(true, Relaxed);
+    }
+
     /// Records a lookup. Returns whether it was a hit, or `None` if it does not count for its namespace.
     pub(crate) fn looked(&self, is_there: impl FnOnce() -> bool) -> Option<bool> {
         let wanted = self.wanted.load(Relaxed);
@@ -50,6 +56,12 @@ impl Lookups {
     /// Marks the client as another node.
     pub(crate) fn set_peer(&self) {
         self.is_peer.store(true, Relaxed);
+    }
+
+    /// Returns whether the client has deleted an absent key since the previous call.
+    #[inline]
+    pub(crate) fn take_absent_delete(&self) -> bool {
+        self.has_deleted_absent.load(Relaxed) && self.has_deleted_absent.swap(false, Relaxed)
     }
 
     /// Counts only the next `keys` lookups.

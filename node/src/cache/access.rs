@@ -151,7 +151,7 @@ pub(super) async fn change_expiry(
     let (mut has_effect, _kept) =
         own.prepare_and_change(&[key], Access::Write, level, || change(&own)).await?;
     if !has_effect && let Some(unseen) = own.unseen(key, fields) {
-        own.ask_owners(&[unseen]).await;
+        own.ask_owners(&[unseen], None).await;
         has_effect = own.unseen(key, fields).is_none() && change(&own)?;
     }
     own.confirm().await?;

@@ -112,10 +112,12 @@ impl Cache {
             let mut own = self.engine.at(self.engine.levels());
             let _kept = own.prepare(keys.iter().copied(), Access::Read, level).await?;
             for key in keys {
-                own.await_room_for_tombstones().await;
                 removed += usize::from(own.delete(key)?);
             }
             own.confirm().await?;
+        }
+        if removed < keys.len() {
+            self.engine.await_room_for_tombstones().await;
         }
         Ok(removed)
     }

@@ -84,12 +84,11 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn reset(&self) -> Result<(), CacheError> {
-        self.engine.await_room_for_tombstones().await;
-        write(self.engine, &self.key, Kind::String, |key| {
-            key.delete();
-            Ok(())
-        })
-        .await
+        let had_value = write(self.engine, &self.key, Kind::String, |key| Ok(key.delete())).await?;
+        if !had_value {
+            self.engine.await_room_for_tombstones().await;
+        }
+        Ok(())
     }
 
     async fn text(&self) -> Result<Option<Bytes>, CacheError> {

@@ -198,9 +198,13 @@ impl Cache {
                 .await?
                 > 0);
         }
-        self.engine.await_room_for_tombstones().await;
         // Only the result depends on the key's state, so an evicted key is not recalled.
-        change(&self.engine, key.as_ref(), Access::Read, |engine| engine.delete(key.as_ref())).await
+        let had_value =
+            change(&self.engine, key.as_ref(), Access::Read, |engine| engine.delete(key.as_ref())).await?;
+        if !had_value {
+            self.engine.await_room_for_tombstones().await;
+        }
+        Ok(had_value)
     }
 
     /// Sets the time-to-live of a key, in whole milliseconds from now. Zero deletes the key immediately.

@@ -239,13 +239,13 @@ impl Engine {
         self.inner.store.awaits_removal()
     }
 
-    /// Returns whether clients that delete must [wait](Self::await_room_for_tombstones).
+    /// Returns whether clients that delete absent keys must [wait](Self::await_room_for_tombstones).
     #[inline]
     pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
         self.inner.store.lacks_room_for_tombstones()
     }
 
-    /// Slows a client that deletes to the pace at which tombstones go, once they would displace live keys.
+    /// Slows a client that deletes absent keys to the pace at which tombstones go, once they would displace live keys.
     pub(crate) async fn await_room_for_tombstones(&self) {
         if self.lacks_room_for_tombstones() {
             let removed: BoxFuture<'_, ()> =

@@ -150,17 +150,27 @@ impl Engine {
         let now_ms = self.now_ms();
         let rules = self.inner.namespaces.now().key_rules(key);
         let (changing, has_peers) = (self.inner.store.changing(key), self.inner.fanout.has_peers());
-        let change = self.inner.store.modify(key, now_ms, |state, lacks| {
+        let (change, stays_absent, lacks) = self.inner.store.modify(key, now_ms, |state, lacks| {
             let mut writer =
                 Writer::new((key, state), &self.inner.clock, &self.inner.store, rules, now_ms, lacks);
             if !has_peers {
                 writer.omit_delta();
             }
-            self.looked(key, || writer.kind().is_some());
+            let had_value = writer.kind().is_some();
+            self.looked(key, || had_value);
             modify(&mut writer, lacks);
-            writer.finish()
+            let stays_absent = !had_value && writer.kind().is_none();
+            (writer.finish(), stays_absent, lacks)
         });
-        self.changed(key, change);
+        if stays_absent && change.is_some() {
+            self.note_absent_delete();
+        }
+        // The delete of an absent key matters only to the other owners, unless loads or derived values depend on it.
+        if stays_absent && !lacks && !rules.loads && !rules.cascades {
+            self.replicate(key, change);
+        } else {
+            self.changed(key, change);
+        }
         drop(changing);
         self.inner.store.keep_within_limit();
     }
@@ -333,8 +343,18 @@ impl Engine {
     pub fn delete(&self, key: &[u8]) -> Result<bool, CacheError> {
         self.check_key(key)?;
         match self.delete_in_place(key) {
-            Some(had_value) => Ok(had_value),
+            Some(true) => Ok(true),
+            Some(false) => {
+                self.note_absent_delete();
+                Ok(false)
+            }
             None => self.change(key, |key, _| key.delete()),
+        }
+    }
+
+    fn note_absent_delete(&self) {
+        if let Some(lookups) = &self.lookups {
+            lookups.note_absent_delete();
         }
     }
 

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rumour_crdt::Entry;
+use tokio::time::Instant;
 
 use super::{Access, Engine};
 use crate::base::consistency::Consistency;
@@ -28,9 +29,13 @@ impl Engine {
         })
     }
 
-    /// Merges the reachable owners' copies of the keys that are still unseen, and waits for a second at most. The
-    /// keys must have been [prepared](Self::prepare) for a write, and their guard must still be held.
-    pub(crate) fn ask_owners<'a>(&'a self, unseen: &'a [Unseen]) -> BoxFuture<'a, ()> {
+    /// Merges the reachable owners' copies of the keys that are still unseen, and waits for a second at most, or until
+    /// `deadline`. The keys must have been [prepared](Self::prepare) for a write, and their guard must still be held.
+    pub(crate) fn ask_owners<'a>(
+        &'a self,
+        unseen: &'a [Unseen],
+        deadline: Option<Instant>,
+    ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let store = &self.inner.store;
             let is_missing = |one: &Unseen| {
@@ -40,7 +45,7 @@ impl Engine {
             let missing = Vec::from_iter(unseen.iter().filter(|one| is_missing(one)).map(|one| &one.key[..]));
             if !missing.is_empty() {
                 let keys = Key::copy_all(store, &missing);
-                self.services().reads.fetch_unseen(&keys, || !unseen.iter().any(is_missing)).await;
+                self.services().reads.fetch_unseen(&keys, deadline, || !unseen.iter().any(is_missing)).await;
             }
         })
     }

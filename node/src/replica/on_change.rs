@@ -19,8 +19,9 @@ pub(crate) enum ChangeCause<'a> {
     /// A client of this node wrote the key. `listener` is that client's key-tracking listener, if any.
     Write { listener: Option<u64> },
     /// A peer's entry changed the key, or was discarded. `newest` is its latest write, if the namespace loads
-    /// or cascades. Fetching a foreign copy is not a change for clients, because its owners send notices.
-    Peer { newest: Option<Stamp>, is_fetched: bool },
+    /// or cascades. Clients are not notified if it `is_silent`: the delete of an absent key changes nothing for them,
+    /// and the owners of a fetched foreign copy send their own notices.
+    Peer { newest: Option<Stamp>, is_silent: bool },
     /// A load that began at `stamp` stored a value, or deleted one.
     Load { stamp: Stamp },
     /// The value expired or was invalidated. `before` is the entry with its latest write, if it may still
@@ -47,14 +48,14 @@ impl Replica {
     pub(crate) fn on_change(&self, key: &[u8], cause: ChangeCause<'_>) {
         match cause {
             ChangeCause::Write { listener } => self.on_write(key, listener),
-            ChangeCause::Peer { newest, is_fetched } => {
+            ChangeCause::Peer { newest, is_silent } => {
                 if let Some(newest) = newest.filter(|_| self.namespaces.now().loads_key(key)) {
                     self.invalidate_loads(key, newest);
                 }
                 if self.signals.is_notifying() {
                     self.signal_arrived_expiry(key);
                 }
-                if !is_fetched {
+                if !is_silent {
                     // This node cascades too: the writer may fail before it sends the invalidation, and old
                     // invalidations are not resent to nodes that were away. A joining node holds no
                     // dependent values yet.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp, WriteRecord, Written};
+use rumour_crdt::{ActorId, Body, Entry, Hlc, Merged, Stamp, WriteRecord, Written};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
@@ -109,6 +109,10 @@ pub(crate) struct Replica {
     pub(crate) awaited: Mutex<BTreeSet<Position>>,
 }
 
+fn is_delete(entry: &Entry) -> bool {
+    *entry.body() == Body::Tombstone && entry.contents().is_none()
+}
+
 /// Returns whether the only conflict of a merge is that of two deletes, which both had their effect.
 fn is_between_deletes(merged: &Merged) -> bool {
     let [conflict] = &merged.described[..] else { return false };
@@ -142,8 +146,10 @@ impl Replica {
         }
         let newest = self.is_loaded_or_cascading(key).then(|| entry.newest());
         let is_fetched = self.is_fetched(key, brought);
+        let ended = self.ended_before_delete(key, || is_delete(&entry));
         let applied = self.merge(key, entry, due_ms, brought);
-        self.report_applied(key, &applied, brought, (newest, is_fetched));
+        let is_silent = is_fetched || ended.is_some_and(|ended| self.has_stayed_absent(key, ended));
+        self.report_applied(key, &applied, brought, (newest, is_silent));
         applied
     }
 
@@ -163,9 +169,26 @@ impl Replica {
         }
         let newest = self.is_loaded_or_cascading(key).then(|| record.newest());
         let is_fetched = self.is_fetched(key, brought);
+        let ended = self.ended_before_delete(key, || !record.is_delta() && is_delete(&record.to_entry()));
         let applied = Applied::Merged(self.store.apply_record(key, record, due_ms)?);
-        self.report_applied(key, &applied, brought, (newest, is_fetched));
+        let is_silent = is_fetched || ended.is_some_and(|ended| self.has_stayed_absent(key, ended));
+        self.report_applied(key, &applied, brought, (newest, is_silent));
         if let Applied::Merged(merged) = applied { Some(merged) } else { None }
+    }
+
+    /// Returns the [ended values](Store::ended_values) before a peer's delete is merged, if listeners must be notified
+    /// only when it removes a value here. A listener that deletes every reported key would otherwise never stop.
+    #[inline]
+    fn ended_before_delete(&self, key: &[u8], is_delete: impl FnOnce() -> bool) -> Option<u32> {
+        let may_be_silent = self.tracked.has_listeners()
+            && is_delete()
+            && !self.is_loaded_or_cascading(key)
+            && !self.store.needs_recall(key);
+        may_be_silent.then(|| self.store.ended_values(key))
+    }
+
+    fn has_stayed_absent(&self, key: &[u8], ended_before: u32) -> bool {
+        self.store.key_use(key, self.clock.due_ms()).is_none() && self.store.ended_values(key) == ended_before
     }
 
     fn is_loaded_or_cascading(&self, key: &[u8]) -> bool {
@@ -185,7 +208,7 @@ impl Replica {
         key: &[u8],
         applied: &Applied,
         brought: Delivery,
-        (newest, is_fetched): (Option<Stamp>, bool),
+        (newest, is_silent): (Option<Stamp>, bool),
     ) {
         // Update the stale values even if the merge changed nothing, as happens for a delete that is older
         // than a soft invalidation.
@@ -195,7 +218,7 @@ impl Replica {
         // A discarded write still supersedes everything that depends on the key.
         let is_discarded = matches!(applied, Applied::Discarded) && brought != Delivery::AsHeld;
         if is_discarded || matches!(applied, Applied::Merged(merged) if merged.changed) {
-            self.on_change(key, ChangeCause::Peer { newest, is_fetched });
+            self.on_change(key, ChangeCause::Peer { newest, is_silent });
         }
         match applied {
             Applied::Merged(merged)

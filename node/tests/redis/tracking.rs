@@ -35,6 +35,21 @@ pub(crate) fn dropped(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
+fn delete_of_an_absent_key_notifies_no_node() {
+    let nodes = Nodes::start(2, |node| node);
+    let mut listeners = Vec::from_iter(nodes.iter().map(|door| listening(door, "BCAST")));
+    let mut writer = nodes[0].client();
+    for changes in
+        [["DEL absent", "GETDEL absent", "SET key value"], ["DEL absent", "UNLINK other", "DEL key"]]
+    {
+        writer.say_all(&changes);
+        for listener in &mut listeners {
+            assert_eq!(dropped(listener), ["key"]);
+        }
+    }
+}
+
+#[test]
 fn reader_is_notified_of_the_next_change() {
     let door = Door::open();
     let (mut reader, mut writer) = (listening(&door, ""), door.client());

@@ -243,10 +243,12 @@ impl Engine {
         let store = &self.inner.store;
         let now_ms = self.now_ms();
         let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
+        // A writer decides whether a lone node needs the tombstone of an absent key, and whether listeners care.
+        let covers_absent = !store.is_alone() && !self.inner.tracked.has_listeners();
         let mut had_value = false;
         let is_done = self.rewrite((key, &[]), true, now_ms, None, &mut |draft, _| {
             had_value = draft.is_visible();
-            (had_value || !store.is_alone()) && draft.replace((None, None), store.actor(), &mut mint)
+            (had_value || covers_absent) && draft.replace((None, None), store.actor(), &mut mint)
         });
         is_done.then_some(had_value)
     }

@@ -47,6 +47,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hgetdel", -5, WRITE | FAST, HASH)
         .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and deletes them.")
         .keys(Keys::ONE)
+        .asks_owners()
         .reads_before(|_, _| 1)
         .returns_content()
         .decides()

@@ -235,7 +235,6 @@ impl Executor {
     ) -> CommandResult {
         self.session.last_executed = command.name;
         self.session.has_grown |= command.has(flag::DENYOOM);
-        self.session.has_deleted |= command.may_delete_absent();
         let answer = self.answer.take();
         let takes_long = answer.is_none() && self.takes_long(command, args);
         if self.session.tracking.is_some() && command.reads_keys() {

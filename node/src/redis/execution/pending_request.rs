@@ -95,7 +95,7 @@ impl PendingRequest {
     ) -> Option<Box<Self>> {
         let unseen = match transaction.open() {
             _ if !session.authenticated || !session.engine.has_peers() => Vec::new(),
-            Some(open) if command.is(Control::Exec) => unseen_in(session, open),
+            Some(open) if command.is(Control::Exec) => unseen_in(session, open.queued().as_slice()),
             Some(_) => Vec::new(),
             None => Vec::from_iter(unseen_by(session, command, args, iter::empty())),
         };
@@ -258,7 +258,7 @@ impl PendingRequest {
         if queries.is_empty() {
             self.fetched.pins = Some(engine.prepare_for(keys, self.intent, self.level).await);
             if !self.unseen.is_empty() {
-                engine.ask_owners(&self.unseen).await;
+                engine.ask_owners(&self.unseen, None).await;
             }
             return;
         }

@@ -109,8 +109,6 @@ pub(crate) struct Session {
     pub(crate) last_executed: &'static str,
     /// Whether a command that may need memory has run since the client last had the chance to wait for room.
     pub(crate) has_grown: bool,
-    /// Whether a command that may delete an absent key has run since then.
-    pub(crate) has_deleted: bool,
     /// The state that [`publish`](Self::publish) shows for the buffer and the transaction, which are kept elsewhere.
     pub(crate) input: InputDetails,
     pub(crate) transaction: TransactionDetails,
@@ -152,7 +150,6 @@ impl Session {
             last_command: "NULL",
             last_executed: "NULL",
             has_grown: false,
-            has_deleted: false,
             input: InputDetails::default(),
             transaction: TransactionDetails::default(),
         };

@@ -20,11 +20,17 @@ const WAIT_LIMIT: Duration = Duration::from_secs(1);
 impl ReadService {
     /// Merges the reachable owners' copies of `keys`, until all have answered or `is_found` holds. An owner that is
     /// late is not asked again until it answers a probe.
-    pub(crate) async fn fetch_unseen(self: &Arc<Self>, keys: &Keys, is_found: impl Fn() -> bool) {
+    pub(crate) async fn fetch_unseen(
+        self: &Arc<Self>,
+        keys: &Keys,
+        deadline: Option<Instant>,
+        is_found: impl Fn() -> bool,
+    ) {
         let mut owners = self.connected_holders(keys);
         owners.retain(|(peer, _)| peer.rtt() < WAIT_LIMIT && !self.late_owners.is_running(actor_of(peer)));
         let rtt = owners.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
-        let deadline = Instant::now() + WAIT_LIMIT.min(OWNER_TIMEOUT + 3 * rtt);
+        let late_at = Instant::now() + WAIT_LIMIT.min(OWNER_TIMEOUT + 3 * rtt);
+        let deadline = deadline.map_or(late_at, |deadline| deadline.min(late_at));
 
         let ask = async |index: usize| {
             let (peer, keys) = &owners[index];

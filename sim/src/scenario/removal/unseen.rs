@@ -60,7 +60,7 @@ const DELETES: [[&str; 2]; 16] = [
 ];
 
 /// A write, and a command that must find it at an owner, and end its key within [`TTL`].
-const EXPIRIES: [[&str; 2]; 9] = [
+const EXPIRIES: [[&str; 2]; 12] = [
     ["HSET K f v", "EXPIRE K 2"],
     ["SET K v", "PEXPIRE K 2000 NX"],
     ["INCR K", "EXPIRE K-other 2;EXPIRE K 2"],
@@ -68,6 +68,9 @@ const EXPIRIES: [[&str; 2]; 9] = [
     ["SET K v", "GETEX K EX 2"],
     ["HSET K f v", "HEXPIRE K 0 FIELDS 1 f"],
     ["HSET K f v", "HGETEX K PXAT 1 FIELDS 1 f"],
+    ["HSET K f v", "HGETDEL K FIELDS 1 f"],
+    ["HSET K f v", "MULTI;HSET K g v;HEXPIRE K 0 FIELDS 2 g f;EXEC"],
+    ["SET K v", "MULTI;SET K w XX;EXPIRE K 2;EXEC"],
     ["SET K v", "DELIFEQ K v"],
     ["HSET K f v", "rust expire"],
 ];

@@ -12,11 +12,10 @@ use futures_util::future::join;
 use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
-use self::preparation::{await_room, intent_of, prepare};
+use self::preparation::{await_room, intent_of, prepare, unseen_keys};
 use super::executor::Executor;
 use super::forwardable::forwardable;
 use super::pipeline::Pipeline;
-use super::unseen_keys::unseen_by;
 use crate::base::consistency::Consistency;
 use crate::base::worker;
 use crate::engine::{Engine, Intent, Outcome, PinGuard};
@@ -108,19 +107,19 @@ impl QueryExecutor {
         limit: usize,
     ) -> Result<(Outcomes, Hlc), &'static str> {
         let engine = &self.server.engine;
+        let mut executor = self.executor(resp3);
+        executor.session.set_consistency(Consistency::One.into());
+        let unseen = unseen_keys(&executor.session, &commands);
         let prepared = async {
-            match engine.has_evicted_keys()
-                || engine.write_backlog().is_some()
-                || engine.lacks_room_for_tombstones()
-            {
-                true => Box::pin(prepare(engine, &commands, limit, engine.forwarding_patience(from))).await,
-                false => PinGuard::none(),
+            let lacks_room = engine.write_backlog().is_some() || engine.lacks_room_for_tombstones();
+            if engine.has_evicted_keys() || lacks_room || !unseen.is_empty() {
+                Box::pin(prepare(engine, &commands, &unseen, limit, engine.forwarding_patience(from))).await
+            } else {
+                PinGuard::none()
             }
         };
         let queue = &self.update_queues[(from % UPDATE_QUEUES as u64) as usize];
         let (_turn, recalled) = join(queue.lock(), prepared).await;
-        let mut executor = self.executor(resp3);
-        executor.session.set_consistency(Consistency::One.into());
         // As in a transaction, a long change cannot be continued later.
         executor.session.in_transaction = true;
         // A script may hold the lock for long, so the age is checked afterwards.
@@ -273,10 +272,7 @@ fn update(
     let may_exceed_message =
         takes_elements_out && args.len() > 2 && engine.record_bytes(key) > Some(POPPED_KEY_BYTES_LIMIT);
     let is_full = command.has(flag::DENYOOM) && engine.check_memory().is_err();
-    // The other node asks all owners itself, so that the rest of the batch need not wait. It fetches the key for that.
-    let is_unseen = unseen_by(&executor.session, command, args, std::iter::empty()).is_some()
-        && engine.record_bytes(key) <= Some(SHORT_REPLY_BYTES_LIMIT);
-    if !engine.is_serving() || engine.notifies() || is_full || may_exceed_message || is_unseen {
+    if !engine.is_serving() || engine.notifies() || is_full || may_exceed_message {
         return None;
     }
     let start = output.len();

@@ -1,4 +1,4 @@
-//! The waits before another node's writes are executed: for evicted keys, and for room in memory.
+//! The waits before another node's writes are executed: for evicted and unseen keys, and for room in memory.
 
 use std::time::Duration;
 
@@ -7,20 +7,29 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::consistency::Consistency;
-use crate::engine::{Engine, Intent, PinGuard};
+use crate::engine::{Engine, Intent, PinGuard, Unseen};
 use crate::redis::command::{Command, category, flag};
-use crate::redis::command_table::COMMANDS;
+use crate::redis::command_table::CommandFinder;
 use crate::redis::execution::forwardable::forwardable;
+use crate::redis::execution::transaction::Queued;
+use crate::redis::execution::unseen_keys::unseen_in;
 use crate::redis::protocol::{Args, Parser};
+use crate::redis::session::Session;
 
 /// Returns how the key of a forwarded command is recalled.
 pub(super) fn intent_of(command: &Command, args: Args<'_>) -> Intent {
     if command.is_update(args) && !command.is_if_absent(args) { Intent::Write } else { command.read_intent() }
 }
 
-/// Recalls the keys of the first `limit` commands, and waits until their writes have room. Returns the pins of the
-/// keys whose recall has ended within `patience`.
-pub(super) async fn prepare(engine: &Engine, commands: &Bytes, limit: usize, patience: Duration) -> PinGuard {
+/// Recalls the keys of the first `limit` commands, asks for the `unseen` ones, and waits until their writes have room.
+/// Returns the pins of the keys whose recall has ended within `patience`.
+pub(super) async fn prepare(
+    engine: &Engine,
+    commands: &Bytes,
+    unseen: &[Unseen],
+    limit: usize,
+    patience: Duration,
+) -> PinGuard {
     let (deadline, engine) = (Instant::now() + patience, engine.at(Consistency::One.into()));
     let (mut names, mut keys) = (Vec::with_capacity(commands.len()), Vec::new());
     visit(commands, |command, args| {
@@ -36,9 +45,24 @@ pub(super) async fn prepare(engine: &Engine, commands: &Bytes, limit: usize, pat
         timeout_at(deadline, engine.prepare_for(served, intent, Consistency::One))
     });
     let (recalled, ()) = join(join_all(recalls), await_room(&engine, commands, deadline)).await;
+    if !unseen.is_empty() {
+        engine.ask_owners(unseen, Some(deadline)).await;
+    }
     let mut pins = PinGuard::none();
     recalled.into_iter().flatten().flatten().for_each(|more| pins.join(more));
     pins
+}
+
+/// Returns the absent keys for which forwarded commands must ask the other owners.
+pub(super) fn unseen_keys(session: &Session, commands: &Bytes) -> Vec<Unseen> {
+    let mut may_ask = false;
+    visit(commands, |command, _| may_ask |= command.asks_owners.is_some());
+    if !may_ask {
+        return Vec::new();
+    }
+    let mut requests = Vec::new();
+    visit(commands, |command, args| requests.push(Queued { command, args: args.to_owned() }));
+    unseen_in(session, &requests)
 }
 
 /// Waits while local clients would have to wait after these commands, but not beyond `deadline`.
@@ -49,10 +73,9 @@ pub(super) async fn await_room(engine: &Engine, commands: &Bytes, deadline: Inst
     }
     let mut may_grow = false;
     let mut may_delete = false;
-    visit(commands, |command, _| {
-        let is_script = command.categories & category::SCRIPTING != 0;
-        may_grow |= is_script || command.has(flag::DENYOOM);
-        may_delete |= is_script || command.may_delete_absent();
+    visit(commands, |command, args| {
+        may_grow |= command.has(flag::DENYOOM) || command.categories & category::SCRIPTING != 0;
+        may_delete |= command.may_delete_absent() && command.key_args(args).any(|key| !engine.shows(key));
     });
     if may_delete {
         let _ = timeout_at(deadline, engine.await_room_for_tombstones()).await;
@@ -65,8 +88,9 @@ pub(super) async fn await_room(engine: &Engine, commands: &Bytes, deadline: Inst
 /// Calls `visit` with each known command of a pipeline, up to the first malformed one.
 fn visit(commands: &Bytes, mut visit: impl FnMut(&'static Command, Args<'_>)) {
     let (mut parser, mut input) = (Parser::default(), BytesMut::from(&commands[..]));
+    let mut finder = CommandFinder::default();
     while let Ok(Some(args)) = parser.next(&mut input, true) {
-        if let Some(command) = COMMANDS.find(args.at(0)) {
+        if let Some(command) = finder.find(args.at(0)) {
             visit(command, args);
         }
     }

@@ -73,8 +73,8 @@ impl Pipeline {
             if let Some(batch) = self.finish_earlier(output, &mut guard) {
                 break batch;
             }
-            if self.executor.session.has_deleted
-                && parser.ahead(input).next().is_none()
+            if parser.ahead(input).next().is_none()
+                && self.executor.stats.lookups().take_absent_delete()
                 && self.defers_for_tombstones()
             {
                 continue;
@@ -268,11 +268,10 @@ impl Pipeline {
         must_wait
     }
 
-    /// Makes a client that has deleted keys wait while tombstones lack room. Returns whether it must wait.
+    /// Makes a client that has deleted absent keys wait while tombstones lack room. Returns whether it must wait.
     #[inline(never)]
     fn defers_for_tombstones(&mut self) -> bool {
         let session = &mut self.executor.session;
-        session.has_deleted = false;
         let must_wait = self.routing.routed_for.is_none() && session.engine.lacks_room_for_tombstones();
         if must_wait {
             session.defer(|session, _| {
