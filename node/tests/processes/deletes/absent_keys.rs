@@ -61,8 +61,8 @@ fn flood(policy: &str) {
 
     let mut writers = Vec::from_iter(nodes.iter().map(Node::client));
     let mut deleter = nodes[0].client();
-    for round in 0..4 {
-        check(&mut deleter, (0..8_000).map(|key| (format!("DEL {round}:{key:0300}"), Reply::Number(0))));
+    for round in 0..3 {
+        check(&mut deleter, (0..2_000).map(|key| (format!("DEL {round}:{key:01000}"), Reply::Number(0))));
         writers.iter_mut().for_each(|writer| check(writer, [set(0)]));
     }
     for node in &nodes {

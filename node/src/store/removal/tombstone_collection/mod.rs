@@ -18,6 +18,9 @@ use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 /// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory limit.
 const TOMBSTONES_SHARE: usize = 4;
+/// In a nearly full store, deletes of absent keys wait beyond this share. It is small, because the other owners may
+/// remove the same tombstones several rounds later.
+const CROWDED_SHARE: usize = 64;
 /// Maximum number of queued tombstones examined per acquisition of a shard's lock.
 const TOMBSTONES_PER_LOCK: usize = 256;
 /// Maximum number of records that are kept for absent members, beyond the limit of tombstones.
@@ -224,19 +227,15 @@ impl Store {
     /// delete must then wait, because the delete of an absent key takes memory and frees none.
     #[inline]
     pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
-        let share = self.memory.bytes_limit() / DEAD_SHARE;
+        let limit = self.memory.bytes_limit();
         if !self.evicts_any() {
-            let room = if self.memory.is_nearly_full() {
-                share
-            } else {
-                self.memory.bytes_limit() / TOMBSTONES_SHARE
-            };
+            let room = limit / if self.memory.is_nearly_full() { CROWDED_SHARE } else { TOMBSTONES_SHARE };
             // Waiting does not help against the records that are kept for an absent member.
             let removable = || self.tombstones().saturating_sub(self.kept_tombstones());
             let cost = self.memory.dead_cost();
             return cost > room && cost / self.tombstones().max(1) * removable() > room;
         }
-        while self.memory.is_nearly_full() && self.memory.dead_bytes() > share {
+        while self.memory.is_nearly_full() && self.memory.dead_bytes() > limit / DEAD_SHARE {
             if !self.evict_dead() {
                 return true;
             }
