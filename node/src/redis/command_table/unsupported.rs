@@ -15,6 +15,15 @@ const fn row(names: &'static str, reason: &'static str) -> Unsupported {
 pub(super) static UNSUPPORTED: &[Unsupported] = &[
     row("xackdel", "use XACK and XDEL, in a transaction if necessary"),
     row("xdelex", "use XDEL, which leaves pending entries to XACK"),
+    row("xnack", "another consumer takes a pending entry over with XCLAIM or XAUTOCLAIM"),
+    row("xcfgset xidmprecord", "streams do not detect repeated entries; give XADD an explicit ID"),
+    row("increx", "use INCRBY and EXPIRE in a transaction, or CL.THROTTLE"),
+    row("hotkeys", "there is no report of hot keys; use OBJECT FREQ under allkeys-lfu"),
+    row(
+        "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext \
+         arop arring arscan arseek arset",
+        "there are no arrays; use a list or a hash",
+    ),
     row("script|debug", "there is no Lua debugger; use redis.log"),
     row("script|show", "sources are not returned to clients; use SCRIPT EXISTS"),
     #[cfg(not(feature = "scripts"))]
@@ -49,7 +58,7 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     row(
         "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|cancelslotmigrations \
          cluster|delslots cluster|delslotsrange cluster|flushslots cluster|getslotmigrations cluster|migrateslots \
-         cluster|migration cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|syncslots",
+         cluster|migration cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|syncslots trimslots",
         "slots are assigned and moved automatically",
     ),
     row("sentinel", "only the Sentinel port serves it; start the node with --sentinel"),
