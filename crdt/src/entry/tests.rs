@@ -566,7 +566,7 @@ fn reset_share_is_closed_only_by_a_receiver_that_holds_the_key() {
     let held = Entry::grounded(None, Kind::Map, Stamp::ZERO);
     let closed = map.without_removed(Some(&held), 60, |_| true).unwrap();
     assert_eq!(closed.without_removed(Some(&held), 60, |_| true), None);
-    assert_eq!(Vec::from_iter(closed.dots()), [origin.stamp.dot()]);
+    assert_eq!(Vec::from_iter(closed.dots()), [origin.stamp.dot(); 2], "the share, and its dot");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn local_writes_in_place_equal_those_of_a_writer() {
         let at_ms = (choice % 3 > 0).then_some(NOW_MS + 1_000 + u64::from(choice));
         match rng.random_range(0..20) {
             0 if key != b"large" => {
-                assert_eq!(quick.delete(key), slow.write(key, |key| key.kind().is_some() && key.delete()));
+                assert_eq!(quick.delete(key), slow.change(key, |key, _| key.delete()));
             }
             1 if key != b"large" && (kind == Kind::String || choice < 30) => {
                 let expiry = at_ms.map_or(SetExpiry::Clear, SetExpiry::At);

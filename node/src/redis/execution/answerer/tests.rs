@@ -125,7 +125,7 @@ async fn forwarded_writes_wait_for_compaction_and_keep_their_order() {
     let (answerer, began) = (QueryExecutor::new(engine.clone()), Instant::now());
     let send = |pipeline| answerer.execute_updates(2, batch(1_000_000, pipeline), 10);
     engine.allow_growth(Some(0));
-    let (_, written) = send("GETDEL n").await.expect("it serves");
+    let (_, written) = send("PERSIST n").await.expect("it serves");
     assert_eq!((began.elapsed(), written), (Duration::ZERO, Hlc::ZERO));
     let (first, second) = join(send("INCR n"), send("GETDEL n")).await;
     assert_eq!(began.elapsed(), engine.forwarding_patience(2));

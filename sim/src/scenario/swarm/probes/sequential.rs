@@ -46,12 +46,14 @@ struct Compared {
     is_write: bool,
     /// Whether the operation reads a counter or a set, which a full node may have to recall.
     reads_collection: bool,
+    /// Whether the operation changes the expiry of an absent key, for which it asks the owners.
+    asks_owners: bool,
 }
 
 impl Compared {
     fn read<T: PartialEq + Debug>(keys: &[String], answer: &T, expected: &T) -> Self {
         let difference = (answer != expected).then(|| format!("{answer:?}, expected {expected:?}"));
-        Self { keys: keys.to_vec(), difference, is_write: false, reads_collection: false }
+        Self { keys: keys.to_vec(), difference, is_write: false, reads_collection: false, asks_owners: false }
     }
 
     fn collection<T: PartialEq + Debug>(key: String, answer: &T, expected: &T) -> Self {
@@ -84,7 +86,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         let mut session = Session::draw(&stage.cache(node)?, level, &mut stage.rng);
         let began = Instant::now();
         let expires = stage.rng.random_ratio(1, 25);
-        let Compared { keys, difference, is_write, reads_collection } = match expires {
+        let Compared { keys, difference, is_write, reads_collection, asks_owners } = match expires {
             true => model.expire(&mut session, &mut stage.rng).await?,
             false => model.operate(&mut session, &mut stage.rng).await?,
         };
@@ -100,6 +102,9 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
             }
             (false, true) => ("an owner reads without waiting", Duration::ZERO),
             (false, false) => ("a read takes one exchange", stage.trips(trips)),
+            (true, true) if asks_owners && !stage.is_full() => {
+                ("asking the owners takes one exchange", stage.trips(trips))
+            }
             (true, true) if !stage.is_full() => ("an owner writes without waiting", Duration::ZERO),
             // A full node may have to recall the key first.
             (true, _) => {
@@ -141,7 +146,7 @@ impl Model {
     async fn expire(&mut self, session: &mut Session, rng: &mut SmallRng) -> Result<Compared, Failed> {
         let key = self.name("value", rng);
         let (answer, expected) = (session.expire(&key, TTL).await?, self.values.remove(&key).is_some());
-        Ok(Compared::write(key, &answer, &expected))
+        Ok(Compared { asks_owners: !expected, ..Compared::write(key, &answer, &expected) })
     }
 
     async fn operate(&mut self, session: &mut Session, rng: &mut SmallRng) -> Result<Compared, Failed> {
@@ -202,6 +207,12 @@ impl Model {
         self.values.retain(|key, (_, tags)| !scope.covers(key, tags));
         self.counters.retain(|key, _| !scope.covers(key, &[]));
         self.sets.retain(|key, _| !scope.covers(key, &[]));
-        Ok(Compared { keys: Vec::new(), difference: None, is_write: true, reads_collection: false })
+        Ok(Compared {
+            keys: Vec::new(),
+            difference: None,
+            is_write: true,
+            reads_collection: false,
+            asks_owners: false,
+        })
     }
 }
