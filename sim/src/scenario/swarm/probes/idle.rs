@@ -24,6 +24,8 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: boo
     // The last writes of the caller's checks must be acknowledged first.
     sleep(Duration::from_secs(1)).await;
     cluster.forget_the_dead(REMOVAL_BOUND).await;
+    // Owners sweep spent shares at different times, and a sync session in between sends the key.
+    cluster.check_shares_are_dropped().await;
     let meter = cluster.meter();
     sleep(2 * cluster.tuning().sync_interval).await;
     cluster.check_healthy();
@@ -47,6 +49,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         // After a fault, sync sessions keep sending purges of evicted keys for a few rounds.
         sleep(stage.setup.nodes as u32 * stage.cluster.tuning().sync_interval).await;
     }
+    stage.cluster.check_shares_are_dropped().await;
     let (cluster, meter, began) = (&stage.cluster, stage.cluster.meter(), Instant::now());
     sleep((ROUNDS - 2) * cluster.tuning().sync_interval).await;
     check_quiet(cluster, stage.has_had_faults).await?;
