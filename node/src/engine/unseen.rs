@@ -22,7 +22,7 @@ impl Engine {
     /// Returns what to [ask the owners](Self::ask_owners) for before a change of a key or of its hash `fields`, if
     /// anything. A write above level `One` reads from the owners anyway.
     pub(crate) fn unseen(&self, key: &[u8], fields: &[&[u8]]) -> Option<Unseen> {
-        let may_ask = self.has_peers() && self.level(key, Access::Write) == Consistency::One;
+        let may_ask = self.inner.fanout.has_peers() && self.level(key, Access::Write) == Consistency::One;
         (may_ask && !self.shows_fields(key, fields)).then(|| Unseen {
             key: Bytes::copy_from_slice(key),
             fields: fields.iter().copied().map(Bytes::copy_from_slice).collect(),

@@ -333,7 +333,6 @@ impl TrackedKeys {
     }
 
     /// Returns `false` if there is certainly no listener.
-    #[cfg(feature = "redis")]
     pub(crate) fn has_listeners(&self) -> bool {
         self.has_any.load(SeqCst)
     }
