@@ -128,7 +128,11 @@ impl History {
     pub(super) fn check_not_revived(&self, site: Site<'_>, state: &Entry, held: &Held) -> Checked {
         held.iter().try_for_each(|dot| {
             let one = &self.made[dot];
-            let is_known = |end: &End| end.is_known_at(site, state);
+            // A node whose clock is behind shows a value until its own clock reaches the expiry.
+            let has_expired_elsewhere =
+                one.has_expired && state.expiry().at_ms.is_some_and(|at_ms| Some(at_ms) <= self.expired_ms);
+            let is_behind = |end: &End| has_expired_elsewhere && !end.witnesses.contains_key(site.node);
+            let is_known = |end: &End| end.is_known_at(site, state) && !is_behind(end);
             require(self.lasting_end(one).is_none_or(|end| !is_known(end)), STAYS_REMOVED, || {
                 format!("{} shows again in {}", describe(*dot, one), State(state))
             })
