@@ -161,7 +161,7 @@ impl Replica {
             });
         let were_left_behind = state.absences.left_behind();
         if absent.iter().any(|(member, _)| !state.absences.is_absent(*member)) {
-            self.store.merged().begin_absence();
+            self.store.merged().begin_absence(absent.iter().map(|(member, _)| *member));
         } else if absent.is_empty() && were_left_behind.is_empty() {
             self.store.merged().end_absences();
         }

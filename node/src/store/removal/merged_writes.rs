@@ -4,6 +4,7 @@
 //! must never contain a write that was not merged, because that write would be deleted everywhere. It may lack
 //! any write, which only keeps some tombstones longer.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
@@ -33,6 +34,8 @@ pub(crate) struct MergedWrites {
     until: AtomicU64,
     /// While members are absent, the merged writes when the last of them went. Lock it before `layers`.
     before_absence: Mutex<Vec<Layer>>,
+    /// The members that have gone since all were last present. No lock is taken under this one.
+    absent: Mutex<BTreeSet<ActorId>>,
 }
 
 impl Layer {
@@ -76,13 +79,15 @@ impl MergedWrites {
         });
     }
 
-    /// Records that a member has become absent.
-    pub(crate) fn begin_absence(&self) {
+    /// Records that one of the `absent` members has just become absent.
+    pub(crate) fn begin_absence(&self, absent: impl IntoIterator<Item = ActorId>) {
+        self.absent.lock().extend(absent);
         *self.before_absence.lock() = self.layers();
     }
 
     pub(crate) fn end_absences(&self) {
         self.before_absence.lock().clear();
+        self.absent.lock().clear();
     }
 
     /// Returns whether an absent member may hold a write that precedes one of `dots` and lies in a gap of the merged
@@ -104,7 +109,9 @@ impl MergedWrites {
             let end = runs
                 .iter()
                 .fold(start, |end, (first, last)| if first - 1 <= end { end.max(*last) } else { end });
-            end < seq && before_absence.iter().any(|layer| end < layer.dots.last_of(actor))
+            // An absent writer has all its own writes, also in a gap before a run that a peer has passed on since.
+            let was_known = before_absence.iter().any(|layer| end < layer.dots.last_of(actor));
+            end < seq && (was_known || self.absent.lock().contains(&actor))
         })
     }
 
@@ -154,10 +161,10 @@ mod tests {
         let has_gap =
             |slot, seq| merged.has_gap_before(slot, [Dot { actor: ActorId::new(1), seq }].into_iter());
         add(&merged, &[1], 1, 2);
-        merged.begin_absence();
+        merged.begin_absence([]);
         add(&merged, &[1, 2], 5, 9);
         assert!(!has_gap(1, 6) && !has_gap(2, 6));
-        merged.begin_absence();
+        merged.begin_absence([]);
         assert_eq!([has_gap(1, 2), has_gap(1, 6), has_gap(2, 6)], [false, true, true]);
         add(&merged, &[1, 3], 3, 4);
         assert!(!has_gap(1, 6));
