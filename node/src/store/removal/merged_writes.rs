@@ -171,6 +171,17 @@ mod tests {
     }
 
     #[test]
+    fn absent_writer_can_fill_a_gap_that_appears_after_it_has_gone() {
+        let merged = MergedWrites::default();
+        let writer = ActorId::new(1);
+        add(&merged, &[1], 1, 2);
+        merged.begin_absence([writer]);
+        add(&merged, &[1], 5, 9);
+        let has_gap = |seq| merged.has_gap_before(1, [Dot { actor: writer, seq }].into_iter());
+        assert_eq!([2, 6].map(has_gap), [false, true]);
+    }
+
+    #[test]
     fn slots_keep_their_own_histories_until_a_layer_covers_them() {
         let merged = MergedWrites::default();
         add(&merged, &[1], 1, 2);
