@@ -28,8 +28,15 @@ fn messages_until_end(client: &mut Client) -> Vec<(String, String)> {
 }
 
 #[test]
+fn subscription_is_confirmed_to_a_client_that_declines_replies() {
+    let door = Door::open();
+    let replies = exchange(door.addr, b"CLIENT REPLY OFF\r\nPING\r\nSUBSCRIBE a\r\nPING\r\nQUIT\r\n");
+    assert_eq!(String::from_utf8_lossy(&replies), "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n");
+}
+
+#[test]
 #[ignore = "needs valkey-server"]
-fn client_that_declines_replies_gets_pushes_as_in_valkey() {
+fn release_only_valkey_sends_the_same_pushes_to_a_client_that_declines_replies() {
     let nodes = Nodes::start(2, |node| node);
     let sessions = [
         "CLIENT REPLY OFF|PING|SUBSCRIBE a b|PING|UNSUBSCRIBE b a|UNSUBSCRIBE|SUBSCRIBE|RESET",

@@ -196,25 +196,30 @@ fn tracking_options_select_the_reported_keys() {
 }
 
 #[test]
+fn redirection_breaks_with_the_reply_to_quit() {
+    assert_quit_breaks_redirection(Door::open().addr);
+}
+
+#[test]
 #[ignore = "needs valkey-server"]
-fn redirection_breaks_with_the_reply_to_quit_as_in_valkey() {
-    let door = Door::open();
-    let valkey = Server::like_redis("valkey-server", &[]);
-    for addr in [valkey.addr, door.addr] {
-        let [mut target, mut reader, mut writer] = [addr; 3].map(Client::connect);
-        let id = target.say("CLIENT ID").number().unwrap();
-        let redirect = format!("CLIENT TRACKING ON REDIRECT {id}");
-        reader.say_all(&["HELLO 3", &redirect, "MGET a b"]);
-        // The target's socket stays open.
-        assert_eq!(target.say("QUIT"), line("+OK"));
-        assert_eq!(reader.say("PING"), line("+PONG"));
-        writer.say("MSET a 1 b 2");
-        let broken = Reply::Many('>', vec![bulk("tracking-redir-broken"), line(&format!(":{id}"))]);
-        assert_eq!(reader.reply(), broken);
-        assert_eq!(reader.reply(), broken);
-        assert_eq!(reader.say("PING"), line("+PONG"));
-        assert!(writer.say(&redirect).line().starts_with("-ERR"));
-    }
+fn release_only_valkey_breaks_a_redirection_with_the_reply_to_quit() {
+    assert_quit_breaks_redirection(Server::like_redis("valkey-server", &[]).addr);
+}
+
+fn assert_quit_breaks_redirection(addr: std::net::SocketAddr) {
+    let [mut target, mut reader, mut writer] = [addr; 3].map(Client::connect);
+    let id = target.say("CLIENT ID").number().unwrap();
+    let redirect = format!("CLIENT TRACKING ON REDIRECT {id}");
+    reader.say_all(&["HELLO 3", &redirect, "MGET a b"]);
+    // The target's socket stays open.
+    assert_eq!(target.say("QUIT"), line("+OK"));
+    assert_eq!(reader.say("PING"), line("+PONG"));
+    writer.say("MSET a 1 b 2");
+    let broken = Reply::Many('>', vec![bulk("tracking-redir-broken"), line(&format!(":{id}"))]);
+    assert_eq!(reader.reply(), broken);
+    assert_eq!(reader.reply(), broken);
+    assert_eq!(reader.say("PING"), line("+PONG"));
+    assert!(writer.say(&redirect).line().starts_with("-ERR"));
 }
 
 #[test]
