@@ -260,17 +260,17 @@ proptest! {
     }
 }
 
+const PUTS: &[&str] =
+    &["concurrent puts replaced", "elements with concurrent puts", "elements put and counted"];
+const TYPES: &[&str] = &["types changed", "conflicts between types"];
+const ENDS: &[&str] = &["elements purged"];
+const LIFTED: &[&str] = &["ends of emptied collections lifted"];
+const LOSSES: &[&str] = &["conflicts of elements"];
+const SHARES: &[&str] = &["shares dropped by their writer", "shares swept"];
+
 /// Checks that the generated histories exercise each kind of event, as the other tests would otherwise prove
 /// nothing.
-#[test]
-fn histories_are_eventful() {
-    const PUTS: &[&str] =
-        &["concurrent puts replaced", "elements with concurrent puts", "elements put and counted"];
-    const TYPES: &[&str] = &["types changed", "conflicts between types"];
-    const ENDS: &[&str] = &["elements purged"];
-    const LIFTED: &[&str] = &["ends of emptied collections lifted"];
-    const LOSSES: &[&str] = &["conflicts of elements"];
-    const SHARES: &[&str] = &["shares dropped by their writer", "shares swept"];
+fn assert_eventful(kinds: &'static [Kind], more: &[&[&str]]) {
     let always = [
         "stray deltas",
         "joined deltas",
@@ -288,30 +288,50 @@ fn histories_are_eventful() {
         "expiries that outlived their epoch",
         "values replaced by contributions",
     ];
-    let expected: [(&'static [Kind], &[&[&str]]); 6] = [
-        (&[Kind::String], &[LIFTED]),
-        (&[Kind::Values], &[PUTS, LIFTED]),
-        (&[Kind::Set], &[PUTS]),
-        (&[Kind::SortedSet], &[PUTS, LOSSES, SHARES]),
-        (&[Kind::Map], &[PUTS, ENDS, LOSSES, SHARES]),
-        (ALL, &[ENDS, LOSSES, TYPES]),
-    ];
-    for (kinds, more) in expected {
-        let mut runner = TestRunner::deterministic();
-        let mut happened = Happened::new();
-        let rare = |happened: &Happened| {
-            let expected = always.iter().chain(more.iter().copied().flatten());
-            // Histories of counters alone need not produce the delta events.
-            let mut expected = expected.filter(|what| kinds != [Kind::String] || !what.ends_with("deltas"));
-            expected.find(|what| happened.get(*what).copied().unwrap_or_default() < 5).copied()
-        };
-        let mut histories = 0..2048;
-        while rare(&happened).is_some() && histories.next().is_some() {
-            let (replicas, steps) = steps(kinds).new_tree(&mut runner).unwrap().current();
-            for (what, times) in World::run(replicas, &steps).happened {
-                *happened.entry(what).or_default() += times;
-            }
+    let mut runner = TestRunner::deterministic();
+    let mut happened = Happened::new();
+    let rare = |happened: &Happened| {
+        let expected = always.iter().chain(more.iter().copied().flatten());
+        // Histories of counters alone need not produce the delta events.
+        let mut expected = expected.filter(|what| kinds != [Kind::String] || !what.ends_with("deltas"));
+        expected.find(|what| happened.get(*what).copied().unwrap_or_default() < 5).copied()
+    };
+    let mut histories = 0..2048;
+    while rare(&happened).is_some() && histories.next().is_some() {
+        let (replicas, steps) = steps(kinds).new_tree(&mut runner).unwrap().current();
+        for (what, times) in World::run(replicas, &steps).happened {
+            *happened.entry(what).or_default() += times;
         }
-        assert_eq!(rare(&happened), None, "{kinds:?}: hardly ever");
     }
+    assert_eq!(rare(&happened), None, "{kinds:?}: hardly ever");
+}
+
+#[test]
+fn histories_of_counters_are_eventful() {
+    assert_eventful(&[Kind::String], &[LIFTED]);
+}
+
+#[test]
+fn histories_of_registers_are_eventful() {
+    assert_eventful(&[Kind::Values], &[PUTS, LIFTED]);
+}
+
+#[test]
+fn histories_of_sets_are_eventful() {
+    assert_eventful(&[Kind::Set], &[PUTS]);
+}
+
+#[test]
+fn histories_of_sorted_sets_are_eventful() {
+    assert_eventful(&[Kind::SortedSet], &[PUTS, LOSSES, SHARES]);
+}
+
+#[test]
+fn histories_of_maps_are_eventful() {
+    assert_eventful(&[Kind::Map], &[PUTS, ENDS, LOSSES, SHARES]);
+}
+
+#[test]
+fn histories_of_mixed_types_are_eventful() {
+    assert_eventful(ALL, &[ENDS, LOSSES, TYPES]);
 }
