@@ -154,11 +154,36 @@ impl<'a> Header<'a> {
         self.expires_at_ms = at_ms.filter(|at_ms| *at_ms != NEVER);
     }
 
-    /// Returns whether both headers have one epoch and do not contradict each other.
+    /// Returns whether a new expiry would push a writer out of the version vector.
+    #[inline]
+    pub fn is_pruned_by_expiry(&self) -> bool {
+        self.seen.len() >= ENTRY_DOTS_LIMIT
+            && self
+                .expiry_stamp
+                .is_some_and(|replaced| self.seen.iter().all(|dot| dot.actor != replaced.actor))
+    }
+
+    /// Returns whether a [join](Self::join) would push a writer out of the version vector.
+    fn is_pruned_by(&self, other: &Header<'_>) -> bool {
+        let has_one_expiry = self.expiry_stamp == other.expiry_stamp;
+        if self.seen.len() + other.seen.len() < ENTRY_DOTS_LIMIT || has_one_expiry && self.seen == other.seen
+        {
+            return false;
+        }
+        let mut seen = self.seen.clone();
+        seen.join(&other.seen);
+        if !has_one_expiry && let Some(replaced) = self.expiry_stamp.min(other.expiry_stamp) {
+            seen.insert(replaced.dot());
+        }
+        seen.len() > ENTRY_DOTS_LIMIT
+    }
+
+    /// Returns whether both headers have one epoch, do not contradict each other, and fit into one version vector.
     pub(super) fn may_join(&self, other: &Header<'_>) -> bool {
         self.stamp == other.stamp
             && self.value == other.value
             && (self.expiry_stamp != other.expiry_stamp || self.expires_at_ms == other.expires_at_ms)
+            && !self.is_pruned_by(other)
     }
 
     /// Merges a header that this one [may join](Self::may_join), as [`Entry::merge`] does. Returns whether anything
@@ -171,7 +196,6 @@ impl<'a> Header<'a> {
                 if is_later { (&other.seen, &self.seen) } else { (&self.seen, &other.seen) };
             let mut seen = winner.clone();
             seen.join(loser);
-            seen.prune(ENTRY_DOTS_LIMIT);
             changed |= seen != self.seen;
             self.seen = seen;
         }

@@ -97,11 +97,15 @@ impl Entry {
     /// [version vector](Self::seen) shows. An actor may appear more than once.
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
         let contributed = self.contents.iter().flat_map(|contents| contents.tops());
+        self.header_dots().chain(contributed.filter(is_write))
+    }
+
+    /// Returns the [dots](Self::dots) without those of the contributions, in constant time.
+    pub fn header_dots(&self) -> impl Iterator<Item = Dot> {
         // A damaged entry can bring a dot of the marker's actor, which no receiver of this state would see.
         let marked = self.marker().map(|marker| marker.actor);
         let seen = self.seen.iter().filter(move |dot| Some(dot.actor) != marked);
-        let dots = seen.chain(contributed).chain(self.expiry_stamps().map(Stamp::dot));
-        dots.filter(|dot| dot.seq > 0 && !Stamp::is_derived_seq(dot.seq))
+        seen.chain(self.expiry_stamps().map(Stamp::dot)).filter(is_write)
     }
 
     /// Returns whether there is nothing that could expire, because all elements were removed or have expired by
@@ -125,7 +129,21 @@ impl Entry {
         let is_separate = |contents: &Contents| {
             contents.began_after(end) && self.contents().is_none_or(|ours| !ours.shares_a_dot(contents))
         };
-        first > end && other.contents().is_none_or(is_separate)
+        let has_restarted =
+            || other.stamp > self.stamp && self.has_lapsed(now_ms) && other.restarted_after(end);
+        first > end && (other.contents().is_none_or(is_separate) || has_restarted())
+    }
+
+    /// Returns whether this state has ended a life by itself, and its data and expiry were written after `end`. It
+    /// may still list removed contributions of that life, which a node with a slow clock stamped after the expiry.
+    fn restarted_after(&self, end: Stamp) -> bool {
+        self.stamp.is_derived()
+            && (self.expires_at_ms == NEVER || self.last_expiry() > end)
+            && self.contents().is_some_and(|contents| {
+                let mut shows_earlier = false;
+                contents.started_after(end, &mut |_| shows_earlier = true);
+                !shows_earlier
+            })
     }
 
     /// Keeps the expiry of a dead state from applying to later contributions. An expired state becomes a tombstone
@@ -172,4 +190,8 @@ impl Entry {
             self.contents = Some(Box::new(cleared));
         }
     }
+}
+
+fn is_write(dot: &Dot) -> bool {
+    dot.seq > 0 && !Stamp::is_derived_seq(dot.seq)
 }

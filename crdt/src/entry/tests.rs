@@ -386,6 +386,26 @@ fn value_returns_when_applied_expiry_loses() {
 }
 
 #[test]
+fn past_expiry_of_a_former_life_spares_a_key_that_has_restarted() {
+    let mut set = with_member(None, b"old", stamp(10, 1, 1));
+    assert!(set.set_expiry(Some(100), stamp(20, 1, 2)));
+    // The clock of actor 2 is behind, so its key has not expired although its stamps are past the expiry.
+    let mut slow = with_member(Some(set), b"late", stamp(110, 2, 1));
+    let mut expired = slow.clone();
+    assert!(expired.expire(120));
+    assert!(slow.set_expiry(Some(150), stamp(130, 2, 2)));
+    assert!(slow.expire(210));
+    let restarted = with_member(Some(expired), b"new", stamp(200, 1, 3));
+
+    for (held, incoming) in [(&slow, &restarted), (&restarted, &slow)] {
+        let mut entry = held.clone();
+        let _ = entry.receive(incoming, 210);
+        assert_eq!(entry.expiry().at_ms, None);
+        assert_eq!(entry.contents().map(|contents| contents.data().len()), Some(1));
+    }
+}
+
+#[test]
 fn post_expiry_epoch_lists_only_real_writers() {
     let mut entry = Entry::value(Bytes::from_static(b"v"), Some(10), stamp(1, 1, 1), None);
     assert!(entry.expire(10));

@@ -3,8 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use rumour_crdt::{ActorId, Dot, Entry, Hlc, Merged, Stamp};
-use smallvec::SmallVec;
+use rumour_crdt::{ActorId, Contents, Entry, Hlc, Merged, Stamp};
 
 use super::coherence::confirmations::ANY_WRITER;
 use super::coherence::doubt::Copy;
@@ -12,7 +11,7 @@ use super::coherence::horizon::Cause;
 use super::coherence::key_filter::EvictedWrite;
 use super::coherence::pins::Pin;
 use super::layout::shard::Shard;
-use super::{SLOTS_PER_SHARD, Store, apply_flush};
+use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
 use crate::store::invalidations::Hidden;
@@ -436,20 +435,23 @@ impl Store {
                 self.notify_ended(key, tracked_keys::Cause::Expired, Some((entry, entry.newest())));
             }
             let before = self.observer.is_some().then(|| entry.clone());
-            let (mut replaced, mut is_rebased) = (SmallVec::<[Dot; 4]>::new(), false);
-            if entry.stamp() != incoming.stamp() {
-                let (low, high) = if entry.stamp() < incoming.stamp() {
-                    (&*entry, &incoming)
+            let mut replaced = ReplacedDots::new();
+            let mut is_rebased = false;
+            let kinds = entry.contents().map(Contents::kind).zip(incoming.contents().map(Contents::kind));
+            let changes_type = kinds.is_some_and(|(ours, theirs)| ours != theirs);
+            for (side, other) in [(&*entry, &incoming), (&incoming, &*entry)] {
+                let is_lower = side.stamp() < other.stamp();
+                // Listing the dots of contributions can take as long as reading the whole key.
+                if is_lower || changes_type || has_ended(side) {
+                    replaced.extend(side.dots());
                 } else {
-                    (&incoming, &*entry)
-                };
-                replaced.extend(low.dots());
-                is_rebased = low.contents().is_some_and(|contents| contents.latest() > high.stamp());
+                    replaced.extend(side.header_dots());
+                }
+                is_rebased |=
+                    is_lower && side.contents().is_some_and(|contents| contents.latest() > other.stamp());
             }
             let merged = entry.receive(&incoming, life_ms);
-            if !replaced.is_empty() {
-                self.note_replaced(key, replaced, entry);
-            }
+            self.note_replaced(key, replaced, entry);
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }

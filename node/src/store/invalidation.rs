@@ -7,7 +7,7 @@ use rumour_crdt::{Entry, Stamp, Tags};
 use super::layout::actors::Actors;
 use super::layout::record::Record;
 use super::layout::shard::Shard;
-use super::{SHARDS, SLOTS_PER_SHARD, Store};
+use super::{ReplacedDots, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;
 use crate::store::invalidations::{Hidden, Invalidations, KeyFilter, SweepWork};
@@ -63,11 +63,13 @@ impl Store {
             }
             _ => Cause::Invalidated,
         };
+        let Some(hidden) = hidden else { return false };
+        let replaced: ReplacedDots = entry.dots().collect();
         match hidden {
-            None => return false,
-            Some(Hidden::ByKey(stamp)) => entry.remove_before(stamp),
-            Some(Hidden::ByTag) => *entry = entry.invalidated(),
+            Hidden::ByKey(stamp) => entry.remove_before(stamp),
+            Hidden::ByTag => *entry = entry.invalidated(),
         }
+        self.note_replaced(key, replaced, entry);
         self.notify_ended(key, cause, before.as_ref().map(|before| (before, entry.newest())));
         if let Some(observer) = &self.observer {
             observer.invalidated(&self.node, key, held, entry);

@@ -78,7 +78,7 @@ pub(crate) use layout::record::{Held, Overwrite, Register, Rewrite, Shortcut};
 use layout::shard::{Shard, Target};
 use layout::slots::SlotMut;
 use recent_edits::RecentEdits;
-pub(crate) use removal::fence::Evictable;
+pub(crate) use removal::fence::{Evictable, ReplacedDots};
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::merged_writes::Layer;
 use removal::merged_writes::MergedWrites;

@@ -50,6 +50,7 @@ impl From<CacheError> for Failed {
             CacheError::NoQuorum { .. }
             | CacheError::NotInvalidated { .. }
             | CacheError::ClockFault { .. }
+            | CacheError::StampsAhead { .. }
             | CacheError::Closed
             | CacheError::Joining => Self::Unavailable(error.to_string()),
             _ => Self::Other(error.to_string()),

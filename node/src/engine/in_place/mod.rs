@@ -207,6 +207,9 @@ impl Engine {
             && !rules.slides
             && at_ms.is_none_or(|at_ms| at_ms > now_ms)
             && self.rewrite((key, &[]), false, now_ms, None, &mut |draft, _| {
+                if draft.header().is_pruned_by_expiry() {
+                    return false;
+                }
                 let present_ms = draft.header().expires_at_ms();
                 is_changed = draft.is_visible() && at_ms.or(present_ms).is_some() && condition(present_ms);
                 if is_changed {

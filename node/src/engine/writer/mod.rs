@@ -14,7 +14,7 @@ use crate::caching::namespace::KeyRules;
 use crate::error::CacheError;
 use crate::replica::clock::NodeClock;
 use crate::replica::outbox::Change;
-use crate::store::{Held, Store};
+use crate::store::{Held, ReplacedDots, Store};
 pub(super) use counters::{float_amount, integer_total};
 
 /// Exclusive access to a key while it is being changed. No reader sees an intermediate state, and the changes
@@ -272,7 +272,9 @@ impl<'a> Writer<'a> {
         let Some(entry) = self.state else { return false };
         let at_ms = chosen.unwrap_or_else(|| self.rules.ends_at_ms(self.now_ms, stamp));
         let contributed = entry.contents().is_some();
+        let replaced: ReplacedDots = entry.header_dots().collect();
         let changed = entry.set_expiry_by(self.rules.expiry, at_ms, stamp);
+        self.store.note_replaced(self.key, replaced, entry);
         if changed && contributed {
             self.delta.get_or_insert_with(|| Contents::delta(kind));
         } else {
@@ -370,6 +372,7 @@ impl<'a> Writer<'a> {
         let contributed =
             epoch.filter(|_| self.state.as_ref().is_some_and(|entry| entry.contents().is_some()));
         let (invalidated, mut present) = (self.store.invalidations().floor(self.key), self.state.take());
+        let replaced: ReplacedDots = present.iter().flat_map(Entry::dots).collect();
         if let Some(entry) =
             present.as_mut().filter(|entry| !entry.is_visible() && entry.stamp() < invalidated)
         {
@@ -383,6 +386,7 @@ impl<'a> Writer<'a> {
         if epoch.is_some_and(|epoch| epoch != grounded.stamp()) {
             self.delta = None;
         }
+        self.store.note_replaced(self.key, replaced, &grounded);
         if contributed != Some(grounded.stamp())
             && let Some(contents) = grounded.contents_mut()
         {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::merged_writes::MergedWrites;
 use crate::base::env::Removal;
@@ -22,6 +23,9 @@ const OTHER_KEYS: u64 = 0;
 /// By slot and key hash, the replaced writes that no longer fit into their entry's version vector and do not count as
 /// merged yet. Only the merged writes may be locked under it.
 pub(in crate::store) type PrunedDots = Mutex<BTreeMap<(usize, u64), VersionVector>>;
+
+/// The dots of an entry before a change that may prune its version vector. See [`Store::note_replaced`].
+pub(crate) type ReplacedDots = SmallVec<[Dot; 8]>;
 
 /// The dead records that were removed in this period and the one before, although their writes did not count as
 /// merged. The other owners remove theirs a moment later, and would otherwise send them back in turn. Each is the sum
@@ -110,7 +114,8 @@ impl Store {
         }
     }
 
-    /// Remembers those of a key's `replaced` writes that its new `entry` does not show.
+    /// Remembers those of a key's `replaced` writes that its new `entry` does not show. Every change that can prune
+    /// a version vector must call this, or the key's tombstone could go before those writes count as merged.
     #[inline]
     pub(crate) fn note_replaced(&self, key: &[u8], replaced: impl IntoIterator<Item = Dot>, entry: &Entry) {
         if !may_have_pruned(entry) {
@@ -118,7 +123,8 @@ impl Store {
         }
         let (slot, hash) = self.place_of(key);
         for dot in replaced {
-            if !entry.seen().covers(dot) && !self.merged.contains_all(slot, [dot]) {
+            let is_shown = entry.header_dots().any(|shown| shown.actor == dot.actor && shown.seq >= dot.seq);
+            if !is_shown && !self.merged.contains_all(slot, [dot]) {
                 let mut pruned = self.pruned.lock();
                 let hash = if pruned.len() < PRUNED_LIMIT { hash } else { OTHER_KEYS };
                 pruned.entry((slot, hash)).or_default().insert(dot);

@@ -3,6 +3,7 @@ use rumour_crdt::{ActorId, Minter, Stamp};
 
 use super::*;
 use crate::cluster::slot_set::SlotSet;
+use crate::engine::testing::engine_at;
 use crate::store::tests::{at, limited, store};
 use crate::store::{Applied, Delivery, EvictionPolicy, Layer};
 
@@ -128,6 +129,40 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
         store.review_kept(Hlc::MAX);
     }
     assert_eq!(store.collect(rule, 100, || at(500), (&|| (), &|_| false)).forced, 1);
+}
+
+#[test]
+fn writer_that_an_expiry_pushes_out_of_the_version_vector_keeps_the_tombstone() {
+    const NOW_MS: u64 = 1_000_000;
+    let stamp = |writer| Minter::new(ActorId::new(writer)).mint(writer, None);
+    let value =
+        (2..=4).fold(None, |over, writer| Some(Entry::value("v".into(), None, stamp(writer), over.as_ref())));
+    let value = value.expect("it has three writers");
+    let expiring = |writer, at_ms| {
+        let mut value = value.clone();
+        assert!(value.set_expiry(Some(at_ms), stamp(writer)));
+        value
+    };
+    for change in ["local expiry", "merged expiry", "new life"] {
+        let replica = engine_at(1, NOW_MS);
+        let store = &replica.store;
+        let merge = |entry| store.apply(b"k", entry, NOW_MS, Delivery::AsHeld, |_, _| false);
+        merge(expiring(5, if change == "new life" { 100 } else { 2 * NOW_MS }));
+        match change {
+            "local expiry" => assert_eq!(replica.engine().expire_at(b"k", Some(3 * NOW_MS)), Ok(true)),
+            "merged expiry" => drop(merge(expiring(6, 3 * NOW_MS))),
+            _ => replica.engine().add_members(b"k", 0..1),
+        }
+
+        let entry = store.with_entry(b"k", NOW_MS, Entry::clone).expect("the key exists");
+        let (slot, hash) = store.locate(b"k");
+        for writer in [1, 6, 5, 4, 3, 2] {
+            assert!(!store.has_merged(slot, hash, &entry), "{change}, without {writer}");
+            let dots = [stamp(writer).dot()].into_iter().collect();
+            store.merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+        }
+        assert!(store.has_merged(slot, hash, &entry), "{change}");
+    }
 }
 
 #[test]
