@@ -298,7 +298,8 @@ fn assert_eventful(kinds: &'static [Kind], more: &[&[&str]]) {
     };
     let mut histories = 0..2048;
     while rare(&happened).is_some() && histories.next().is_some() {
-        let (replicas, steps) = steps(kinds).new_tree(&mut runner).unwrap().current();
+        let (replicas, steps) =
+            steps(kinds).new_tree(&mut runner).expect("the strategy has no filter").current();
         for (what, times) in World::run(replicas, &steps).happened {
             *happened.entry(what).or_default() += times;
         }
