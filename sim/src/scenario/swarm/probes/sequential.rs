@@ -106,6 +106,10 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
                 ("asking the owners takes one exchange", stage.trips(trips))
             }
             (true, true) if !stage.is_full() => ("an owner writes without waiting", Duration::ZERO),
+            // The node probes an idle owner and forwards the command. That owner then asks the others.
+            (true, false) if asks_owners && level == Consistency::One => {
+                ("asking the owners adds one exchange", stage.trips(trips * 3))
+            }
             // A full node may have to recall the key first.
             (true, _) => {
                 ("a write takes two exchanges", stage.trips(trips * (2 + u64::from(stage.is_full()))))
