@@ -37,7 +37,6 @@
 mod contents;
 mod counter;
 mod deferred_drop;
-mod digest;
 mod dots;
 mod entry;
 mod fields;
@@ -46,6 +45,7 @@ mod hyperloglog;
 mod ids;
 mod lattice;
 mod listed;
+mod merkle;
 mod origin;
 mod packing;
 pub mod reconcile;
@@ -58,7 +58,6 @@ mod vector;
 pub use contents::{Contents, Data, Kind, Lost};
 pub use counter::{Amount, Counter, Sum};
 pub use deferred_drop::Unfreed;
-pub use digest::{Cell, DigestKey};
 pub use dots::DotSet;
 pub use entry::{
     Body, BrokenInvariant, Conflict, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry, ExpiryPolicy,
@@ -75,6 +74,7 @@ pub use hlc::{Clock, FutureTime, Hlc};
 pub use hyperloglog::{InvalidHyperLogLog, Registers};
 pub use ids::{ActorId, Dot};
 pub use lattice::Lattice;
+pub use merkle::{Cell, DigestKey};
 pub use origin::Origin;
 pub use sequence::{Element, ElementRange};
 pub use stamp::{Minter, Stamp};

@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 
 use super::message::{Detail, Reply, Request, Wanted};
-use super::parts::{Parts, choose, locate, part, surplus};
 use super::sample::Sample;
-use super::scan::Scan;
 use super::sketch::{Peeling, SUMS_PER_KEY, Sketch, Sum, shared_sums};
 use super::{Malformed, Position, Replica};
-use crate::digest::mix;
+use crate::merkle::{Parts, Scan, choose, locate, mix, part, surplus};
 
 /// Number of slot groups that the first request compares.
 const GROUPS: usize = 16;

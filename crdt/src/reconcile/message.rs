@@ -7,9 +7,9 @@ use unsigned_varint::{decode, encode};
 
 use super::Malformed;
 use super::bits::{BitReader, BitWriter};
-use super::parts::Digests;
 use super::sample::Sample;
 use super::sketch::{SHARES, Sum};
+use crate::merkle::Digests;
 
 /// Maximum number of shared sums in one sketch: 6 MiB, enough for about 180,000 differences.
 pub(super) const SUMS_LIMIT: usize = 1 << 18;

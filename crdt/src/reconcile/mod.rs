@@ -76,10 +76,8 @@
 mod bits;
 mod initiator;
 mod message;
-mod parts;
 mod responder;
 mod sample;
-mod scan;
 mod sketch;
 
 use serde::{Deserialize, Serialize};

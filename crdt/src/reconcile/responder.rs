@@ -3,11 +3,10 @@
 use std::mem;
 
 use super::message::{Detail, Reply, Request, Wanted};
-use super::parts::{Parts, locate, surplus};
 use super::sample::Sample;
-use super::scan::Scan;
 use super::sketch::{SUMS_PER_SURPLUS, Sketch, shared_sums};
 use super::{Malformed, Replica};
+use crate::merkle::{Parts, Scan, locate, surplus};
 
 /// Answers one request of an [`Initiator`](super::Initiator).
 ///

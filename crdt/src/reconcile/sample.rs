@@ -1,9 +1,7 @@
 //! Estimates the number of differing keys when there are more than a few.
 
 use super::Position;
-use super::parts::part;
-use super::scan::{Scan, Summary};
-use crate::digest::mix;
+use crate::merkle::{Scan, Summary, mix, part};
 
 /// Maximum number of slots sampled.
 const SLOTS: usize = 256;

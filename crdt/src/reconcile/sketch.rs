@@ -3,8 +3,7 @@
 use std::ops::SubAssign;
 
 use super::Position;
-use super::scan::{Located, Scan, Summary};
-use crate::digest::mix;
+use crate::merkle::{Located, Scan, Summary, mix};
 
 /// Number of shared sums that each key is added to.
 pub(super) const SHARES: usize = 3;

@@ -7,28 +7,28 @@ use super::{Position, Replica};
 const KEYS_PER_STEP: usize = 8_000;
 
 /// Slots in ascending order, each with the index of its part.
-pub(super) type Located = Vec<(u16, usize)>;
+pub(crate) type Located = Vec<(u16, usize)>;
 
 /// A summary that is built by adding keys one at a time.
-pub(super) trait Summary {
+pub(crate) trait Summary {
     fn add(&mut self, part: usize, at: Position, version: u64);
 }
 
 /// A scan in progress that builds a summary of all keys in some slots.
-pub(super) struct Scan<S> {
-    pub(super) slots: Located,
-    pub(super) summary: S,
+pub(crate) struct Scan<S> {
+    pub(crate) slots: Located,
+    pub(crate) summary: S,
     next: usize,
 }
 
 impl<S: Summary> Scan<S> {
     /// Starts a scan. `summary` must be empty.
-    pub(super) fn new(slots: Located, summary: S) -> Self {
+    pub(crate) fn new(slots: Located, summary: S) -> Self {
         Self { slots, summary, next: 0 }
     }
 
     /// Scans the next slots. Returns whether the scan is complete.
-    pub(super) fn step(&mut self, replica: &impl Replica) -> bool {
+    pub(crate) fn step(&mut self, replica: &impl Replica) -> bool {
         let mut keys = 0;
         while keys < KEYS_PER_STEP {
             let Some((slot, part)) = self.slots.get(self.next).copied() else { return true };

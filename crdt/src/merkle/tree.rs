@@ -7,7 +7,7 @@ use super::scan::Located;
 use crate::Cell;
 
 /// A snapshot of the summed cells of each part.
-pub(super) struct Parts {
+pub(crate) struct Parts {
     sums: Vec<Cell>,
     whole: Cell,
     salt: u64,
@@ -15,63 +15,63 @@ pub(super) struct Parts {
 
 /// The lowest `bits` bits of each part's fingerprint.
 #[derive(Debug, PartialEq)]
-pub(super) struct Digests {
-    pub(super) bits: u32,
-    pub(super) all: Vec<u64>,
+pub(crate) struct Digests {
+    pub(crate) bits: u32,
+    pub(crate) all: Vec<u64>,
 }
 
 /// Returns the range of part `index` when a list of length `len` is split into `count` parts.
-pub(super) fn part(len: usize, count: usize, index: usize) -> Range<usize> {
+pub(crate) fn part(len: usize, count: usize, index: usize) -> Range<usize> {
     index * len / count..(index + 1) * len / count
 }
 
 /// Returns the slots of the chosen parts, each with its part's index among the chosen parts.
-pub(super) fn locate(slots: &[u16], count: usize, is_chosen: impl Fn(usize) -> bool) -> Located {
+pub(crate) fn locate(slots: &[u16], count: usize, is_chosen: impl Fn(usize) -> bool) -> Located {
     let chosen = (0..count).filter(|index| is_chosen(*index));
     let slots_of = |(new, old)| slots[part(slots.len(), count, old)].iter().map(move |slot| (*slot, new));
     chosen.enumerate().flat_map(slots_of).collect()
 }
 
 /// Returns the slots of the chosen parts.
-pub(super) fn choose(slots: &[u16], count: usize, is_chosen: impl Fn(usize) -> bool) -> Vec<u16> {
+pub(crate) fn choose(slots: &[u16], count: usize, is_chosen: impl Fn(usize) -> bool) -> Vec<u16> {
     locate(slots, count, is_chosen).into_iter().map(|(slot, _)| slot).collect()
 }
 
 impl Parts {
     /// Reads the current cells of `slots` and sums them into `count` parts.
-    pub(super) fn of(replica: &impl Replica, slots: &[u16], count: usize, salt: u64) -> Self {
+    pub(crate) fn of(replica: &impl Replica, slots: &[u16], count: usize, salt: u64) -> Self {
         let cells = replica.cells(slots);
         let sum = |index| cells[part(cells.len(), count, index)].iter().sum();
         Self { sums: (0..count).map(sum).collect(), whole: cells.iter().sum(), salt }
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.sums.len()
     }
 
     /// Returns the total number of keys.
-    pub(super) fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.whole.count
     }
 
     /// Returns the fingerprint of all slots together, which shows whether anything differs.
-    pub(super) fn fingerprint(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         self.whole.fingerprint(self.salt)
     }
 
-    pub(super) fn digests(&self, bits: u32) -> Digests {
+    pub(crate) fn digests(&self, bits: u32) -> Digests {
         let mask = u64::MAX >> (u64::BITS - bits);
         Digests { bits, all: self.sums.iter().map(|part| part.fingerprint(self.salt) & mask).collect() }
     }
 
     /// Returns the indices of the parts whose digests differ from the peer's.
-    pub(super) fn differing(&self, theirs: &Digests) -> Vec<usize> {
+    pub(crate) fn differing(&self, theirs: &Digests) -> Vec<usize> {
         let mine = self.digests(theirs.bits);
         (0..self.count()).filter(|index| mine.all[*index] != theirs.all[*index]).collect()
     }
 
     /// Returns the fingerprint of the sum of all parts except `differing`.
-    pub(super) fn rest(&self, differing: &[usize]) -> u64 {
+    pub(crate) fn rest(&self, differing: &[usize]) -> u64 {
         let mut rest: Cell = self.sums.iter().sum();
         differing.iter().for_each(|index| rest -= self.sums[*index]);
         rest.fingerprint(self.salt)
@@ -80,7 +80,7 @@ impl Parts {
 
 /// Estimates how far the number of differing keys exceeds the number of differing parts, assuming that the
 /// keys are spread at random.
-pub(super) fn surplus(differing: usize, count: usize) -> f64 {
+pub(crate) fn surplus(differing: usize, count: usize) -> f64 {
     let (differing, count) = (differing as f64, count as f64);
     // If all parts differ, the estimate would be infinite, so assume that half a part is equal.
     let share = differing.min(count - 0.5) / count;
