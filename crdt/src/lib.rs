@@ -1,4 +1,4 @@
-//! The data model of rumour: clocks, stamps, registers, merge laws and slot digests.
+//! The data model of rumour: clocks, stamps, registers, merge laws and Merkle digests.
 //!
 //! This crate is pure and will stay so: it has no I/O, system clock, randomness or async code. Wall time and
 //! actor ids are passed in, so that each rule can be tested in isolation and the simulator controls all
@@ -12,7 +12,7 @@
 //! | keep a small entry in little memory | [`PackedEntry`] |
 //! | change such an entry in place, and replicate the change | [`Draft`], [`WriteRecord`] |
 //! | check whether one state has seen another | [`VersionVector`] |
-//! | summarise a replica's keys | [`Cell`], keyed with the cluster's [`DigestKey`] |
+//! | summarise a replica's keys | [`Cell`], a node of the Merkle tree, keyed with the cluster's [`DigestKey`] |
 //! | find out which keys differ between two replicas | [`reconcile`] |
 //! | look up the guarantees of merging | [`Lattice`], which documents the laws |
 //!

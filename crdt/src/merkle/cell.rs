@@ -1,7 +1,4 @@
-//! Additive digests that let two replicas find their differences cheaply.
-//!
-//! The caller decides which keys a cell covers. See [`reconcile`](crate::reconcile) for how two replicas
-//! compare their cells.
+//! The additive digest of one node of the Merkle tree, and the keyed hashes of the leaves.
 
 use std::fmt;
 use std::iter::Sum;

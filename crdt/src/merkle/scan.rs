@@ -1,4 +1,4 @@
-//! Incremental scanning of many slots.
+//! The incremental descent from slots to their keys, the leaves of the Merkle tree.
 
 use super::{Position, Replica};
 
@@ -6,12 +6,12 @@ use super::{Position, Replica};
 /// always scanned in one step, however many keys it has.
 const KEYS_PER_STEP: usize = 8_000;
 
-/// Slots in ascending order, each with the index of its part.
+/// Slots in ascending order, each with the index of its group.
 pub(crate) type Located = Vec<(u16, usize)>;
 
 /// A summary that is built by adding keys one at a time.
 pub(crate) trait Summary {
-    fn add(&mut self, part: usize, at: Position, version: u64);
+    fn add(&mut self, group: usize, at: Position, version: u64);
 }
 
 /// A scan in progress that builds a summary of all keys in some slots.
@@ -31,11 +31,11 @@ impl<S: Summary> Scan<S> {
     pub(crate) fn step(&mut self, replica: &impl Replica) -> bool {
         let mut keys = 0;
         while keys < KEYS_PER_STEP {
-            let Some((slot, part)) = self.slots.get(self.next).copied() else { return true };
+            let Some((slot, group)) = self.slots.get(self.next).copied() else { return true };
             self.next += 1;
             replica.scan(slot, |hash, version| {
                 keys += 1;
-                self.summary.add(part, Position { slot, hash }, version);
+                self.summary.add(group, Position { slot, hash }, version);
             });
         }
         false

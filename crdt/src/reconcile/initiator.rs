@@ -6,14 +6,14 @@ use super::message::{Detail, Reply, Request, Wanted};
 use super::sample::Sample;
 use super::sketch::{Peeling, SUMS_PER_KEY, Sketch, Sum, shared_sums};
 use super::{Malformed, Position, Replica};
-use crate::merkle::{Parts, Scan, choose, locate, mix, part, surplus};
+use crate::merkle::{MerkleTree, Scan, choose, group_range, locate, mix, surplus};
 
 /// Number of slot groups that the first request compares.
-const GROUPS: usize = 16;
-/// Number of parts per expected difference, chosen so that few unchanged keys are scanned.
-const PARTS_PER_DIFFERENCE: f64 = 6.0;
-/// Maximum number of slots per part, which also limits how many unchanged keys are scanned.
-const SLOTS_PER_PART: usize = 64;
+const FIRST_GROUPS: usize = 16;
+/// Number of groups per expected difference, chosen so that few unchanged keys are scanned.
+const GROUPS_PER_DIFFERENCE: f64 = 6.0;
+/// Maximum number of slots per group, which also limits how many unchanged keys are scanned.
+const SLOTS_PER_GROUP: usize = 64;
 /// Maximum number of differences per request. A sketch for this number takes 6 MB.
 const DIFFERENCES_LIMIT: f64 = 170_000.0;
 /// Maximum number of attempts to find the differences in a slot.
@@ -60,18 +60,18 @@ enum TaskGoal {
     Groups,
     /// Estimate the number of differences, after there were too many to decode.
     Amount,
-    /// Find the differing parts and their differing keys, of which about `expected` exist.
+    /// Find the differing groups and their differing keys, of which about `expected` exist.
     Keys { expected: f64 },
-    /// Find the differing keys without narrowing down the parts.
+    /// Find the differing keys without narrowing down the groups.
     AllKeys { expected: f64 },
 }
 
-/// The request in flight, and the local cells at the time it was made.
+/// The request in flight, and the local tree at the time it was made.
 struct Asked {
     task: Task,
     wanted: Wanted,
     salt: u64,
-    parts: Parts,
+    tree: MerkleTree,
 }
 
 /// The processing of a response that is in progress.
@@ -128,27 +128,27 @@ impl Initiator {
     /// Handles the response to the last request. After a malformed response the request is repeated.
     pub fn answer(&mut self, answer: &[u8]) -> Result<(), Malformed> {
         let Some(asked) = self.asked.take() else { return Err(Malformed("is a response without a request")) };
-        let reply = match Reply::decode(answer, asked.parts.count(), asked.wanted) {
+        let reply = match Reply::decode(answer, asked.tree.group_count(), asked.wanted) {
             Ok(reply) => reply,
             Err(error) => {
                 self.asked = Some(asked);
                 return Err(error);
             }
         };
-        if let Reply::Differing { parts, rest, detail } = reply {
-            // A digest collision may hide a differing part.
-            let is_hidden = asked.parts.rest(&parts) != rest;
+        if let Reply::Differing { groups, rest, detail } = reply {
+            // A digest collision may hide a differing group.
+            let is_hidden = asked.tree.rest(&groups) != rest;
             match detail {
                 Detail::None => {
-                    let narrowed = asked.narrowed(&parts, is_hidden);
+                    let narrowed = asked.narrowed(&groups, is_hidden);
                     self.push(narrowed);
                 }
                 Detail::Sample { keys, bytes: theirs } => {
-                    let narrowed = asked.narrowed(&parts, is_hidden);
+                    let narrowed = asked.narrowed(&groups, is_hidden);
                     let scan = Sample::scan(&asked.task.slots, asked.salt);
                     self.work = Some(Work::Sample { task: asked.task, narrowed, scan, theirs, keys });
                 }
-                Detail::Sketch(theirs) => self.begin_sketch(asked, &parts, is_hidden, theirs),
+                Detail::Sketch(theirs) => self.begin_sketch(asked, &groups, is_hidden, theirs),
             }
         }
         Ok(())
@@ -171,43 +171,46 @@ impl Initiator {
         // The salt is sent with every request, and 32 random bits are enough.
         let salt = self.salt as u32;
         let (count, wanted) = match task.aim {
-            TaskGoal::Groups => (GROUPS.min(task.slots.len()), Wanted::Parts),
+            TaskGoal::Groups => (FIRST_GROUPS.min(task.slots.len()), Wanted::Groups),
             TaskGoal::Amount => (1, Wanted::Sample),
             TaskGoal::Keys { expected } => {
-                let parts = (expected * PARTS_PER_DIFFERENCE) as usize;
-                let parts = parts.max(task.slots.len() / SLOTS_PER_PART).clamp(1, task.slots.len());
-                (parts, Wanted::Keys)
+                let groups = (expected * GROUPS_PER_DIFFERENCE) as usize;
+                let groups = groups.max(task.slots.len() / SLOTS_PER_GROUP).clamp(1, task.slots.len());
+                (groups, Wanted::Keys)
             }
             TaskGoal::AllKeys { expected } => {
                 (0, Wanted::AllKeys { sums: shared_sums(expected, SUMS_PER_KEY) })
             }
         };
-        let parts = Parts::of(replica, &task.slots, count, salt.into());
-        // A digest collision costs two round trips. It gets likelier as more parts differ, so the digests get
-        // longer.
+        let tree = MerkleTree::of(replica, &task.slots, count, salt.into());
+        // A digest collision costs two round trips. It gets likelier as more groups differ, so the digests
+        // get longer.
         let differing = if let TaskGoal::Keys { expected } = task.aim { expected } else { 1.0 };
-        let digests = parts.digests(9 + (differing.max(1.0) as u64).ilog2() + 4 * task.tries);
-        let (slots, whole) = (task.slots.clone(), parts.fingerprint());
-        self.asked = Some(Asked { task, wanted, salt: salt.into(), parts });
-        Some(Request { salt, slots, whole, digests, wanted }.encode(&self.slots))
+        let digests = tree.digests(9 + (differing.max(1.0) as u64).ilog2() + 4 * task.tries);
+        let slots = task.slots.clone();
+        let root = tree.root_fingerprint();
+        self.asked = Some(Asked { task, wanted, salt: salt.into(), tree });
+        Some(Request { salt, slots, root, digests, wanted }.encode(&self.slots))
     }
 
     /// Starts the local sketch of the same keys. If a digest collision hid a difference, also queues the
-    /// seemingly equal parts for another comparison.
+    /// seemingly equal groups for another comparison.
     fn begin_sketch(
         &mut self,
-        Asked { task, salt, parts, .. }: Asked,
+        Asked { task, salt, tree, .. }: Asked,
         differing: &[usize],
         is_hidden: bool,
         theirs: Vec<Sum>,
     ) {
-        let (Task { slots, tries, .. }, count, own) = (task, parts.count(), differing.len());
-        let is_differing = |part| differing.binary_search(&part).is_ok();
-        let located = locate(&slots, count.max(1), |part| count == 0 || is_differing(part));
+        let Task { slots, tries, .. } = task;
+        let count = tree.group_count();
+        let own = differing.len();
+        let is_differing = |group| differing.binary_search(&group).is_ok();
+        let located = locate(&slots, count.max(1), |group| count == 0 || is_differing(group));
         let scan = Scan::new(located, Sketch::new(own, theirs.len() - own, salt));
         self.work = Some(Work::Sketch { tries, scan, theirs });
         if is_hidden {
-            let slots = choose(&slots, count, |part| !is_differing(part));
+            let slots = choose(&slots, count, |group| !is_differing(group));
             self.push(Task { slots, tries: tries + 1, aim: TaskGoal::Groups });
         }
     }
@@ -234,7 +237,7 @@ impl Initiator {
             return self.leave(slots);
         }
         for index in 0..count {
-            let slots = slots[part(slots.len(), count, index)].to_vec();
+            let slots = slots[group_range(slots.len(), count, index)].to_vec();
             self.push(Task { slots, tries, aim: TaskGoal::AllKeys { expected: expected / count as f64 } });
         }
     }
@@ -258,8 +261,8 @@ impl Asked {
     /// Returns the task that finds the differing keys in these groups, or in all groups if a collision hid a
     /// difference.
     fn narrowed(&self, differing: &[usize], is_hidden: bool) -> Task {
-        let count = self.parts.count();
-        let is_chosen = |part| is_hidden || differing.binary_search(&part).is_ok();
+        let count = self.tree.group_count();
+        let is_chosen = |group| is_hidden || differing.binary_search(&group).is_ok();
         let expected = differing.len() as f64 + surplus(differing.len(), count);
         let slots = choose(&self.task.slots, count, is_chosen);
         Task { slots, tries: self.task.tries, aim: TaskGoal::Keys { expected } }

@@ -25,22 +25,22 @@ pub(super) struct Request {
     /// The slots to compare.
     pub(super) slots: Vec<u16>,
     /// The fingerprint of the sum of those slots' cells.
-    pub(super) whole: u64,
-    /// The digests of the parts that the slots are split into.
+    pub(super) root: u64,
+    /// The digests of the groups that the slots are split into.
     pub(super) digests: Digests,
     pub(super) wanted: Wanted,
 }
 
-/// The data that the response should include in addition to the differing parts.
+/// The data that the response should include in addition to the differing groups.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Wanted {
-    /// Nothing, or a sample if most parts differ.
-    Parts,
+    /// Nothing, or a sample if most groups differ.
+    Groups,
     /// A sample.
     Sample,
-    /// A sketch of the keys in the differing parts.
+    /// A sketch of the keys in the differing groups.
     Keys,
-    /// A sketch of all keys with `sums` shared sums. The slots are not split into parts.
+    /// A sketch of all keys with `sums` shared sums. The slots are not split into groups.
     AllKeys { sums: usize },
 }
 
@@ -48,20 +48,20 @@ pub(super) enum Wanted {
 pub(super) enum Reply {
     /// Nothing differs.
     Equal,
-    /// The listed parts differ. `rest` is the fingerprint of the sum of all other parts.
-    Differing { parts: Vec<usize>, rest: u64, detail: Detail },
+    /// The listed groups differ. `rest` is the fingerprint of the sum of all other groups.
+    Differing { groups: Vec<usize>, rest: u64, detail: Detail },
 }
 
 /// The information about keys in a response.
 #[derive(Debug, PartialEq)]
 pub(super) enum Detail {
     None,
-    /// The number of keys and the bytes of a [`Sample`], both covering all parts.
+    /// The number of keys and the bytes of a [`Sample`], both covering all groups.
     Sample {
         keys: u64,
         bytes: Vec<u8>,
     },
-    /// A sketch of the keys in the differing parts.
+    /// A sketch of the keys in the differing groups.
     Sketch(Vec<Sum>),
 }
 
@@ -70,14 +70,14 @@ impl Request {
     pub(super) fn encode(&self, domain: &[u16]) -> Vec<u8> {
         let Digests { bits: digest_bits, all: digests } = &self.digests;
         let (kind, number) = match self.wanted {
-            Wanted::Parts => (0, digests.len()),
+            Wanted::Groups => (0, digests.len()),
             Wanted::Sample => (1, digests.len()),
             Wanted::Keys => (2, digests.len()),
             Wanted::AllKeys { sums } => (3, sums),
         };
         let mut bytes = vec![kind, *digest_bits as u8];
         bytes.extend(self.salt.to_le_bytes());
-        bytes.extend(self.whole.to_le_bytes());
+        bytes.extend(self.root.to_le_bytes());
         bytes.extend(encode::usize(number, &mut encode::usize_buffer()));
         let mut bits = BitWriter::default();
         let is_all = self.slots.len() == domain.len();
@@ -96,7 +96,7 @@ impl Request {
         let ([kind, digest_bits], bytes) = bytes.split_first_chunk().ok_or(SHORT)?;
         let (salt, bytes) = bytes.split_first_chunk().ok_or(SHORT)?;
         let salt = u32::from_le_bytes(*salt);
-        let (whole, bytes) = word(bytes)?;
+        let (root, bytes) = word(bytes)?;
         let (number, bytes) = decode::usize(bytes).map_err(|_| Malformed("has an invalid number"))?;
         let mut bits = BitReader::new(bytes);
         let slots: Vec<u16> = match bits.number(1)? {
@@ -104,7 +104,7 @@ impl Request {
             _ => domain.to_vec(),
         };
         let (wanted, count) = match kind {
-            0 => (Wanted::Parts, number),
+            0 => (Wanted::Groups, number),
             1 => (Wanted::Sample, number),
             2 => (Wanted::Keys, number),
             3 if is_valid_sum_count(number) => (Wanted::AllKeys { sums: number }, 0),
@@ -112,22 +112,22 @@ impl Request {
             _ => return Err(Malformed("is of an unknown kind")),
         };
         let digest_bits = u32::from(*digest_bits);
-        let has_parts = matches!(wanted, Wanted::AllKeys { .. }) || count > 0;
-        if slots.is_empty() || !has_parts || count > slots.len() || !(1..=u64::BITS).contains(&digest_bits) {
+        let has_groups = matches!(wanted, Wanted::AllKeys { .. }) || count > 0;
+        if slots.is_empty() || !has_groups || count > slots.len() || !(1..=u64::BITS).contains(&digest_bits) {
             return Err(Malformed("has invalid parts"));
         }
         let all = (0..count).map(|_| bits.number(digest_bits)).collect::<Result<_, _>>()?;
         if !bits.rest().is_empty() {
             return Err(LONG);
         }
-        Ok(Self { salt, slots, whole, digests: Digests { bits: digest_bits, all }, wanted })
+        Ok(Self { salt, slots, root, digests: Digests { bits: digest_bits, all }, wanted })
     }
 }
 
 impl Reply {
-    /// Encodes the response. `count` is the total number of parts.
+    /// Encodes the response. `count` is the total number of groups.
     pub(super) fn encode(&self, count: usize) -> Vec<u8> {
-        let Self::Differing { parts, rest, detail } = self else { return vec![0] };
+        let Self::Differing { groups, rest, detail } = self else { return vec![0] };
         let mut bytes = vec![match detail {
             Detail::None => 1,
             Detail::Sample { .. } => 2,
@@ -135,7 +135,7 @@ impl Reply {
         }];
         bytes.extend(rest.to_le_bytes());
         let mut bits = BitWriter::default();
-        bits.set(parts, count);
+        bits.set(groups, count);
         bytes.extend(bits.into_bytes());
         match detail {
             Detail::None => {}
@@ -154,7 +154,7 @@ impl Reply {
         bytes
     }
 
-    /// Decodes the response to a request that had `count` parts and asked for `wanted`.
+    /// Decodes the response to a request that had `count` groups and asked for `wanted`.
     pub(super) fn decode(bytes: &[u8], count: usize, wanted: Wanted) -> Result<Self, Malformed> {
         let (kind, bytes) = bytes.split_first().ok_or(SHORT)?;
         if *kind == 0 {
@@ -162,20 +162,20 @@ impl Reply {
         }
         let (rest, bytes) = word(bytes)?;
         let mut bits = BitReader::new(bytes);
-        let parts = bits.set(count)?;
+        let groups = bits.set(count)?;
         let bytes = bits.rest();
         let detail = match (kind, wanted) {
-            (1, Wanted::Parts) if bytes.is_empty() => Detail::None,
-            (2, Wanted::Parts | Wanted::Sample) => match word(bytes)? {
+            (1, Wanted::Groups) if bytes.is_empty() => Detail::None,
+            (2, Wanted::Groups | Wanted::Sample) => match word(bytes)? {
                 (keys, bytes) if bytes.len() == Sample::BYTES => {
                     Detail::Sample { keys, bytes: bytes.to_vec() }
                 }
                 _ => return Err(Malformed("has a sample of the wrong size")),
             },
-            (3, Wanted::Keys | Wanted::AllKeys { .. }) => Detail::Sketch(sums(bytes, parts.len())?),
+            (3, Wanted::Keys | Wanted::AllKeys { .. }) => Detail::Sketch(sums(bytes, groups.len())?),
             _ => return Err(Malformed("does not match the request")),
         };
-        Ok(Self::Differing { parts, rest, detail })
+        Ok(Self::Differing { groups, rest, detail })
     }
 }
 
@@ -189,10 +189,10 @@ fn word(bytes: &[u8]) -> Result<(u64, &[u8]), Malformed> {
     Ok((u64::from_le_bytes(*word), bytes))
 }
 
-/// Decodes the sums of a sketch, of which the first `parts` belong to one part each.
-fn sums(bytes: &[u8], parts: usize) -> Result<Vec<Sum>, Malformed> {
+/// Decodes the sums of a sketch, of which the first `groups` belong to one group each.
+fn sums(bytes: &[u8], groups: usize) -> Result<Vec<Sum>, Malformed> {
     let (sums, rest) = bytes.as_chunks::<SUM_BYTES>();
-    if !rest.is_empty() || !sums.len().checked_sub(parts).is_some_and(is_valid_sum_count) {
+    if !rest.is_empty() || !sums.len().checked_sub(groups).is_some_and(is_valid_sum_count) {
         return Err(Malformed("has a sketch of the wrong size"));
     }
     let sum = |bytes: &[u8; SUM_BYTES]| {
@@ -212,7 +212,7 @@ mod tests {
     fn invalid_sketch_sizes_are_rejected() {
         let request = |sums| {
             let (digests, wanted) = (Digests { bits: 1, all: Vec::new() }, Wanted::AllKeys { sums });
-            Request { salt: 1, slots: vec![5], whole: 2, digests, wanted }.encode(&[4, 5, 6])
+            Request { salt: 1, slots: vec![5], root: 2, digests, wanted }.encode(&[4, 5, 6])
         };
         assert!(Request::decode(&request(SHARES), &[4, 5, 6]).is_ok());
         for sums in [0, SHARES + 1, SUMS_LIMIT * SHARES] {
@@ -220,7 +220,7 @@ mod tests {
         }
         let reply = |sums| {
             let sums = vec![Sum { mass: u64::MAX, moment: i128::MIN }; sums];
-            Reply::Differing { parts: vec![1, 2], rest: 3, detail: Detail::Sketch(sums) }
+            Reply::Differing { groups: vec![1, 2], rest: 3, detail: Detail::Sketch(sums) }
         };
         assert_eq!(Reply::decode(&reply(2 + SHARES).encode(3), 3, Wanted::Keys), Ok(reply(2 + SHARES)));
         for sums in [1, 2, 3] {
@@ -229,14 +229,14 @@ mod tests {
     }
 
     #[test]
-    fn request_needs_between_one_part_and_one_for_each_slot() {
+    fn request_needs_between_one_group_and_one_for_each_slot() {
         let domain = [4, 5, 6];
-        for wanted in [Wanted::Parts, Wanted::Sample, Wanted::Keys] {
-            for (slots, parts, is_valid) in
+        for wanted in [Wanted::Groups, Wanted::Sample, Wanted::Keys] {
+            for (slots, groups, is_valid) in
                 [(2, 2, true), (3, 1, true), (2, 3, false), (2, 0, false), (0, 1, false)]
             {
-                let digests = Digests { bits: 8, all: vec![7; parts] };
-                let request = Request { salt: 1, slots: domain[..slots].to_vec(), whole: 2, digests, wanted };
+                let digests = Digests { bits: 8, all: vec![7; groups] };
+                let request = Request { salt: 1, slots: domain[..slots].to_vec(), root: 2, digests, wanted };
                 let mut bytes = request.encode(&domain);
                 assert_eq!(Request::decode(&bytes, &domain).ok(), is_valid.then_some(request));
                 bytes.push(0);
@@ -247,14 +247,14 @@ mod tests {
 
     #[test]
     fn reply_must_have_the_wanted_detail_and_no_further_bytes() {
-        let differing = |detail| Reply::Differing { parts: vec![1], rest: 3, detail };
+        let differing = |detail| Reply::Differing { groups: vec![1], rest: 3, detail };
         for (reply, expected) in [
             (Reply::Equal, [true; 3]),
             (differing(Detail::None), [true, false, false]),
             (differing(Detail::Sample { keys: 9, bytes: vec![5; Sample::BYTES] }), [true, true, false]),
             (differing(Detail::Sketch(vec![Sum::default(); 1 + SHARES])), [false, false, true]),
         ] {
-            let (mut bytes, kinds) = (reply.encode(3), [Wanted::Parts, Wanted::Sample, Wanted::Keys]);
+            let (mut bytes, kinds) = (reply.encode(3), [Wanted::Groups, Wanted::Sample, Wanted::Keys]);
             let is_decoded = |wanted| Reply::decode(&bytes, 3, wanted).is_ok_and(|decoded| decoded == reply);
             assert_eq!(kinds.map(is_decoded), expected);
             bytes.push(0);

@@ -1,16 +1,16 @@
 //! Set reconciliation: finds the keys that differ between two replicas with few bytes and round trips.
 //!
-//! Replicas store keys in slots and maintain a [`Cell`] for each slot. An [`Initiator`] sends requests and a
-//! [`Responder`] answers them, keeping no state between requests. Neither does I/O: they consume and produce
-//! messages, and read their local keys through [`Replica`]. Both sides must already agree on which slots to
-//! compare.
+//! The replicas descend a Merkle tree of [`Cell`](crate::Cell)s, from the root through groups of slots to
+//! keys. An [`Initiator`] sends requests and a [`Responder`] answers them, keeping no state between requests.
+//! Neither does I/O: they consume and produce messages, and read their local keys through [`Replica`]. Both
+//! sides must already agree on which slots to compare.
 //!
-//! 1. *Find the parts.* The initiator splits the slots into a few parts. It sends a fingerprint of all slots
-//!    and a short digest of each part's summed cells. If nothing differs, the comparison ends. Otherwise the
-//!    response lists the parts that differ. If most parts differ, it adds a sample from which the initiator
+//! 1. *Find the groups.* The initiator splits the slots into a few groups. It sends the root's fingerprint
+//!    and a short digest of each group's summed cells. If nothing differs, the comparison ends. Otherwise the
+//!    response lists the groups that differ. If most groups differ, it adds a sample from which the initiator
 //!    estimates the number of differing keys.
-//! 2. *Find the keys.* The initiator splits the differing parts into many smaller parts and sends their
-//!    digests. The response lists the parts that differ and adds a sketch of their keys. The initiator
+//! 2. *Find the keys.* The initiator splits the differing groups into many smaller groups and sends their
+//!    digests. The response lists the groups that differ and adds a sketch of their keys. The initiator
 //!    subtracts its own sketch and decodes the remainder.
 //!
 //! The differences are thus known after two round trips, and entries can be exchanged in the third. If about
@@ -62,8 +62,8 @@
 //!
 //! # Verification
 //!
-//! A short digest may collide and hide a differing part. Each response therefore includes a 64-bit
-//! fingerprint of the sum of all parts that seem equal, which the initiator checks against the cells that it
+//! A short digest may collide and hide a differing group. Each response therefore includes a 64-bit
+//! fingerprint of the sum of all groups that seem equal, which the initiator checks against the cells that it
 //! computed the digests from. A sketch is fully decoded once all its sums, each at least 64 bits wide, are
 //! empty. Slots that fail these checks are compared again with a new salt and longer digests.
 //!
@@ -80,30 +80,9 @@ mod responder;
 mod sample;
 mod sketch;
 
-use serde::{Deserialize, Serialize};
-
-use crate::Cell;
-
+pub use crate::merkle::{Position, Replica};
 pub use initiator::{Initiator, Step};
 pub use responder::{Answer, Responder};
-
-/// Read access to one replica's current keys, which may change between any two calls.
-pub trait Replica {
-    /// Returns the cells of `slots`, in the same order.
-    fn cells(&self, slots: &[u16]) -> Vec<Cell>;
-
-    /// Calls `visit` with the key hash and version of every key in `slot`, in any order.
-    fn scan(&self, slot: u16, visit: impl FnMut(u64, u64));
-}
-
-/// The location of a key: its slot and hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Position {
-    /// The key's slot.
-    pub slot: u16,
-    /// The key's keyed hash ([`DigestKey::key_hash`](crate::DigestKey::key_hash)).
-    pub hash: u64,
-}
 
 /// The error for an invalid message from the peer. The message changed no state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@ use super::message::{Detail, Reply, Request, Wanted};
 use super::sample::Sample;
 use super::sketch::{SUMS_PER_SURPLUS, Sketch, shared_sums};
 use super::{Malformed, Replica};
-use crate::merkle::{Parts, Scan, locate, surplus};
+use crate::merkle::{MerkleTree, Scan, locate, surplus};
 
 /// Answers one request of an [`Initiator`](super::Initiator).
 ///
@@ -32,10 +32,10 @@ enum Work {
     Done,
 }
 
-/// The result of comparing `count` parts.
+/// The result of comparing `count` groups.
 struct Compared {
     count: usize,
-    parts: Vec<usize>,
+    groups: Vec<usize>,
     rest: u64,
     keys: u64,
 }
@@ -68,23 +68,24 @@ impl Responder {
         None
     }
 
-    /// Compares the parts, and starts scanning the keys if the request needs that.
+    /// Compares the groups, and starts scanning the keys if the request needs that.
     fn begin(&mut self, replica: &impl Replica, request: Request) -> Option<Answer> {
-        let Request { salt, slots, whole, digests, wanted } = request;
-        let (salt, count) = (salt.into(), digests.all.len());
-        let sums = Parts::of(replica, &slots, count, salt);
-        if sums.fingerprint() == whole {
+        let Request { salt, slots, root, digests, wanted } = request;
+        let salt = salt.into();
+        let count = digests.all.len();
+        let tree = MerkleTree::of(replica, &slots, count, salt);
+        if tree.root_fingerprint() == root {
             return Some(Answer { bytes: Reply::Equal.encode(count), equal: slots.len() == self.slots });
         }
-        let parts = sums.differing(&digests);
-        let differing = parts.len();
-        let compared = Compared { count, rest: sums.rest(&parts), keys: sums.keys(), parts };
+        let groups = tree.differing(&digests);
+        let differing = groups.len();
+        let compared = Compared { count, rest: tree.rest(&groups), keys: tree.keys(), groups };
         self.work = match wanted {
-            // The threshold allows for one more differing part that a digest collision hides.
-            Wanted::Parts if differing * 8 < count * 7 => return Some(compared.answer(Detail::None)),
-            Wanted::Parts | Wanted::Sample => Work::Sample(compared, Sample::scan(&slots, salt)),
+            // The threshold allows for one more differing group that a digest collision hides.
+            Wanted::Groups if differing * 8 < count * 7 => return Some(compared.answer(Detail::None)),
+            Wanted::Groups | Wanted::Sample => Work::Sample(compared, Sample::scan(&slots, salt)),
             Wanted::Keys => {
-                let located = locate(&slots, count, |part| compared.parts.binary_search(&part).is_ok());
+                let located = locate(&slots, count, |group| compared.groups.binary_search(&group).is_ok());
                 // The slots that this request omits were already found to be equal.
                 let surplus = surplus(differing, count * self.slots / slots.len());
                 let shared = shared_sums(surplus, SUMS_PER_SURPLUS);
@@ -100,7 +101,7 @@ impl Responder {
 
 impl Compared {
     fn answer(self, detail: Detail) -> Answer {
-        let reply = Reply::Differing { parts: self.parts, rest: self.rest, detail };
+        let reply = Reply::Differing { groups: self.groups, rest: self.rest, detail };
         Answer { bytes: reply.encode(self.count), equal: false }
     }
 }

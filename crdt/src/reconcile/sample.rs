@@ -1,7 +1,7 @@
 //! Estimates the number of differing keys when there are more than a few.
 
 use super::Position;
-use crate::merkle::{Scan, Summary, mix, part};
+use crate::merkle::{Scan, Summary, group_range, mix};
 
 /// Maximum number of slots sampled.
 const SLOTS: usize = 256;
@@ -25,8 +25,8 @@ impl Sample {
     pub(super) fn scan(slots: &[u16], salt: u64) -> Scan<Self> {
         let count = slots.len().min(SLOTS);
         let slot_of = |index| {
-            let part = part(slots.len(), count, index);
-            (slots[part.start + salt as usize % part.len()], index)
+            let group = group_range(slots.len(), count, index);
+            (slots[group.start + salt as usize % group.len()], index)
         };
         Scan::new((0..count).map(slot_of).collect(), Self { sums: vec![0; Self::BYTES], salt })
     }

@@ -25,17 +25,17 @@ pub(super) struct Sum {
     pub(super) moment: i128,
 }
 
-/// Sums over the keys of some slots: optionally one sum per part, followed by the shared sums. Each key is
-/// added to its part's sum and to three shared sums.
+/// Sums over the keys of some slots: optionally one sum per group, followed by the shared sums. Each key is
+/// added to its group's sum and to three shared sums.
 pub(super) struct Sketch {
-    parts: usize,
+    groups: usize,
     sums: Vec<Sum>,
     salt: u64,
 }
 
-/// Shared sums per differing key in excess of the number of per-part sums. Fewer than 1.56 never suffice.
+/// Shared sums per differing key in excess of the number of per-group sums. Fewer than 1.56 never suffice.
 pub(super) const SUMS_PER_SURPLUS: f64 = 1.57;
-/// Shared sums per differing key when there are no per-part sums. 1.23 would suffice if the number of
+/// Shared sums per differing key when there are no per-group sums. 1.23 would suffice if the number of
 /// differing keys were known exactly.
 pub(super) const SUMS_PER_KEY: f64 = 1.45;
 
@@ -77,8 +77,8 @@ impl SubAssign for Sum {
 
 impl Sketch {
     /// Creates an empty sketch.
-    pub(super) fn new(parts: usize, shared: usize, salt: u64) -> Self {
-        Self { parts, sums: vec![Sum::default(); parts + shared], salt }
+    pub(super) fn new(groups: usize, shared: usize, salt: u64) -> Self {
+        Self { groups, sums: vec![Sum::default(); groups + shared], salt }
     }
 
     pub(super) fn into_sums(self) -> Vec<Sum> {
@@ -86,24 +86,24 @@ impl Sketch {
     }
 
     /// Returns the indices of the sums that a key is added to, given its salted hash.
-    fn places(&self, part: usize, key: u64) -> impl Iterator<Item = usize> + Clone + use<> {
-        let (first, third) = (self.parts, (self.sums.len() - self.parts) / SHARES);
+    fn places(&self, group: usize, key: u64) -> impl Iterator<Item = usize> + Clone + use<> {
+        let (first, third) = (self.groups, (self.sums.len() - self.groups) / SHARES);
         let mut chance = key;
         let shares = (0..SHARES).map(move |share| {
             let product = u128::from(chance) * third as u128;
             chance = product as u64;
             first + share * third + (product >> 64) as usize
         });
-        (part < self.parts).then_some(part).into_iter().chain(shares)
+        (group < self.groups).then_some(group).into_iter().chain(shares)
     }
 }
 
 impl Summary for Sketch {
-    fn add(&mut self, part: usize, at: Position, version: u64) {
+    fn add(&mut self, group: usize, at: Position, version: u64) {
         let key = mix(at.hash ^ self.salt);
         let mass = mix(key ^ version);
         let moment = at.number() * i128::from(mass & ((1 << MOMENT_BITS) - 1));
-        for place in self.places(part, key) {
+        for place in self.places(group, key) {
             let sum = &mut self.sums[place];
             sum.mass = sum.mass.wrapping_add(mass);
             sum.moment = sum.moment.wrapping_add(moment);
@@ -121,7 +121,7 @@ pub(super) struct Peeling {
 }
 
 impl Peeling {
-    /// Subtracts `theirs`, which must come from a sketch with the same parts, number of sums and salt.
+    /// Subtracts `theirs`, which must come from a sketch with the same groups, number of sums and salt.
     pub(super) fn new(Scan { slots, summary: mut difference, .. }: Scan<Sketch>, theirs: &[Sum]) -> Self {
         difference.sums.iter_mut().zip(theirs).for_each(|(sum, theirs)| *sum -= *theirs);
         let to_try = (0..difference.sums.len()).collect();
@@ -154,10 +154,10 @@ impl Peeling {
         self.found.sort_unstable();
         self.found.dedup();
         let is_open: Vec<bool> = self.difference.sums.iter().map(|sum| *sum != Sum::default()).collect();
-        let (own, shared) = is_open.split_at(self.difference.parts);
-        // A falsely decoded key can empty a part's sum, so that the remainder shows only in the shared sums.
+        let (own, shared) = is_open.split_at(self.difference.groups);
+        // A falsely decoded key can empty a group's sum, so that the remainder shows only in the shared sums.
         let anywhere = shared.contains(&true) && !own.contains(&true);
-        self.slots.retain(|(_, part)| anywhere || own.get(*part) == Some(&true));
+        self.slots.retain(|(_, group)| anywhere || own.get(*group) == Some(&true));
         (self.found, self.slots.into_iter().map(|(slot, _)| slot).collect())
     }
 }
