@@ -65,6 +65,7 @@ mod groups;
 pub mod layers;
 mod node;
 mod peers;
+mod progress;
 #[cfg(feature = "redis")]
 #[doc(hidden)]
 pub mod rdb;

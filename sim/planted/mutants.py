@@ -23,18 +23,20 @@ CARGO_MUTANTS_VERSION = "27.1.0"
 # The code that is mutated. Results are comparable only while this list stays the same.
 FILES = {
     "replication": ["node/src/services/replication/**", "node/src/replica/outbox/**", "node/src/replica/acknowledgements.rs"],
-    "sync": ["node/src/services/sync/**", "node/src/runtime/sync.rs", "node/src/replica/watermarks/**", "crdt/src/reconcile/**"],
-    "quorums": ["node/src/services/reads/{quorum,respond,outcome}.rs", "node/src/engine/{blind_write,consistency_levels}.rs"],
+    "sync": ["node/src/services/sync/**", "node/src/runtime/sync.rs", "node/src/progress/watermarks/**", "crdt/src/{merkle,reconcile}/**"],
+    "quorums": ["node/src/services/reads/{quorum,respond,outcome}.rs", "node/src/engine/{write/blind,remote/consistency_levels}.rs"],
     "eviction": [
-        "node/src/{services,replica,runtime}/eviction.rs",
+        "node/src/services/{eviction,progress}/**",
+        "node/src/replica/{eviction,progress/owners}.rs",
+        "node/src/progress/{confirmations,evictions}/**",
         "node/src/services/reads/{evicted,fetch}.rs",
         "node/src/store/eviction/{mod,last_resort}.rs",
         "node/src/store/coherence/**",
     ],
     "invalidation": [
-        "node/src/{services,replica,engine,store}/invalidation.rs",
+        "node/src/{replica/invalidation,engine/invalidation/mod,store/invalidation}.rs",
         "node/src/store/invalidations/**",
-        "node/src/runtime/sweeper.rs",
+        "node/src/services/invalidation/**",
     ],
     "membership": ["node/src/cluster/{membership,configuration,agreement}/**", "node/src/runtime/{members.rs,configuration/**}"],
     "routing": ["node/src/services/routing/{primaries,receipts}/**"],

@@ -6,6 +6,8 @@ use memchr::memchr;
 
 /// The number of slots in the key space.
 pub const SLOTS: usize = 16384;
+/// Consecutive slots that share a lock in the store.
+pub(crate) const SLOTS_PER_SHARD: usize = 64;
 
 /// The CRC with lookup tables for sixteen bytes at a time.
 static CRC16: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);

@@ -4,29 +4,8 @@
 //! the other owners. Its `async` methods may wait for peers, through the services.
 
 mod admission;
-mod blind_write;
-#[cfg(feature = "redis")]
-mod clients;
-mod consistency_levels;
 mod control;
-#[cfg(feature = "redis")]
-mod copy_on_write;
-mod database_tags;
-mod dependants;
-mod editor;
-mod elements;
-#[cfg(feature = "redis")]
-mod forwarding;
-mod group_writer;
-mod hyperloglog;
-mod hyperloglog_writer;
-mod in_place;
 mod invalidation;
-mod keys;
-mod keyspace;
-mod list_pops;
-mod list_writer;
-mod load_turn;
 mod loading;
 mod locks;
 mod messaging;
@@ -34,34 +13,19 @@ mod namespaces;
 #[cfg(any(test, feature = "redis"))]
 mod offline;
 mod operator;
-mod read_through;
-mod receipts;
-mod remote_read;
-mod replicas;
-mod routed_lists;
-mod routing;
+mod read;
+mod remote;
 #[cfg(feature = "scripts")]
 mod scripts;
 mod slots;
 mod snapshots;
-#[cfg(feature = "tower")]
-mod solo_load;
-mod source_writes;
 mod spans;
-mod stream_editor;
-mod stream_writer;
-#[cfg(feature = "redis")]
-mod streams;
 #[cfg(feature = "redis")]
 mod strong;
 #[cfg(test)]
 pub(crate) mod testing;
-#[cfg(feature = "redis")]
-mod tracking;
-mod unseen;
-mod value_copy;
-mod value_types;
-mod writer;
+mod types;
+mod write;
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -84,48 +48,48 @@ pub use crate::services::reads::Access;
 pub(crate) use crate::services::reads::Intent;
 #[cfg(feature = "redis")]
 pub(crate) use crate::services::reads::{Answer, ForwardedCommands, Outcome, Query};
-pub use consistency_levels::Levels;
 pub(crate) use control::Control;
 #[cfg(feature = "redis")]
-pub(crate) use copy_on_write::Built;
-#[cfg(feature = "redis")]
-pub(crate) use database_tags::DatabaseTags;
-pub(crate) use editor::Editor;
-pub use elements::{Elements, element_bytes};
-#[cfg(feature = "redis")]
-pub(crate) use group_writer::{GROUP_ITEM_BYTES, GroupWriter};
-#[cfg(feature = "redis")]
-pub(crate) use hyperloglog::HyperLogLogError;
-pub(crate) use hyperloglog::registers_of;
-pub use hyperloglog_writer::HyperLogLogWriter;
-pub(crate) use in_place::Edit;
+pub(crate) use invalidation::database_tags::DatabaseTags;
 pub(crate) use invalidation::{beginning, matching, tagged, tags_of};
-pub use list_writer::{End, ListWriter};
-pub(crate) use load_turn::{LoadTurn, Wanted};
+#[cfg(feature = "tower")]
+pub(crate) use loading::solo::SoloLoad;
+#[cfg(feature = "redis")]
+pub(crate) use loading::source_writes::KeyChange;
+pub(crate) use loading::turn::{LoadTurn, Wanted};
 #[cfg(feature = "admin")]
 pub(crate) use operator::Place;
-pub use remote_read::PinGuard;
-pub(crate) use routed_lists::{ListChange, ListOperation};
+#[cfg(feature = "redis")]
+pub(crate) use read::tracking::ShownVersion;
+pub use remote::consistency_levels::Levels;
+pub use remote::fetch::PinGuard;
+#[cfg(feature = "redis")]
+pub(crate) use remote::unseen::Unseen;
 pub use slots::SlotRange;
-#[cfg(feature = "tower")]
-pub(crate) use solo_load::SoloLoad;
-#[cfg(feature = "redis")]
-pub(crate) use source_writes::KeyChange;
-pub use stream_writer::StreamWriter;
-#[cfg(feature = "redis")]
-pub(crate) use streams::{StreamMetadata, encode_stream_entry, stream_entry_words};
 #[cfg(feature = "redis")]
 pub(crate) use strong::{StrongError, StrongRequest};
 #[cfg(feature = "redis")]
-pub(crate) use tracking::ShownVersion;
+pub(crate) use types::group_writer::{GROUP_ITEM_BYTES, GroupWriter};
 #[cfg(feature = "redis")]
-pub(crate) use unseen::Unseen;
-pub use value_copy::ValueCopy;
+pub(crate) use types::hyperloglog::HyperLogLogError;
+pub(crate) use types::hyperloglog::registers_of;
+pub use types::hyperloglog_writer::HyperLogLogWriter;
+pub use types::list_writer::{End, ListWriter};
 #[cfg(feature = "redis")]
-pub(crate) use value_types::positioned_bytes;
-pub use writer::Writer;
+pub(crate) use types::positioned_bytes;
+pub(crate) use types::routed_lists::{ListChange, ListOperation};
+pub use types::stream_writer::StreamWriter;
 #[cfg(feature = "redis")]
-pub(crate) use writer::check_payload;
+pub(crate) use types::streams::{StreamMetadata, encode_stream_entry, stream_entry_words};
+pub use types::value_copy::ValueCopy;
+#[cfg(feature = "redis")]
+pub(crate) use write::copy_on_write::Built;
+pub(crate) use write::editor::Editor;
+pub use write::elements::{Elements, element_bytes};
+pub(crate) use write::in_place::Edit;
+pub use write::writer::Writer;
+#[cfg(feature = "redis")]
+pub(crate) use write::writer::check_payload;
 
 /// What an engine calls besides its replica. One allocation keeps clones of the engine cheap.
 struct Links {

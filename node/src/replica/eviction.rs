@@ -11,8 +11,9 @@ use tokio::time::timeout;
 use super::{ChangeCause, Replica};
 use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::watermarks::later;
-use crate::store::{Capacity, Confirmed, Hooks, OwnerSlots, OwnerView};
+use crate::progress::confirmations::Confirmed;
+use crate::progress::watermarks::later;
+use crate::store::{Capacity, Hooks, OwnerSlots, OwnerView};
 
 /// A stamp may be a moment older than the clock when its write begins, so confirmations stay this far behind.
 const QUEUEING_MS: u64 = 20;

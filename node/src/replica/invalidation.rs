@@ -4,7 +4,7 @@ use rumour_crdt::{Entry, Stamp, Tags};
 use tokio::time::Instant;
 
 use super::Replica;
-use crate::replica::watermarks::Transfer;
+use crate::progress::watermarks::Transfer;
 use crate::store::invalidations::{Invalidation, Scope, tag_of_key};
 
 impl Replica {

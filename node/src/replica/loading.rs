@@ -10,8 +10,8 @@ use super::{ChangeCause, Replica, View};
 use crate::caching::loads::{Keep, Kept, Known, Lifetime, LoadStart, Outcome, StaleUse, Turn};
 use crate::caching::namespace::LOAD_LIMIT;
 use crate::caching::stale_values::StaleValue;
+use crate::progress::watermarks::Transfer;
 use crate::replica::outbox::{Change, Priority};
-use crate::replica::watermarks::Transfer;
 use crate::store::Held;
 use crate::store::invalidations::Basis;
 

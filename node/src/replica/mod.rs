@@ -17,14 +17,13 @@ mod options;
 pub(crate) mod outbox;
 mod phase;
 mod placement;
-pub(crate) mod removal;
+pub(crate) mod progress;
 mod snapshots;
 mod state;
 mod status;
 mod units;
 mod unstored;
 mod view;
-pub(crate) mod watermarks;
 mod write_scope;
 
 pub(crate) use eviction::{Filling, NEW_OWNER_GRACE};

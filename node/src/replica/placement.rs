@@ -246,7 +246,7 @@ impl Replica {
     /// removed its tombstone. It would also take memory from the cache for the whole outage.
     ///
     /// Unless it can be evicted, the copy stays until `enough` owners have it. Fewer than a majority can stop or crash
-    /// without a reported loss, so the owners [keep their tombstones](crate::replica::removal) for such a copy instead.
+    /// without a reported loss, so the owners [keep their tombstones](crate::replica::progress) for such a copy instead.
     fn drop_if_kept_for_absent(&self, key: &[u8], enough: Consistency) {
         let is_needed =
             |key: &[u8], level| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key, level));

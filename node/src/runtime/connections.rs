@@ -16,7 +16,7 @@ use crate::cluster::configuration::Heard;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
 use crate::peers::{Rpc, Serve, VERSION_4};
-use crate::replica::watermarks::OwnerTable;
+use crate::progress::watermarks::OwnerTable;
 use crate::services::replication;
 
 const DIAL_TICK: Duration = Duration::from_millis(250);

@@ -19,7 +19,7 @@ use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing};
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
-use crate::replica::removal::DeliveryRequest;
+use crate::replica::progress::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::ClientRequest;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest, LastConfirmation};
@@ -29,13 +29,13 @@ use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
 #[cfg(feature = "scripts")]
 use crate::services::long_scripts::Kill;
+use crate::services::progress::MergedRequest;
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
     CompareRequest, ExportRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest,
     ListRequest, PositionsRequest, Prompt, PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
 };
-use crate::services::removal::MergedRequest;
 use crate::services::routing::{
     Announcement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply,
     RoutedRequest,

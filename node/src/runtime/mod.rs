@@ -28,7 +28,6 @@ mod snapshots;
 mod spent_shares;
 mod stop;
 mod suspension;
-mod sweeper;
 mod sync;
 mod tombstones;
 mod write_behind;

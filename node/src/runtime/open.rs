@@ -15,7 +15,6 @@ use tokio::sync::{Notify, broadcast, mpsc, watch};
 
 use super::handler::Inbox;
 use super::snapshots::Snapshots;
-use super::sweeper::Sweeper;
 use super::write_behind::check_sources;
 use super::{Outcome, Runtime, Seed, certificate};
 use crate::base::counters::Counters;
@@ -34,15 +33,16 @@ use crate::config::Config;
 use crate::consensus::StrongPrefixes;
 use crate::error::NodeError;
 use crate::peers::{Jobs, Peers};
+use crate::progress::watermarks::Watermarks;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
 use crate::replica::outbox::Fanout;
-use crate::replica::removal::Removals;
-use crate::replica::watermarks::Watermarks;
+use crate::replica::progress::Removals;
 use crate::replica::{Near, Phase, Replica, StatusSource};
 use crate::report::conflicts::ConflictLog;
 use crate::report::events::{EVENTS_LIMIT, Event, EventLog};
 use crate::services::Services;
+use crate::services::invalidation::sweeper::Sweeper;
 use crate::store::Store;
 
 /// Maximum number of queued gossip messages. Further messages are dropped, as datagrams may be.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Runtime;
 use crate::base::worker;
-use crate::replica::removal::ShareSweep;
+use crate::replica::progress::ShareSweep;
 
 /// Minimum time between two sweeps.
 const PAUSE: Duration = Duration::from_secs(1);

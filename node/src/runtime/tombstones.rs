@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Job, Runtime};
 use crate::base::worker;
 use crate::peers::actor_of;
-use crate::replica::removal::{Members, Round};
+use crate::replica::progress::{Members, Round};
 use crate::report::events::Event;
 use crate::store::Pressure;
 

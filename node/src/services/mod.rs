@@ -11,10 +11,10 @@ pub(crate) mod loading;
 pub(crate) mod locks;
 #[cfg(feature = "scripts")]
 pub(crate) mod long_scripts;
+pub(crate) mod progress;
 pub(crate) mod pubsub;
 pub(crate) mod rate_limits;
 pub(crate) mod reads;
-pub(crate) mod removal;
 pub(crate) mod replication;
 pub(crate) mod routing;
 #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
@@ -43,10 +43,10 @@ use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
 #[cfg(feature = "scripts")]
 use crate::services::long_scripts::LongScriptService;
+use crate::services::progress::RemovalService;
 use crate::services::pubsub::PubSubService;
 use crate::services::rate_limits::RateLimitService;
 use crate::services::reads::ReadService;
-use crate::services::removal::RemovalService;
 use crate::services::routing::RoutingService;
 use crate::services::scripts::ScriptService;
 use crate::services::sync::SyncService;

@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rumour_crdt::{ActorId, Contents, Entry, Hlc, Merged, Stamp};
 
-use super::coherence::confirmations::ANY_WRITER;
-use super::coherence::doubt::Copy;
 use super::coherence::horizon::Cause;
-use super::coherence::key_filter::EvictedWrite;
 use super::coherence::pins::Pin;
 use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
+use crate::progress::confirmations::ANY_WRITER;
+use crate::progress::evictions::doubt::Copy;
+use crate::progress::evictions::key_filter::EvictedWrite;
 use crate::store::invalidations::Hidden;
 
 /// How an entry arrived.

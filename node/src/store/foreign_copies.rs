@@ -9,7 +9,6 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, WriteRecord};
 
 use super::coherence::horizon::Cause;
-use super::coherence::key_filter::EvictedWrite;
 use super::layout::record::{Record, Rewrite};
 use super::layout::shard::Shard;
 use super::layout::slots::Slot;
@@ -17,6 +16,7 @@ use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
 use crate::cluster::slot::{SLOTS, slot_of};
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::evictions::key_filter::EvictedWrite;
 
 /// Maximum number of records removed under one shard lock.
 const RECORDS_PER_LOCK: usize = 256;

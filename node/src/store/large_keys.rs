@@ -4,8 +4,8 @@ use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 
 use super::Store;
-use super::coherence::confirmations::ANY_WRITER;
 use super::layout::record::Record;
+use crate::progress::confirmations::ANY_WRITER;
 
 /// The memory above which a collection is large. A smaller one is cheaper to send than to wait for.
 const LARGE_BYTES: usize = 8 * 1024;

@@ -43,14 +43,18 @@ use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
 use crate::base::standstill::Standstill;
 use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
-use crate::cluster::slot::{SLOTS, slot_of};
+use crate::cluster::slot::{SLOTS, SLOTS_PER_SHARD, slot_of};
+use crate::progress::confirmations::Confirmations;
+pub(crate) use crate::progress::confirmations::{Capacity, OwnerSlots, OwnerView};
+use crate::progress::evictions::debts::Debts;
+pub(crate) use crate::progress::evictions::debts::{Debt, Handover};
+pub(crate) use crate::progress::evictions::doubt::{Copy, Doubt, Evidence, Verdict};
+use crate::progress::merged_writes::MergedWrites;
+#[cfg(feature = "redis")]
+pub(crate) use crate::progress::open_writes::LongWrite;
+pub(crate) use crate::progress::open_writes::OpenWrites;
 use crate::store::invalidations::Invalidations;
 pub(crate) use apply::{Applied, Dead, Delivery, Sender, is_written_only_by};
-use coherence::confirmations::Confirmations;
-pub(crate) use coherence::confirmations::{Capacity, Confirmed, OwnerSlots, OwnerView};
-use coherence::debts::Debts;
-pub(crate) use coherence::debts::{Debt, Handover};
-pub(crate) use coherence::doubt::{Copy, Doubt, Evidence, Verdict};
 pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
 pub(crate) use coherence::purge::{Peers, Purged, SlotContents};
@@ -80,11 +84,6 @@ use layout::slots::SlotMut;
 use recent_edits::RecentEdits;
 pub(crate) use removal::fence::{Evictable, ReplacedDots};
 use removal::fence::{PrunedDots, RemovedRecords};
-pub(crate) use removal::merged_writes::Layer;
-use removal::merged_writes::MergedWrites;
-#[cfg(feature = "redis")]
-pub(crate) use removal::open_writes::LongWrite;
-pub(crate) use removal::open_writes::{EarlierWrites, OpenWrites};
 pub(crate) use removal::tombstone_collection::{Collected, Pressure, Rule};
 pub(crate) use scan::{
     CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, cursor_at, slot_at, slots_of,
@@ -92,8 +91,6 @@ pub(crate) use scan::{
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};
 
-/// Slots that share a lock.
-const SLOTS_PER_SHARD: usize = 64;
 const SHARDS: usize = SLOTS / SLOTS_PER_SHARD;
 
 /// All entries of one node.

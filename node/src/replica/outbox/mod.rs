@@ -8,14 +8,12 @@
 mod ack_tracker;
 mod awaited;
 mod buffer;
-mod delivery;
 mod fanout;
 mod key_index;
 mod lag;
 mod log;
 #[cfg(test)]
 mod log_tests;
-mod marks;
 mod peer;
 mod record;
 mod routing;
@@ -24,6 +22,5 @@ pub(crate) use ack_tracker::{AckTracker, Replaced};
 pub(crate) use buffer::{Buffer, Change, INLINE_BYTES_LIMIT, KeyWrite, Payload};
 pub(crate) use fanout::{Fanout, PeerQueue};
 pub(crate) use log::Segment;
-pub(crate) use marks::Mark;
 pub(crate) use peer::{Answer, Behind, FrameEnd, FrameStart, HandoffStatus, Next, Priority, Taken, Window};
 pub(crate) use record::{Form, Record, Records};

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::watermarks::Transfer;
+use crate::progress::watermarks::Transfer;
 use crate::report::events::Event;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::{Reply, Step};

@@ -8,7 +8,7 @@ use rumour_crdt::{Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::replica::outbox::FrameEnd;
-use crate::replica::removal::LoggedTime;
+use crate::replica::progress::LoggedTime;
 
 /// The maximum number of gaps, and of times, that a receiver keeps apart.
 const PENDING_LIMIT: usize = 64;

@@ -12,9 +12,9 @@ use super::messages::Ack;
 use super::reassembly::Incoming;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
+use crate::progress::watermarks::CollectedKey;
 use crate::replica::Replica;
 use crate::replica::outbox::{Change, Form, Priority, Records};
-use crate::replica::watermarks::CollectedKey;
 use crate::store::{Applied, Delivery, PREFETCH_LIMIT, Sender, is_written_only_by};
 
 /// Merges the entries of a frame. Also returns the keys that the source must send whole. Returns no acknowledgement

@@ -15,8 +15,8 @@ use super::{
     Collected, OUT_OF_ORDER, Report, SETTLED_AFTER, STALE, SyncRequest, Taken, WANT_LIMIT, collect, merge,
 };
 use crate::base::fault_points::Limit;
+use crate::progress::watermarks::CollectedKey;
 use crate::replica::Replica;
-use crate::replica::watermarks::CollectedKey;
 use crate::store::{Copies, Found, Sender};
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the

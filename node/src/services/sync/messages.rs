@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::Common;
 use crate::peers::{Rpc, VERSION_4};
-use crate::replica::watermarks::{CollectedKey, OwnerTable};
-use crate::store::{Capacity, Confirmed, Debt, VersionItem};
+use crate::progress::confirmations::Confirmed;
+use crate::progress::watermarks::{CollectedKey, OwnerTable};
+use crate::store::{Capacity, Debt, VersionItem};
 
 /// One step of a sync session, sent by its initiator. The `compared` payloads are defined by
 /// [`rumour_crdt::reconcile`].

@@ -35,9 +35,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::slot_of;
+use crate::progress::watermarks::CollectedKey;
 use crate::replica::Replica;
 use crate::replica::outbox::{Change, Priority};
-use crate::replica::watermarks::CollectedKey;
 use crate::store::{Applied, Copies, Delivery, Found, PREFETCH_LIMIT, Sender};
 
 pub(crate) use messages::{Purge, Settlement, SyncRequest};

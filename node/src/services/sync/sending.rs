@@ -9,8 +9,8 @@ use tokio::time::{Instant, timeout};
 use super::SyncRequest;
 use super::messages::SyncReply;
 use crate::peers::{PeerError, Rpc};
+use crate::progress::watermarks::Transfer;
 use crate::replica::Replica;
-use crate::replica::watermarks::Transfer;
 
 /// How long one step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -24,8 +24,8 @@ use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Peers, Serve, actor_of, malformed, unavailable};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
+use crate::services::progress::MergedRequest;
 use crate::services::reads::ReadService;
-use crate::services::removal::MergedRequest;
 use crate::services::sync::{Answer, SyncSession, respond};
 
 /// Time limit for a whole session. Entries merged before the timeout are kept.

@@ -15,8 +15,8 @@ use super::side::Side;
 use super::{INVALID_COMPARISON, OUT_OF_ORDER, SyncRequest, WANT_LIMIT, digest_of};
 use crate::cluster::configuration::Common;
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::watermarks::OwnerTable;
 use crate::replica::Replica;
-use crate::replica::watermarks::OwnerTable;
 use crate::services::sync::messages::Told;
 
 /// Listing pauses while this many keys are waiting to be exchanged.

@@ -13,9 +13,9 @@ use super::messages::Stage;
 use super::{Purge, Settlement, SyncService};
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
+use crate::progress::watermarks::later;
 use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
-use crate::replica::watermarks::later;
 use crate::store::{Handover, Purged, SlotContents};
 
 /// Timeout for a settlement or a purge, which may transfer megabytes and require a pass over the peer's

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc};
 
-use super::confirmations::{Capacity, Confirmations};
-use super::debts::{Debt, Debts};
 use super::horizon::Cause;
-use super::recent_evictions::Review;
 use crate::base::database::{JOURNAL, database_of};
 use crate::base::lock_order::{Rank, Ranked, RankedGuard};
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::confirmations::{Capacity, Confirmations};
+use crate::progress::evictions::debts::{Debt, Debts};
+use crate::progress::evictions::recent::Review;
 use crate::store::layout::record::Record;
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 

@@ -23,10 +23,10 @@ use super::coherence::horizon::Cause;
 use super::disk_index::OnDisk;
 use super::layout::record::{Held, Record};
 use super::layout::shard::{Candidate, Shard};
-use super::removal::open_writes::{OpenWrite, OpenWrites};
 use super::{Actors, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot::slot_of;
+use crate::progress::open_writes::{OpenWrite, OpenWrites};
 use crate::store::disk::DiskTier;
 use last_resort::Search;
 

@@ -7,9 +7,9 @@ use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::merged_writes::MergedWrites;
 use crate::base::env::Removal;
 use crate::caching::tracked_keys::Cause;
+use crate::progress::merged_writes::MergedWrites;
 use crate::store::apply::Located;
 use crate::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 

@@ -5,7 +5,7 @@ use rumour_transport::NodeId;
 
 use super::Fanout;
 use crate::cluster::slot_runs::SlotRuns;
-use crate::replica::outbox::marks::Mark;
+use crate::progress::mark_queue::Mark;
 use crate::replica::outbox::routing::Routing;
 
 impl Fanout {

@@ -19,13 +19,13 @@ use tokio::time::Instant;
 
 use super::ack_tracker::AckTracker;
 use super::awaited::Awaited;
-use super::delivery::Delivery;
 use super::key_index::{KeyIndex, WholeKeys};
 use super::lag::Lag;
 use super::log::{Log, Pending};
-use super::marks::ConfirmedTime;
 use super::record::{Form, Record};
 use crate::config::HANDED_KEYS_LIMIT;
+use crate::progress::log::Delivery;
+use crate::progress::mark_queue::ConfirmedTime;
 pub(crate) use frames::{Answer, FrameEnd, FrameStart, Next, Taken, Window};
 use frames::{Flight, WakeOn};
 use units::Units;

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::cluster::slot::SLOTS;
-use crate::store::{Capacity, Confirmed, OwnerView};
+use crate::progress::confirmations::Confirmed;
+use crate::store::{Capacity, OwnerView};
 
 /// Returns a full node and a large node. The large node wrote all keys and knows that the full node has
 /// confirmed them.

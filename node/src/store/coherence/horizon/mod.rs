@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use rumour_crdt::{ActorId, Entry, Hlc};
 use smallvec::{SmallVec, smallvec};
 
-use super::doubt::{Copy, Doubt, Evidence, Verdict};
-use super::key_filter::EvictedWrite;
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::evictions::doubt::{Copy, Doubt, Evidence, Verdict};
+use crate::progress::evictions::key_filter::EvictedWrite;
 use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::USES;
 use crate::store::layout::record::Record;

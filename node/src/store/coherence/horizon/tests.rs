@@ -5,10 +5,9 @@ use super::*;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::confirmations::Confirmed;
 use crate::store::tests::{at, get, store_with, write};
-use crate::store::{
-    Applied, Capacity, Confirmed, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents,
-};
+use crate::store::{Applied, Capacity, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents};
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);

@@ -4,8 +4,9 @@ use rumour_crdt::{ActorId, Minter, Stamp};
 use super::*;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::testing::engine_at;
+use crate::progress::merged_writes::Layer;
 use crate::store::tests::{at, limited, store};
-use crate::store::{Applied, Delivery, EvictionPolicy, Layer};
+use crate::store::{Applied, Delivery, EvictionPolicy};
 
 fn write(store: &Store, minter: &mut Minter, key: &[u8], value: Option<&str>) {
     crate::store::tests::write(store, minter, key, value.map(str::as_bytes), 1);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
-use crate::replica::outbox::Mark;
+use crate::progress::mark_queue::Mark;
 use crate::replica::outbox::log::FULL_RECORDS;
 use crate::replica::outbox::record::DELTA;
 

@@ -1,0 +1,313 @@
+//! One caller's turn to load a key from the value's origin.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rumour_crdt::{Kind, Stamp};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::caching::loads::{Keep, Kept, Known, Lifetime, Outcome, RENEW_INTERVAL, Turn, WatchGuard};
+use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_value};
+use crate::error::CacheError;
+use crate::services::loading::{Asked, Grant, LoadingService};
+
+/// The result of a request to load a key.
+#[derive(Debug)]
+pub(crate) enum Wanted {
+    /// It is this caller's turn.
+    Loads(Box<LoadTurn>),
+    /// The value is cached, or another caller has loaded it. On [`Outcome::Lost`], try again.
+    Ended(Outcome),
+}
+
+/// A guard for a load lease that a member granted. The lease is returned if the guard is dropped before the
+/// load ends.
+struct LeaseGuard {
+    loading: Arc<LoadingService>,
+    grant: Option<Grant>,
+}
+
+impl LeaseGuard {
+    /// Reports the outcome of the load to the granting member, and waits for its reply unless it becomes suspect.
+    /// The report is delivered even if this future is dropped.
+    async fn end(mut self, outcome: Outcome, keep: Keep) -> Kept {
+        let Some(grant) = self.grant.take() else { return Kept::No };
+        let delivery = tokio::spawn(self.loading.clone().end(grant, outcome, keep));
+        tokio::select! {
+            biased;
+            // A panic in the delivery task must not propagate to the caller.
+            kept = delivery => kept.unwrap_or(Kept::No),
+            () = self.loading.granter_suspected(grant) => Kept::No,
+        }
+    }
+
+    /// Returns the lease with an outcome that is not cached, without waiting for the granting member.
+    fn release(&mut self, outcome: Outcome) {
+        if let Some(grant) = self.grant.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(self.loading.clone().end(grant, outcome, Lifetime::Not.into()));
+        }
+    }
+}
+
+impl Drop for LeaseGuard {
+    fn drop(&mut self) {
+        self.release(Outcome::Lost);
+    }
+}
+
+/// One caller's turn to load a key. If it is dropped before it has [ended](Self::end), the next caller gets
+/// the turn.
+pub(crate) struct LoadTurn {
+    engine: Engine,
+    key: Bytes,
+    began: Instant,
+    /// A stamp that is earlier than any invalidation that a member issues after the load began.
+    stamp: Stamp,
+    /// The deadline of the load.
+    until: Instant,
+    /// The number of this turn among the callers on this node.
+    number: Option<u64>,
+    /// The cluster-wide lease for the load.
+    lease: Option<LeaseGuard>,
+    /// The task that renews the turn and the lease.
+    renewal: Option<JoinHandle<()>>,
+    /// A guard that makes this node record which versions the load reads.
+    _watching: WatchGuard,
+}
+
+impl Engine {
+    /// Waits until this caller may load a key, or another caller has loaded it. A caller that waits on this
+    /// node may have to try again.
+    ///
+    /// # Errors
+    /// [`CacheError::NotLoading`], or any error of a read.
+    pub(crate) async fn turn_to_load(&self, key: &Bytes) -> Result<Wanted, CacheError> {
+        self.turn_to_replace(key, None).await
+    }
+
+    /// Like [`turn_to_load`](Self::turn_to_load), but also loads the key if its value is `outdated`.
+    pub(crate) async fn turn_to_replace(
+        &self,
+        key: &Bytes,
+        outdated: Option<&Bytes>,
+    ) -> Result<Wanted, CacheError> {
+        let within = self.load_within(key)?;
+        if key.len() > KEY_BYTES_LIMIT {
+            return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });
+        }
+        let number = match self.register_load(key) {
+            Turn::Loads(number) => Some(number),
+            Turn::Full | Turn::Later(_) => None,
+            Turn::Ended(outcome) => return Ok(Wanted::Ended(outcome)),
+            Turn::Waits(mut outcome) => {
+                let stale = self.stale(key);
+                // The caller that acts for all waiters may vanish without notice, so check again
+                // periodically.
+                let patience = stale.as_ref().map_or(RENEW_INTERVAL, |(_, patience)| *patience);
+                let ended = timeout(patience, outcome.wait_for(Option::is_some)).await;
+                let ended = ended.ok().and_then(Result::ok).and_then(|ended| ended.clone());
+                let older = || stale.map_or(Outcome::Lost, |(value, _)| Outcome::Stale(value));
+                return Ok(Wanted::Ended(self.taken(key, ended.unwrap_or_else(older))));
+            }
+        };
+        let mut turn = LoadTurn::new(self, key, within, number);
+        turn.renew();
+        // Another caller may have loaded the key between the miss and the start of this turn.
+        let kept = self.prepare([&key[..]], Access::Read, self.level(key, Access::Read)).await?;
+        kept.check(key)?;
+        // Do this before the read, so that a caller that arrives after a later change does not get the value
+        // read here.
+        let known = self.latest_known_write(key, number);
+        let asked = match self.read(key, |view| view.map(|view| (view.kind(), view.text()))) {
+            Some((Kind::String, Some(value))) if Some(&value) == outdated => {
+                match self.request_lease(key, Known { refreshes: true, ..known }).await? {
+                    // Another member is loading the key, and only an ordinary request waits for its result.
+                    Err(Outcome::Lost) => self.request_lease(key, known).await?,
+                    asked => asked,
+                }
+            }
+            Some((Kind::String, value)) => Err(Outcome::Value(value.unwrap_or_default())),
+            Some(_) => return Err(CacheError::WrongType { wanted: Kind::String }),
+            None => self.request_lease(key, known).await?,
+        };
+        match asked {
+            Err(outcome) => {
+                turn.tell(outcome.clone());
+                Ok(Wanted::Ended(self.taken(key, outcome)))
+            }
+            Ok(lease) => {
+                turn.lease = lease;
+                turn.until = Instant::now() + within;
+                turn.renew();
+                Ok(Wanted::Loads(Box::new(turn)))
+            }
+        }
+    }
+
+    /// Adapts a shared outcome to this reader. If several owners must agree, a stale value becomes
+    /// `Outcome::Lost`, so that the reader tries again.
+    fn taken(&self, key: &[u8], outcome: Outcome) -> Outcome {
+        let is_refused = matches!(outcome, Outcome::Stale(_)) && !self.accepts_stale(key);
+        if is_refused { Outcome::Lost } else { outcome }
+    }
+
+    /// Returns a turn to refresh a key, if its value is close to expiry and no other caller is refreshing it.
+    pub(crate) async fn turn_to_refresh(&self, key: &Bytes) -> Option<Box<LoadTurn>> {
+        if !self.is_due_for_refresh(key) {
+            return None;
+        }
+        let within = self.load_within(key).ok()?;
+        let Turn::Loads(number) = self.register_load(key) else { return None };
+        let mut turn = LoadTurn::new(self, key, within, Some(number));
+        let known = Known { refreshes: true, ..self.latest_known_write(&turn.key, Some(number)) };
+        turn.lease = Some(self.request_lease(&turn.key, known).await.ok()?.ok()??);
+        turn.renew();
+        Some(Box::new(turn))
+    }
+
+    /// Requests the lease to load a key, or returns the outcome of another caller's load. If this future is
+    /// dropped, the request is withdrawn and a lease that arrives late is returned.
+    async fn request_lease(
+        &self,
+        key: &Bytes,
+        known: Known,
+    ) -> Result<Result<Option<LeaseGuard>, Outcome>, CacheError> {
+        let (asker, loading, key) = (Arc::new(()), self.services().loading.clone(), key.clone());
+        let waiting = Arc::downgrade(&asker);
+        let (answer, answered) = oneshot::channel();
+        tokio::spawn(async move {
+            let asked = loading.ask_to_load(key, known, waiting).await;
+            let asked = match asked {
+                Asked::Load(grant) => Ok(grant.map(|grant| LeaseGuard { loading, grant: Some(grant) })),
+                Asked::Ended(outcome) => Err(outcome),
+            };
+            let _ = answer.send(asked);
+        });
+        let answered = answered.await.map_err(|_| CacheError::Closed);
+        drop(asker);
+        answered
+    }
+}
+
+impl LoadTurn {
+    fn new(engine: &Engine, key: &Bytes, within: Duration, number: Option<u64>) -> Self {
+        let (engine, key, began) = (engine.clone(), key.clone(), Instant::now());
+        let _watching = engine.inner.shown.watch();
+        let stamp = engine.inner.clock.mint_lower_bound();
+        Self {
+            engine,
+            key,
+            began,
+            stamp,
+            until: began + within,
+            number,
+            lease: None,
+            renewal: None,
+            _watching,
+        }
+    }
+
+    /// Returns when the load began, or a moment earlier.
+    pub(crate) fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// Returns the time until the load's deadline.
+    pub(crate) fn time_left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+
+    /// Returns the engine handle with which the key is loaded.
+    pub(crate) fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        &self.key
+    }
+
+    /// Publishes the outcome of the load. Returns the outcome for this caller, and whether it was cached. An
+    /// oversized value becomes a failure for all callers, because it could not be sent to other nodes.
+    pub(crate) async fn end(mut self, outcome: Outcome, keep: Keep) -> (Outcome, bool) {
+        let outcome = match &outcome {
+            Outcome::Value(value) => match check_value(value.len()) {
+                Ok(()) => outcome,
+                Err(error) => Outcome::Failed(error.to_string()),
+            },
+            _ => outcome,
+        };
+        self.engine.count_load(&self.key, !matches!(outcome, Outcome::Failed(_)));
+        let tags = keep.basis.tags.clone();
+        let kept = match self.lease.take() {
+            Some(lease) => lease.end(outcome.clone(), keep).await,
+            None => Kept::No,
+        };
+        let is_kept = kept == Kept::Yes;
+        // Check for invalidations here too: the load may have had no lease, or the granting member may not
+        // have received them.
+        let invalidations = self.engine.inner.store.invalidations();
+        let is_hidden =
+            !tags.is_empty() && invalidations.hides_incoming(&self.key, self.stamp, &tags).is_some();
+        let told = match kept {
+            Kept::Yes | Kept::No if is_hidden => Outcome::Lost,
+            Kept::Invalidated => Outcome::Lost,
+            Kept::Stale(value) => Outcome::Stale(value),
+            Kept::Yes | Kept::No => outcome.clone(),
+        };
+        self.tell(told.clone());
+        let stands_in = matches!(told, Outcome::Stale(_)) && self.engine.accepts_stale(&self.key);
+        (if stands_in { told } else { outcome }, is_kept)
+    }
+
+    /// Ends a load whose value cannot be stored. It does not count as a failure of the source.
+    pub(crate) fn end_unstorable(mut self, problem: &CacheError) {
+        self.engine.count_load(&self.key, true);
+        let outcome = Outcome::unstorable(problem);
+        if let Some(lease) = &mut self.lease {
+            lease.release(outcome.clone());
+        }
+        self.tell(outcome);
+    }
+
+    /// Sends the outcome to the other callers on this node.
+    fn tell(&mut self, outcome: Outcome) {
+        if let Some(number) = self.number.take() {
+            self.engine.finish_load_turn(number, outcome);
+        }
+    }
+
+    /// Starts a task that renews the turn and the lease until this turn is dropped or its deadline passes.
+    fn renew(&mut self) {
+        let grant = self.lease.as_ref().and_then(|lease| lease.grant);
+        let (engine, number, until) = (self.engine.clone(), self.number, self.until);
+        let before = self.renewal.replace(tokio::spawn(async move {
+            while Instant::now() < until {
+                sleep(RENEW_INTERVAL).await;
+                number.iter().for_each(|number| engine.renew_load_turn(*number));
+                if let Some(grant) = grant {
+                    engine.services().loading.renew(grant).await;
+                }
+            }
+        }));
+        before.iter().for_each(JoinHandle::abort);
+    }
+}
+
+impl Drop for LoadTurn {
+    fn drop(&mut self) {
+        self.renewal.iter().for_each(JoinHandle::abort);
+        self.tell(Outcome::Lost);
+    }
+}
+
+impl fmt::Debug for LoadTurn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LoadTurn").field("key", &self.key).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,122 @@
+//! Scanning, counting and flushing all keys.
+
+use bytes::Bytes;
+use rumour_crdt::Kind;
+#[cfg(feature = "redis")]
+use rumour_crdt::reconcile::Position;
+
+#[cfg(feature = "redis")]
+use crate::base::database::DATABASES;
+use crate::engine::Engine;
+use crate::error::CacheError;
+#[cfg(feature = "redis")]
+use crate::services::reads::ExportPage;
+use crate::services::reads::{Listed, ScanScope};
+use crate::store::{CURSORS_END, KeySelection};
+
+impl Engine {
+    /// Returns the next cursor and up to about `count` keys, starting at `cursor`. A scan starts and ends
+    /// with cursor zero. A key that exists during the whole scan is returned. A key is returned twice only if
+    /// it was rewritten. This covers only this node's memory, unlike [`scan_cluster`](Self::scan_cluster).
+    #[must_use]
+    pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
+        self.inner.store.scan(0, cursor, count, self.now_ms())
+    }
+
+    /// Like [`scan`](Self::scan), for the keys of one database that any connected node holds, in memory or on
+    /// disk. A node that does not answer within about two seconds is left out.
+    ///
+    /// # Errors
+    /// [`CacheError::Unanswered`] if no owner of some slot responds.
+    pub async fn scan_cluster(
+        &self,
+        database: u8,
+        cursor: u64,
+        count: usize,
+    ) -> Result<Listed<Kind>, CacheError> {
+        let selection = KeySelection { database, cursors: cursor..CURSORS_END, pattern: None, count };
+        let (next, keys) = self.list_keys(selection, ScanScope::Cluster).await?;
+        Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
+    }
+
+    /// Returns the next cursor, which is zero at the end of `selection`, and the keys before it.
+    pub(crate) async fn list_keys(
+        &self,
+        selection: KeySelection,
+        scope: ScanScope,
+    ) -> Result<Listed, CacheError> {
+        self.check_serving()?;
+        self.services().reads.list(selection, scope).await
+    }
+
+    /// Like [`list_keys`](Self::list_keys), for this node's memory.
+    #[cfg(feature = "redis")]
+    pub(crate) fn list_keys_in_memory(&self, selection: &KeySelection) -> Listed {
+        let (next, keys) = self.inner.store.list_memory(selection, self.now_ms());
+        (if next < selection.cursors.end { next } else { 0 }, keys)
+    }
+
+    /// Returns whether this node's memory holds all keys of `scope`, apart from writes in flight.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_all_in_memory(&self, scope: ScanScope) -> bool {
+        !self.has_evicted_keys() && (scope == ScanScope::Node || self.serves_all())
+    }
+
+    /// Returns the first keys of the cluster from `start` on, in all databases. They include those that only
+    /// another owner or a disk still holds.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn export_page(&self, start: Position) -> Result<ExportPage, CacheError> {
+        self.check_serving()?;
+        self.services().reads.export_page(start).await
+    }
+
+    /// Returns a key that has a value, selected by the random number `chance`, or `None` if there is no such
+    /// key.
+    #[must_use]
+    pub fn random_key(&self, chance: u64) -> Option<Bytes> {
+        self.inner.store.random_key(0, chance, self.now_ms())
+    }
+
+    /// Returns, for each database, the number of local keys with a value and how many of them have an expiry.
+    #[cfg(feature = "redis")]
+    pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
+        self.inner.store.databases()
+    }
+
+    /// Returns the number of local keys with a value. Expired values may be counted for a moment longer.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.inner.store.len()
+    }
+
+    /// Returns whether no local key has a value.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Removes every key in the cluster that was written before now, including keys that this node has never
+    /// seen.
+    ///
+    /// # Errors
+    /// See [`CacheError`]. On error, nothing is removed.
+    pub fn flush(&self) -> Result<(), CacheError> {
+        self.flush_database(0)?;
+        self.drop_databases(None);
+        Ok(())
+    }
+
+    /// Like `flush`, for one database.
+    ///
+    /// # Errors
+    /// See [`CacheError`]. On error, nothing is removed.
+    pub(crate) fn flush_database(&self, database: u8) -> Result<(), CacheError> {
+        self.check_accepts_writes()?;
+        if database != 0 {
+            self.drop_databases(Some(database));
+            return Ok(());
+        }
+        self.inner.flush(self.inner.clock.mint(Some(self.inner.store.flushed())));
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! What the Redis port needs in order to send clients to other nodes, and to reach the clients there.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_transport::NodeId;
+
+use crate::base::partition::Partition;
+use crate::cluster::membership::{Member, RedisAddr};
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::peers::{Probe, Rpc};
+use crate::services::clients::ClientService;
+
+impl Engine {
+    pub(crate) fn clients(&self) -> &Arc<ClientService> {
+        &self.services().clients
+    }
+
+    /// Advertises this node's Sentinel port to the other members, with the host of its Redis address.
+    pub(crate) fn announce_sentinel(&self, listens: SocketAddr) {
+        self.inner.status.set_sentinel_address(listens);
+    }
+
+    /// Returns the other members that have a Sentinel port which this node's clients can reach, with its address.
+    pub(crate) fn other_sentinels(&self) -> Vec<(Member, RedisAddr)> {
+        let members = self.members();
+        let Some(me) = members.iter().find(|member| member.node == *self.node()) else { return Vec::new() };
+        let view = self.services().peers.view.lock();
+        let with_addr = |member: &Member| {
+            let addr = view
+                .sentinel(&member.node)
+                .filter(|addr| !addr.is_local() || me.shares_machine_with(member))?;
+            Some((member.clone(), addr.clone()))
+        };
+        members.iter().filter_map(with_addr).collect()
+    }
+
+    /// Returns whether this node has stopped serving for good.
+    pub(crate) fn is_stopping(&self) -> bool {
+        matches!(self.check_serving(), Err(CacheError::Closed))
+    }
+
+    /// Returns whether this node stops answering routed commands while it has no majority.
+    pub(crate) fn wants_majority(&self) -> bool {
+        self.inner.partition == Partition::Majority
+    }
+
+    /// Returns whether a member answers a request within `timeout`.
+    pub(crate) async fn probe(&self, node: &NodeId, timeout: Duration) -> bool {
+        match self.services().peers.by_name(node) {
+            Some(peer) => Probe.send(&peer, timeout).await.is_ok(),
+            None => false,
+        }
+    }
+}

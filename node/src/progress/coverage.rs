@@ -1,0 +1,142 @@
+//! Decides which writes count as [merged](crate::store::MergedWrites). There are three kinds of evidence:
+//!
+//! - A writer reports that this node has acknowledged a run of its writes, to slots that this node held throughout.
+//! - A complete sync session has pulled everything from a peer, which passes on the peer's own set.
+//! - All members agree that each has everything up to some time. Only this covers writers that this node and its
+//!   peers never heard from, such as those of a snapshot.
+
+use std::collections::BTreeMap;
+
+use rumour_crdt::{ActorId, Dot, DotSet, Hlc};
+
+use crate::cluster::placement::Lineage;
+use crate::cluster::slot_runs::SlotRuns;
+use crate::cluster::slot_set::SlotSet;
+use crate::progress::merged_writes::Layer;
+
+/// Maximum number of writers whose writes wait for an agreement.
+const SIGHTED_LIMIT: usize = 4096;
+
+#[derive(Debug)]
+pub(crate) struct Coverage {
+    pub(crate) lineage: Option<Lineage>,
+    pub(crate) holds: SlotSet,
+    /// The number of changes of `holds`, and this node's clock at the latest.
+    pub(crate) changes: u64,
+    pub(crate) changed: Hlc,
+    /// The slots that this node has held since it started, before which no write was sent to it.
+    held_from_start: SlotRuns,
+    /// For each writer, the writes since which this node has held its slots.
+    held: BTreeMap<ActorId, SlotRuns>,
+    /// The writes that no agreement covers yet: for each writer, the oldest sighting and the latest.
+    sighted: BTreeMap<ActorId, [Sighting; 2]>,
+    /// An agreed time, and the local time at which this node learned of it.
+    earlier_agreement: (Hlc, Hlc),
+    /// For each peer, its merged writes at a time by its clock, until this node has pulled all that it had then.
+    offered: BTreeMap<ActorId, (Hlc, Vec<Layer>)>,
+}
+
+/// This node knew of a writer's write `seq` at the local time `at`.
+#[derive(Debug, Clone, Copy)]
+struct Sighting {
+    seq: u64,
+    at: Hlc,
+}
+
+impl Default for Coverage {
+    fn default() -> Self {
+        let (holds, mut held_from_start) = (SlotSet::all(), SlotRuns::default());
+        held_from_start.start(&holds, 0);
+        let (lineage, changes, changed, held, sighted, earlier_agreement, offered) = Default::default();
+        Self { lineage, holds, changes, changed, held_from_start, held, sighted, earlier_agreement, offered }
+    }
+}
+
+fn run(slots: SlotSet, writer: ActorId, since: u64, until: u64) -> Layer {
+    let mut dots = DotSet::default();
+    dots.insert_range(writer, since.saturating_add(1), until);
+    Layer { slots, dots }
+}
+
+impl Coverage {
+    /// Follows the configuration. Returns whether the cluster is the same as before.
+    pub(crate) fn follow(&mut self, lineage: Option<Lineage>, holds: &SlotSet, clock: Hlc) -> bool {
+        let is_same_cluster = std::mem::replace(&mut self.lineage, lineage) == lineage;
+        if !is_same_cluster || self.holds != *holds {
+            (self.holds, self.changes, self.changed) = (holds.clone(), self.changes + 1, clock);
+            self.held.values_mut().chain([&mut self.held_from_start]).for_each(|runs| _ = runs.retain(holds));
+            self.offered.clear();
+        }
+        is_same_cluster
+    }
+
+    /// Forgets the writers that are not in `owners`.
+    pub(crate) fn retain(&mut self, is_owner: impl Fn(&ActorId) -> bool) {
+        self.held.retain(|writer, _| is_owner(writer));
+        self.offered.retain(|peer, _| is_owner(peer));
+    }
+
+    /// Records that a writer had minted nothing after `minted` at some moment after the latest change of slots.
+    pub(crate) fn note_minted(&mut self, writer: ActorId, minted: u64) {
+        self.held.entry(writer).or_insert_with(|| self.held_from_start.clone()).start(&self.holds, minted);
+    }
+
+    /// Returns the writes that are merged because this node has acknowledged a writer's `sent` runs up to `until`.
+    pub(crate) fn delivered(&self, writer: ActorId, sent: &SlotRuns, until: u64) -> Vec<Layer> {
+        let shared = self.held.get(&writer).into_iter().flat_map(|held| held.shared_with(sent));
+        shared.map(|(slots, since)| run(slots, writer, since, until)).collect()
+    }
+
+    /// Returns the write after which a writer has sent all its writes to a slot while this node held it.
+    pub(crate) fn run_start(&self, writer: ActorId, sent: &SlotRuns, slot: u16) -> Option<u64> {
+        Some(self.held.get(&writer)?.start_of(slot)?.max(sent.start_of(slot)?))
+    }
+
+    /// Records the merged writes that a peer had at its time `clock`, in the slots of a session that has succeeded.
+    /// Returns those that count, now that this node has pulled all that the peer had at its time `pulled`.
+    pub(crate) fn pulled(&mut self, peer: ActorId, offer: (Hlc, Vec<Layer>), pulled: Hlc) -> Vec<Layer> {
+        // Large entries arrive after their session, so only an earlier offer may be complete.
+        let offers = self.offered.remove(&peer).into_iter().chain([offer]);
+        let (complete, open): (Vec<_>, Vec<_>) = offers.partition(|(clock, _)| *clock <= pulled);
+        self.offered.extend(open.into_iter().next().map(|offer| (peer, offer)));
+        complete.into_iter().flat_map(|(_, layers)| layers).collect()
+    }
+
+    /// Records that a write was seen at the local time `at`.
+    pub(crate) fn sight(&mut self, Dot { actor, seq }: Dot, at: Hlc) {
+        let has_room = self.sighted.len() < SIGHTED_LIMIT;
+        match self.sighted.get_mut(&actor) {
+            Some([_, latest]) if seq > latest.seq => *latest = Sighting { seq, at },
+            None if has_room => _ = self.sighted.insert(actor, [Sighting { seq, at }; 2]),
+            _ => {}
+        }
+    }
+
+    /// Returns the writes that are merged because every member has all that any member had at `agreed`. `clock` is
+    /// the local time. `has_ended` returns whether a writer had ended by then.
+    pub(crate) fn agreed(&mut self, agreed: Hlc, clock: Hlc, has_ended: impl Fn(ActorId) -> bool) -> Layer {
+        // A running writer may store an earlier write later, but before it takes part in the next agreement.
+        let (earlier, learned) = self.earlier_agreement;
+        let is_later = agreed > learned;
+        if is_later {
+            self.earlier_agreement = (agreed, clock);
+        }
+        let mut dots = DotSet::default();
+        if agreed > self.changed {
+            self.sighted.retain(|writer, [oldest, latest]| {
+                let until = match has_ended(*writer) {
+                    true => agreed,
+                    false if is_later => earlier,
+                    false => Hlc::ZERO,
+                };
+                let Some(covered) = [*latest, *oldest].into_iter().find(|one| one.at < until) else {
+                    return true;
+                };
+                dots.insert_range(*writer, 1, covered.seq);
+                *oldest = *latest;
+                covered.seq < latest.seq
+            });
+        }
+        Layer { slots: self.holds.clone(), dots }
+    }
+}

@@ -1,0 +1,96 @@
+//! Decides whether a peer's copy of a key contains every write to that key that some node has evicted.
+
+use rumour_crdt::{ActorId, Hlc};
+use serde::{Deserialize, Serialize};
+
+use super::key_filter::EvictedWrite;
+
+/// An evicted write that a copy of its key may lack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Doubt {
+    pub(crate) write: EvictedWrite,
+    /// The owners for which the write is not confirmed.
+    pub(crate) lacking: Vec<ActorId>,
+    /// The other owners had the write when their clocks passed this time.
+    pub(crate) settled: Hlc,
+    /// Whether only a delta was lost, which contains nothing older than its own write.
+    pub(crate) is_delta: bool,
+}
+
+/// An owner's copy of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Copy {
+    pub(crate) owner: ActorId,
+    /// The owner's clock before it read the copy.
+    pub(crate) read: Hlc,
+    pub(crate) version: u64,
+}
+
+/// The owners' answers about one key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Evidence {
+    pub(crate) copies: Vec<Copy>,
+    /// The doubts reported by the owners that lack the key.
+    pub(crate) doubts: Vec<Doubt>,
+    pub(crate) answered: Vec<ActorId>,
+    /// Deltas after this time are concurrent with the request, and the result need not contain them.
+    pub(crate) until: Hlc,
+}
+
+/// The conclusion drawn from the [`Evidence`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The store holds a copy that contains all evicted writes.
+    Held,
+    /// No owner that answered holds the key.
+    Absent,
+    /// No owner that answered holds the key, but a stale copy may be on an owner that did not answer, or in
+    /// flight.
+    StaleElsewhere,
+    /// All copies may be stale. Confirmations in flight can change that.
+    Stale,
+    /// Like `Stale`, but only a sync session can change that, which takes seconds and usually purges the copies.
+    Overdue,
+}
+
+impl Verdict {
+    /// Returns whether there are copies that may be stale.
+    pub(crate) fn is_stale(self) -> bool {
+        matches!(self, Self::Stale | Self::Overdue)
+    }
+}
+
+impl Doubt {
+    pub(crate) fn new(write: EvictedWrite, lacking: Vec<ActorId>, settled: Hlc) -> Self {
+        Self { write, lacking, settled, is_delta: false }
+    }
+
+    /// Whether the merge of these copies, which has this epoch, contains or replaces the write.
+    pub(crate) fn is_resolved(&self, epoch: Hlc, copies: &[Copy]) -> bool {
+        copies.iter().any(|copy| {
+            !self.write.may_be_missing_from(epoch, copy.version)
+                || !self.lacking.contains(&copy.owner) && copy.read > self.settled
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_resolves_a_doubt_by_its_epoch_its_version_or_a_confirmation() {
+        let (at, [lacking, other]) = (Hlc::from_bits, [1, 2].map(ActorId::new));
+        let doubt = Doubt::new(EvictedWrite { time: at(10), version: 7 }, vec![lacking], at(20));
+        for (epoch, owner, read, version, is_resolved) in [
+            (10, lacking, 21, 1, false),
+            (11, lacking, 0, 1, true),
+            (10, lacking, 0, 7, true),
+            (10, other, 20, 1, false),
+            (10, other, 21, 1, true),
+        ] {
+            let copy = Copy { owner, read: at(read), version };
+            assert_eq!(doubt.is_resolved(at(epoch), &[copy]), is_resolved, "{copy:?} of epoch {epoch}");
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! One round of removal: who is awaited, how far they are, and what may go.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::NodeId;
+use tokio::time::Instant;
+
+use super::State;
+use super::floor::Reached;
+use crate::base::consistency::Consistency;
+use crate::base::fault_points::Limit;
+use crate::cluster::slot_runs::SlotRuns;
+use crate::cluster::slot_set::SlotSet;
+use crate::progress::watermarks::later;
+use crate::replica::Replica;
+use crate::store::{Collected, Pressure, Rule};
+
+/// Maximum number of records examined per call, which bounds the time that other tasks are blocked to about 1.5 ms.
+const COLLECT_LIMIT: usize = 5_000;
+/// Interval at which the records that were kept for absent members are examined again.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// How long kept records may hold the store above its limit before they are removed all the same.
+const OVERFULL_LIMIT: Duration = Duration::from_secs(10);
+/// How long this node goes on repairing owners after a peer has said that it waits for them.
+const PEER_WAIT: Duration = Duration::from_secs(2);
+/// A member is named in the status if it holds the floor this far back.
+const SLOW_MS: u64 = 5_000;
+/// Under pressure, a member is repaired if it lacks another writer's writes for this long.
+const PRESSED_LAG_MS: u64 = 1_000;
+
+/// The other members at the start of a round.
+pub(crate) struct Members {
+    /// The connected members, each with the number of the last invalidation that it has acknowledged.
+    pub(crate) connected: Vec<(ActorId, u64)>,
+    /// Whether this node has seeds, and so may have a cluster that it has not reached.
+    pub(crate) has_seeds: bool,
+}
+
+/// The decisions of a round.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Round {
+    rule: Rule,
+    known_at: Hlc,
+    /// Whether this node needs the writers' reports.
+    pub(crate) is_waiting: bool,
+    /// Whether this node or a peer waits for owners that need a repair.
+    pub(crate) needs_repairs: bool,
+    pub(crate) pressure: Pressure,
+    /// The time through which the awaited members have this node's dead records.
+    pub(crate) floor: Hlc,
+}
+
+impl State {
+    /// Returns the time before which invalidations may go, if the known members have those before `until`. What a node
+    /// agreed with itself before it reached its cluster does not count, unless the invalidations need their room.
+    pub(super) fn shared_until(&self, until: Hlc, lacks_room: bool) -> Hlc {
+        if until > self.unjoined_at || lacks_room { until } else { Hlc::ZERO }
+    }
+}
+
+impl Replica {
+    /// Starts a round, and retires the invalidations that may go. The store's confirmations must be up to date.
+    pub(crate) fn begin_round(&self, members: &Members, tombstones_limit: usize, now: Instant) -> Round {
+        let (store, invalidations) = (&self.store, self.store.invalidations());
+        let state = &mut *self.removals.state.lock();
+        let (owners, accept_loss_after) = self.track_absences(state, members);
+        let (agreed, clock) = (self.cover(state, &owners, now), self.clock.send_time());
+        let (pressure, lacks_room) = (store.pressure(tombstones_limit), invalidations.is_full());
+        let has_waited = state.absences.have_lasted(accept_loss_after, clock);
+        let is_pressed = pressure >= Pressure::High;
+        state.is_pressed = is_pressed || lacks_room;
+        if state.peer_pressed.take_if(|at| now - *at >= PEER_WAIT).is_some() {
+            self.removals.is_peer_pressed.store(false, Relaxed);
+        }
+        let leaves = (has_waited || state.is_pressed) && state.absences.absent().next().is_some();
+        if leaves {
+            self.leave_behind(state, clock);
+        }
+        let awaited = Vec::from_iter(
+            owners.iter().copied().filter(|owner| !(leaves && state.absences.is_absent(*owner))),
+        );
+        let have_copies_changed = self.track_copied(state, &awaited);
+        let (floor, settled) = self.floor_of(state, &awaited, clock);
+        let latest = Reached { floor, known_at: later(clock, self.clock.max_skew()) };
+        let ripe = match owners.is_empty() {
+            true => Reached { floor, known_at: Hlc::ZERO },
+            false => state.floor.advance(latest, settled, now, self.clock.max_skew()),
+        };
+        state.complete = if leaves { agreed } else { agreed.max(ripe.floor) };
+        state.removable = if has_waited { state.complete.max(ripe.floor) } else { state.complete };
+        let removable = state.removable;
+        let until = |is_urgent| if is_urgent { removable.max(floor) } else { removable };
+        if members.has_seeds && owners.is_empty() && self.cluster.lock().configuration().is_none() {
+            state.unjoined_at = clock;
+            state.members = None;
+        } else {
+            state.members = Some(owners);
+        }
+        // An invalidation that is not acknowledged may be missing on a member, unless all have agreed.
+        let acknowledged = members.connected.iter().map(|(_, number)| *number).min().unwrap_or(u64::MAX);
+        invalidations.retire(state.shared_until(agreed, lacks_room), u64::MAX, false, clock);
+        invalidations.retire(state.shared_until(until(lacks_room), lacks_room), acknowledged, leaves, clock);
+        invalidations.forget_floors(state.removable, clock);
+        state.overfull = (pressure == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
+        let forces = state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
+        let is_review_due = state.reviewed.is_none_or(|at| now - at >= REVIEW_INTERVAL);
+        if is_review_due {
+            state.reviewed = Some(now);
+            store.review_replaced();
+        }
+        // Without room, the records that foreign copies no longer hold back cannot wait for the next review.
+        if forces || is_review_due || state.overfull.is_some_and(|since| since == now || have_copies_changed)
+        {
+            store.review_kept(Hlc::MAX);
+        } else if state.copied.is_none() {
+            store.review_kept(state.complete);
+        }
+        let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
+        let is_waiting = store.tombstones() > 0
+            || invalidations.has_any()
+            || has_returned
+            || has_waited
+            || state.is_sweeping;
+        state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
+        if let Some(since) = state.waiting_since {
+            let lag_ms = if is_pressed { PRESSED_LAG_MS } else { SLOW_MS };
+            self.repair_around_broken_links(&awaited, (since, lag_ms), clock);
+        }
+        Round {
+            rule: Rule { complete: state.complete, until: until(is_pressed), lacks_members: leaves, forces },
+            known_at: ripe.known_at,
+            is_waiting,
+            needs_repairs: is_waiting || state.peer_waited.is_some_and(|at| now - at < PEER_WAIT),
+            pressure: if lacks_room { pressure.max(Pressure::High) } else { pressure },
+            floor,
+        }
+    }
+
+    /// Updates the absent members. Returns all other members that may hold data, and how long to await absent ones.
+    fn track_absences(&self, state: &mut State, members: &Members) -> (Vec<ActorId>, Option<Duration>) {
+        let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
+        let (configured, accept_loss_after) = {
+            let cluster = self.cluster.lock();
+            (cluster.other_members(), cluster.accept_loss_after())
+        };
+        let alive =
+            configured.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
+        let (owners, absent) = {
+            let watermarks = self.watermarks.lock();
+            let owners = watermarks.owners_with(alive);
+            let absent =
+                owners.iter().filter(|owner| !is_connected(owner) || !watermarks.is_owner_reachable(**owner));
+            let absent = Vec::from_iter(absent.map(|owner| (*owner, watermarks.reported_at(*owner))));
+            (owners, absent)
+        };
+        let (me, clock, is_owner) =
+            (ActorId::new(self.incarnation), self.clock.send_time(), |actor: &ActorId| {
+                owners.contains(actor)
+            });
+        let were_left_behind = state.absences.left_behind();
+        if absent.iter().any(|(member, _)| !state.absences.is_absent(*member)) {
+            self.store.merged().begin_absence(absent.iter().map(|(member, _)| *member));
+        } else if absent.is_empty() && were_left_behind.is_empty() {
+            self.store.merged().end_absences();
+        }
+        state.absences.track(&absent, is_owner, clock);
+        state.absences.readmit(clock, |member| {
+            let confirmations = &self.store.peers().confirmations;
+            (!confirmations.needs_repair(member)).then(|| confirmations.own_until(member))
+        });
+        state.reports.retain(|writer, _| is_owner(writer));
+        state.logged.retain(|writer, _| is_owner(writer));
+        state.overflows.retain(|owner, _| is_owner(owner));
+        state.coverage.retain(|writer| *writer == me || is_owner(writer));
+        self.removals.apart.lock().retain(|node, _| *node == me || is_owner(node));
+        let ended =
+            configured.iter().map(|(member, _)| ActorId::new(*member)).filter(|member| !is_owner(member));
+        self.set_unawaited(state, ended.collect());
+        if !were_left_behind.is_empty() && state.absences.left_behind().is_empty() {
+            self.store.invalidations().take_owed();
+        }
+        (owners, accept_loss_after)
+    }
+
+    /// Makes the store keep the dead records of the slots that awaited members report as copied. Returns whether these
+    /// slots have changed.
+    fn track_copied(&self, state: &mut State, awaited: &[ActorId]) -> bool {
+        let reported = awaited.iter().filter_map(|member| state.reports.get(member)?.copied.clone());
+        let copied = reported.reduce(|all, slots| &all | &slots);
+        let has_changed = copied != state.copied;
+        if has_changed {
+            self.store.set_copied(copied.as_ref().unwrap_or(&SlotSet::none()));
+            state.copied = copied;
+        }
+        has_changed
+    }
+
+    /// Sets the members without which records are removed: these, and those that are left behind.
+    fn set_unawaited(&self, state: &mut State, mut members: Vec<ActorId>) {
+        members.extend(state.absences.left_behind());
+        members.sort_unstable();
+        members.dedup();
+        state.unawaited.clone_from(&members);
+        self.note_apart(ActorId::new(self.incarnation), members);
+    }
+
+    fn leave_behind(&self, state: &mut State, clock: Hlc) {
+        state.absences.leave_behind();
+        self.set_unawaited(state, state.unawaited.clone());
+        for member in state.absences.absent() {
+            // Its queue will lack the keys whose tombstones are removed.
+            self.fanout.give_up_on(member.get());
+            self.store.peers().confirmations.request_repair(member, clock);
+        }
+    }
+
+    /// Requests a repair with the members that keep up with this node but not with another writer, because the link
+    /// between those two may be broken for good. Lag counts only from `since`, because idle writers were not asked before.
+    fn repair_around_broken_links(&self, awaited: &[ActorId], (since, lag_ms): (Hlc, u64), clock: Hlc) {
+        let confirmations = &mut self.store.peers().confirmations;
+        for member in awaited.iter().copied() {
+            let (all, own) =
+                (confirmations.delivered_until(member).max(since), confirmations.own_until(member));
+            if !confirmations.needs_repair(member) && all.millis().saturating_add(lag_ms) < own.millis() {
+                confirmations.request_repair(member, clock);
+            }
+        }
+    }
+
+    /// Counts this node's own writes as merged, and those that all members agree on. Returns the agreed time.
+    fn cover(&self, state: &mut State, owners: &[ActorId], now: Instant) -> Hlc {
+        let (me, settled, mut stored) =
+            (ActorId::new(self.incarnation), self.settle_mark(state), SlotRuns::default());
+        let (agreed, clock) = (self.advance_watermarks(now), self.clock.send_time());
+        stored.start(&SlotSet::all(), 0);
+        state.coverage.note_minted(me, self.clock.minted());
+        let mut layers = state.coverage.delivered(me, &stored, settled.seq);
+        {
+            let watermarks = self.watermarks.lock();
+            // A member that is known only from the configuration has taken part in no agreement.
+            if watermarks.owners_with([]).len() == owners.len() {
+                layers.push(
+                    state.coverage.agreed(agreed, clock, |writer| watermarks.had_ended(writer, agreed)),
+                );
+            }
+        }
+        layers.into_iter().for_each(|layer| self.store.merged().add(layer, clock));
+        agreed
+    }
+
+    /// Returns the time through which the awaited members have all that this node has, and this node has all their
+    /// writes. Also returns the time before which none of them has a running transfer.
+    fn floor_of(&self, state: &mut State, awaited: &[ActorId], clock: Hlc) -> (Hlc, Hlc) {
+        let own = state.marks.settled().at;
+        let confirmations = &self.store.peers().confirmations;
+        let of_member = |member: &ActorId| {
+            let knows =
+                |report: &&super::Report| state.unawaited.iter().all(|left| report.knows.contains(left));
+            let Some(report) = state.reports.get(member).filter(knows) else { return (Hlc::ZERO, Hlc::ZERO) };
+            let floor = confirmations.delivered_until(*member).min(confirmations.received_until(*member));
+            (floor.min(report.delivered.at).min(report.released), report.settled.at)
+        };
+        let all = Vec::from_iter(awaited.iter().map(of_member));
+        let (floor, settled) = all.iter().fold((own, own), |low, one| (low.0.min(one.0), low.1.min(one.1)));
+        let is_slow = |until: Hlc| until == floor && until.millis() + SLOW_MS < clock.millis();
+        let slow =
+            awaited.iter().zip(&all).filter(|(_, (until, _))| is_slow(*until)).map(|(member, _)| *member);
+        state.slowest = slow.chain(is_slow(own).then_some(ActorId::new(self.incarnation))).collect();
+        (floor, settled)
+    }
+
+    /// Returns whether to send a peer the progress of all owners, because local tombstones may be waiting for it or
+    /// no report was sent for a while.
+    pub(crate) fn should_send_progress(&self, now: Instant) -> bool {
+        self.store.tombstones() > 0 || self.watermarks.lock().is_due(now)
+    }
+
+    fn advance_watermarks(&self, now: Instant) -> Hlc {
+        let (clock, mut watermarks) = (self.clock.send_time(), self.watermarks.lock());
+        // Checked here because both sides of a session collect before they report what they have seen.
+        if self.store.has_evicted_keys() {
+            watermarks.stop_sharing_progress();
+        }
+        watermarks.advance(now, clock)
+    }
+
+    /// Removes some of the records that a round lets go. Call it again while the result is not complete.
+    pub(crate) fn continue_round(&self, round: &Round) -> Collected {
+        let enough =
+            if round.pressure == Pressure::Overfull { Consistency::One } else { Consistency::Quorum };
+        let collected = self.collect_by(round.rule, round.known_at, enough);
+        if collected.forced > 0 {
+            self.watermarks.lock().record_forced_collection(round.rule.until);
+        }
+        collected
+    }
+
+    /// Removes the records that all members have agreed on.
+    pub(crate) fn collect(&self, now: Instant) {
+        let agreed = self.advance_watermarks(now);
+        self.collect_by(
+            Rule { complete: agreed, until: agreed, lacks_members: false, forces: false },
+            Hlc::ZERO,
+            Consistency::Quorum,
+        );
+    }
+
+    /// A dead foreign copy that an absent owner lacks goes only if `enough` owners have it.
+    fn collect_by(&self, rule: Rule, known_at: Hlc, enough: Consistency) -> Collected {
+        self.watermarks.lock().collecting(rule.until);
+        let limit = self.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
+        let refuse_older = || _ = self.removals.stale_before_ms.fetch_max(known_at.millis(), Relaxed);
+        let may_release = |key: &[u8]| self.is_delivered(key, enough);
+        let collected =
+            self.store.collect(rule, limit, || self.clock.send_time(), (&refuse_older, &may_release));
+        self.counters.collected.add(collected.collected);
+        self.counters.collected_forced.add(collected.forced);
+        collected
+    }
+
+    /// Returns the time up to which every member has this node's dead records, and the members that delay removal.
+    pub(crate) fn removal_status(&self) -> (Hlc, Vec<NodeId>) {
+        let state = self.removals.state.lock();
+        let (is_waiting, watermarks) =
+            (self.store.tombstones() > 0 || self.store.invalidations().has_any(), self.watermarks.lock());
+        let mut delaying = Vec::from_iter(state.absences.absent());
+        if delaying.is_empty() && is_waiting {
+            delaying.clone_from(&state.slowest);
+        }
+        (state.complete.max(watermarks.agreed()), watermarks.names_of(&delaying))
+    }
+}
+
+#[cfg(test)]
+impl Replica {
+    /// Removes all dead records as if the other members had been left behind. Returns their number.
+    pub(crate) fn remove_dead_without_members(&self) -> u64 {
+        self.cover(&mut self.removals.state.lock(), &[], Instant::now());
+        let rule = Rule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: true };
+        self.collect_by(rule, Hlc::ZERO, Consistency::One).forced
+    }
+}
