@@ -78,7 +78,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<sync::Purge>(),
     rpc::<eviction::Confirm>(),
     rpc::<eviction::LastConfirmation>(),
-    rpc::<crate::replica::progress::DeliveryRequest>(),
+    rpc::<crate::progress::DeliveryRequest>(),
     rpc::<crate::services::progress::MergedRequest>(),
     rpc::<eviction::Hints>(),
     rpc::<eviction::HotKeysRequest>(),

@@ -266,7 +266,7 @@ impl Engine {
     pub fn eviction(&self) -> EvictionStatus {
         let (store, counters) = (&self.inner.store, &self.inner.counters);
         EvictionStatus {
-            debts: store.creditors() as u64,
+            debts: store.progress().creditors() as u64,
             purges: counters.purges.get(),
             purged: counters.purged.get(),
             discarded: store.discarded(),

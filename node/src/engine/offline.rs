@@ -14,7 +14,6 @@ use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
-use crate::base::timeouts::Timeouts;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
@@ -26,7 +25,6 @@ use crate::cluster::placement::{Replicas, Share};
 use crate::config::Tuning;
 use crate::consensus::StrongPrefixes;
 use crate::peers::Peers;
-use crate::progress::watermarks::Watermarks;
 use crate::replica::clock::NodeClock;
 use crate::replica::outbox::Fanout;
 use crate::replica::progress::Removals;
@@ -115,11 +113,6 @@ pub(super) fn offline_replica(
         event_log: crate::report::events::EventLog::default(),
         invalidated: tokio::sync::Notify::new(),
         unswept: RankedMutex::default(),
-        watermarks: Arc::new(RankedMutex::new(Watermarks::new(
-            name,
-            ActorId::new(actor),
-            Timeouts::default().publish_delay,
-        ))),
         granted: Loads::default(),
         wanted: Loads::default(),
         subscriptions: Mutex::default(),

@@ -1,4 +1,4 @@
-//! Decides which writes count as [merged](crate::store::MergedWrites). There are three kinds of evidence:
+//! Decides which writes count as [merged](super::merged_writes). There are three kinds of evidence:
 //!
 //! - A writer reports that this node has acknowledged a run of its writes, to slots that this node held throughout.
 //! - A complete sync session has pulled everything from a peer, which passes on the peer's own set.

@@ -1,10 +1,17 @@
 //! Finds points in this node's writes before which every write is in the peers' queues.
 
 use rumour_crdt::Hlc;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::progress::mark_queue::Mark;
 use crate::progress::open_writes::{EarlierWrites, OpenWrites};
+
+/// A point in a node's writes: a time, and the sequence number of the last write that had begun by then.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) at: Hlc,
+    pub(crate) seq: u64,
+}
 
 /// The latest settled mark, and the next one, which waits for the writes and transfers that began before it.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::confirmations::Confirmed;
-use crate::progress::mark_queue::Mark;
+use crate::progress::marks::Mark;
 
 /// Asks a writer how far it has delivered its writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

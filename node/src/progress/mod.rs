@@ -1,12 +1,92 @@
 //! Replication progress: which writes each node is known to have.
+//!
+//! There are two sources of evidence. A writer's *log* proves within milliseconds that a peer has its writes, but only
+//! while the writer runs and the log has not overflowed. A *sync session* covers every writer, and takes seconds.
+//!
+//! | evidence | source | question | asked by |
+//! | --- | --- | --- | --- |
+//! | offsets | an outbox | Has a peer acknowledged this write of mine? | quorums, `WAIT`, routing |
+//! | [marks], per [log] | offsets | Through which write has a peer acknowledged my log? | the next three rows |
+//! | [confirmations] | writers' reports, repairs | Does *another owner* have this write? | eviction, tombstones |
+//! | [merged writes](merged_writes) | reports, sync, watermarks | Did *this node* ever have this write? | merges, tombstones |
+//! | logged times | frames of a log | Do I have a writer's writes up to this time? | forwarding, large reads |
+//! | [watermarks] | sync | Do *all members* have everything up to this time? | debts, sources, slot moves |
+//! | [evictions] | missing confirmations | Which owners may lack a write that I evicted? | recalls, purges |
+//!
+//! Every answer may claim too little, which costs time or memory. None may claim too much, which would lose a write or
+//! bring back deleted data.
+//!
+//! **A tombstone may go** once every member has it and no older copy of its key is left in flight or at a non-owner.
+//! It may go without an absent member, after `accept_loss_after` or when it needs its room, if the merged writes
+//! cover all that it removed: that member's copies are then recognised as dead. `replica/progress/round.rs` finds
+//! the times for both cases, and `Store::clear` applies them to each record.
+//!
+//! This module does no I/O. Other modules use the [questions] and [inputs] of [`Progress`]. Only `replica/progress/`,
+//! which combines the evidence with the configuration and the outboxes, may import [evidence].
+//! `services/progress/` polls the writers for their reports.
 
-pub(crate) mod confirmations;
-pub(crate) mod coverage;
-pub(crate) mod evictions;
-pub(crate) mod log;
-pub(crate) mod mark_queue;
-pub(crate) mod marks;
-pub(crate) mod merged_writes;
-pub(crate) mod messages;
-pub(crate) mod open_writes;
-pub(crate) mod watermarks;
+mod confirmations;
+mod coverage;
+mod evictions;
+pub(crate) mod evidence;
+mod inputs;
+mod log;
+mod mark_queue;
+mod marks;
+mod merged_writes;
+mod messages;
+mod open_writes;
+mod questions;
+mod watermarks;
+
+use std::sync::Arc;
+
+use rumour_crdt::ActorId;
+use rumour_transport::NodeId;
+
+use crate::base::lock_order::RankedMutex;
+use crate::base::timeouts::Timeouts;
+use confirmations::Confirmations;
+use evictions::debts::Debts;
+use evidence::OwnerKnowledge;
+use merged_writes::MergedWrites;
+use watermarks::Watermarks;
+
+pub(crate) use confirmations::{ANY_WRITER, Capacity, Confirmed};
+pub(crate) use evictions::debts::{Debt, Handover};
+pub(crate) use evictions::doubt::{Copy, Doubt, Evidence, Verdict};
+pub(crate) use evictions::key_filter::EvictedWrite;
+pub(crate) use evictions::recent::RecentEvictions;
+pub(crate) use log::LogProgress;
+pub(crate) use marks::Mark;
+pub(crate) use merged_writes::Layer;
+pub(crate) use messages::{DeliveryReport, DeliveryRequest};
+#[cfg(feature = "redis")]
+pub(crate) use open_writes::LongWrite;
+pub(crate) use open_writes::{OpenWrite, OpenWrites};
+pub(crate) use watermarks::{CollectedKey, OwnerTable, Transfer, later};
+
+/// One node's knowledge of replication. Its methods may be called under a shard's lock.
+pub(crate) struct Progress {
+    watermarks: Arc<RankedMutex<Watermarks>>,
+    owners: RankedMutex<OwnerKnowledge>,
+    merged: MergedWrites,
+}
+
+impl Progress {
+    pub(crate) fn new(node: NodeId, me: ActorId) -> Self {
+        let watermarks = Watermarks::new(node, me, Timeouts::default().publish_delay);
+        let owners = OwnerKnowledge { confirmations: Confirmations::new(me), debts: Debts::new(me) };
+        Self {
+            watermarks: Arc::new(RankedMutex::new(watermarks)),
+            owners: RankedMutex::new(owners),
+            merged: MergedWrites::default(),
+        }
+    }
+
+    /// Replaces the default timeouts. Call it before the node meets a peer.
+    pub(crate) fn set_timeouts(&self, timeouts: &Timeouts) {
+        self.watermarks.lock().set_publish_delay(timeouts.publish_delay);
+        self.owners.lock().confirmations.notice_delay = timeouts.notice_delay;
+    }
+}

@@ -4,7 +4,7 @@ use rumour_crdt::{Entry, Stamp, Tags};
 use tokio::time::Instant;
 
 use super::Replica;
-use crate::progress::watermarks::Transfer;
+use crate::progress::Transfer;
 use crate::store::invalidations::{Invalidation, Scope, tag_of_key};
 
 impl Replica {
@@ -15,12 +15,9 @@ impl Replica {
         invalidations.retain(|one| self.clock.observe(one.stamp.time).is_ok());
         let refused = told - invalidations.len();
         self.counters.refused_future.add(refused as u64);
-        {
-            // This node dropped these invalidations once all owners had received them. Applying them again
-            // must not hide data created since.
-            let watermarks = self.watermarks.lock();
-            invalidations.retain(|one| !watermarks.is_collected(&Entry::tombstone(one.stamp, None), false));
-        }
+        // This node dropped these invalidations once all owners had received them. Applying them again
+        // must not hide data created since.
+        invalidations.retain(|one| !self.progress().has_collected(&Entry::tombstone(one.stamp, None), false));
         invalidations.retain(|one| !self.store.invalidations().has_retired(one));
         if self.record_invalidations(&invalidations) {
             self.invalidated.notify_waiters();
@@ -42,7 +39,7 @@ impl Replica {
         {
             let mut unswept = self.unswept.lock();
             // Until the sweep is done, this node must not report that it has seen the deletions.
-            let hold = Transfer::begin_sweep(&self.watermarks, Instant::now());
+            let hold = self.progress().begin_sweep(Instant::now());
             if self.store.invalidations().note(invalidations.iter().cloned(), self.clock.send_time()) == 0 {
                 return false;
             }

@@ -10,7 +10,7 @@ use super::{ChangeCause, Replica, View};
 use crate::caching::loads::{Keep, Kept, Known, Lifetime, LoadStart, Outcome, StaleUse, Turn};
 use crate::caching::namespace::LOAD_LIMIT;
 use crate::caching::stale_values::StaleValue;
-use crate::progress::watermarks::Transfer;
+use crate::progress::Transfer;
 use crate::replica::outbox::{Change, Priority};
 use crate::store::Held;
 use crate::store::invalidations::Basis;
@@ -178,7 +178,7 @@ impl Replica {
     /// Tombstones created since a load's stamp must be kept until its value arrives.
     fn keep_tombstones_since(&self, stamp: Stamp, now_ms: u64, now: Instant) -> Transfer {
         let back = Duration::from_millis(now_ms.saturating_sub(stamp.time.millis()));
-        Transfer::begin(&self.watermarks, now.checked_sub(back).unwrap_or(now))
+        self.progress().begin_transfer(now.checked_sub(back).unwrap_or(now))
     }
 
     /// Handles the end of a load by the incarnation `loader`. Caches the value unless the key has changed

@@ -26,13 +26,13 @@ mod unstored;
 mod view;
 mod write_scope;
 
-pub(crate) use eviction::{Filling, NEW_OWNER_GRACE};
 pub(crate) use loading::LATEST;
 pub(crate) use near_reads::Near;
 pub(crate) use on_change::ChangeCause;
 pub use options::{Condition, SetExpiry, SetOptions, Ttl, Version};
 pub(crate) use phase::Phase;
 pub(crate) use placement::Departing;
+pub(crate) use progress::{Filling, NEW_OWNER_GRACE};
 pub(crate) use state::Replica;
 pub(crate) use status::StatusSource;
 pub(crate) use units::Units;

@@ -81,7 +81,7 @@ impl Replica {
             let mut departing = self.departing.lock();
             (departing.undrained, departing.is_rerouting) = (undrained, true);
         }
-        self.watermarks.lock().set_pairwise(routes.is_some());
+        self.progress().set_partial_ownership(routes.is_some());
         if self.fanout.route(&self.node, routes) {
             self.note_undelivered();
             self.store_unstored();
@@ -98,8 +98,7 @@ impl Replica {
         if !gained.is_empty() {
             self.store.gain_slots(&gained, self.clock.send_time());
             self.filling.lock().gain(&gained);
-            // This node has seen none of the other owners' data for these slots.
-            self.watermarks.lock().reset_progress();
+            self.progress().handle_gained_slots();
         }
         let given_up = &slot_state.holds & &!&new.holds;
         self.keep_former_slots(&given_up);

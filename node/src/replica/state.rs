@@ -28,7 +28,7 @@ use crate::caching::waiters::Waiters;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
 use crate::consensus::StrongPrefixes;
-use crate::progress::watermarks::{Transfer, Watermarks};
+use crate::progress::Transfer;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
 use crate::replica::outbox::{Change, Fanout, Priority};
@@ -61,8 +61,6 @@ pub(crate) struct Replica {
     pub(crate) invalidated: Notify,
     /// A guard that holds back the agreed watermark until the store has been swept of invalidated entries.
     pub(crate) unswept: RankedMutex<Option<Transfer>>,
-    /// May be locked under a shard's lock. Do not lock a shard while holding this lock.
-    pub(crate) watermarks: Arc<RankedMutex<Watermarks>>,
     /// The load leases that this node has granted to members. Lock it before a shard and the watermarks.
     pub(crate) granted: Loads<Transfer>,
     /// The keys that callers on this node want to load.
@@ -91,7 +89,7 @@ pub(crate) struct Replica {
     pub(crate) slot_state: RankedMutex<SlotState>,
     pub(crate) removals: Removals,
     pub(crate) departing: RankedMutex<Departing>,
-    /// Only the store's peer state may be locked under this lock.
+    /// Only the owners' confirmations and debts may be locked under this lock.
     pub(crate) filling: RankedMutex<Filling>,
     /// Whether this node has caught up for the first time, and still awaits the purges that follow in a full cluster.
     pub(crate) is_settling: AtomicBool,
@@ -244,7 +242,7 @@ impl Replica {
     /// [`Applied::Fenced`] or [`Applied::Rebased`].
     #[inline]
     fn merge(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
-        let is_collected = |dead: &Entry, is_merged| self.watermarks.lock().is_collected(dead, is_merged);
+        let is_collected = |dead: &Entry, is_merged| self.progress().has_collected(dead, is_merged);
         let merged = match self.store.apply(key, entry, due_ms, brought, is_collected) {
             Applied::Fenced(merged) => {
                 self.counters.collected_again.add(1);

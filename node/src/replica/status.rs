@@ -166,7 +166,7 @@ fn configuration(replica: &Replica) -> Option<ConfigurationStatus> {
 
 fn collection(replica: &Replica) -> CollectionStatus {
     let (counters, (agreed, waiting_for)) = (&replica.counters, replica.removal_status());
-    let forced_ms = replica.watermarks.lock().forced().millis();
+    let forced_ms = replica.progress().forced_until().millis();
     CollectionStatus {
         agreed_ms: agreed.millis(),
         waiting_for,

@@ -1,7 +1,7 @@
 //! The way of a local write into the peers' logs.
 //!
 //! While a thread executes a batch of commands, it collects their records and appends them together. Until then they
-//! count as [open writes](crate::progress::open_writes::OpenWrites), and their keys as queued.
+//! count as [open writes](crate::progress::OpenWrites), and their keys as queued.
 
 use std::any::Any;
 use std::cell::RefCell;

@@ -16,7 +16,7 @@ use crate::cluster::configuration::Heard;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
 use crate::peers::{Rpc, Serve, VERSION_4};
-use crate::progress::watermarks::OwnerTable;
+use crate::progress::OwnerTable;
 use crate::services::replication;
 
 const DIAL_TICK: Duration = Duration::from_millis(250);
@@ -182,7 +182,7 @@ impl Runtime {
         let members = self.peers.connected();
         let members = members.iter().map(Peer::info).map(|info| (info.node.clone(), info.addr));
         let clock = self.replica.clock.send_time();
-        let mut owners = self.replica.watermarks.lock().tell(Instant::now(), clock);
+        let mut owners = self.replica.progress().publish_table(Instant::now(), clock);
         owners.held.clear();
         Greeting {
             clock,
@@ -198,7 +198,7 @@ impl Runtime {
         self.replica.follow(greeting.clock, greeting.flushed);
         let clock = self.replica.clock.send_time();
         // The next sync session reveals which of these owners have stopped.
-        let _ = self.replica.watermarks.lock().hear(&greeting.owners, clock);
+        let _ = self.replica.progress().merge_table(&greeting.owners, clock);
         if !self.replica.phase.is_serving() {
             let measured = self.replica.clock.knows(peer);
             let mut joining = self.joining.lock();

@@ -19,7 +19,7 @@ use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing};
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
-use crate::replica::progress::DeliveryRequest;
+use crate::progress::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::ClientRequest;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest, LastConfirmation};

@@ -63,10 +63,7 @@ impl Runtime {
     /// Sends a joining node's debts ahead of its repairs. Until a peer has them, this node's doubts keep every node
     /// from recalling that peer's copies.
     fn send_debts(&self, peers: &[Peer]) {
-        let is_due = |peer: &&Peer| {
-            let confirmations = &self.replica.store.peers().confirmations;
-            confirmations.is_joining() && confirmations.awaits_debts(actor_of(peer))
-        };
+        let is_due = |peer: &&Peer| self.replica.progress().must_send_debts(actor_of(peer));
         for peer in peers.iter().filter(is_due) {
             let (sync, link) = (Arc::clone(&self.services.sync), peer.clone());
             let job = Job::SendDebts(actor_of(peer));
@@ -93,11 +90,12 @@ impl Runtime {
             if watched.synced.is_some_and(|synced| now - synced < SESSION_PAUSE) {
                 continue;
             }
-            let care = match now - watched.kept_up > LAG_TIMEOUT || self.replica.needs_repair(owner) {
-                true => Thoroughness::Everything,
-                false if self.replica.store.peers().debts.owes(owner) => Thoroughness::Settled,
-                false => continue,
-            };
+            let care =
+                match now - watched.kept_up > LAG_TIMEOUT || self.replica.progress().needs_repair(owner) {
+                    true => Thoroughness::Everything,
+                    false if self.replica.progress().owes_purge(owner) => Thoroughness::Settled,
+                    false => continue,
+                };
             watched.synced = Some(now);
             self.spawn_session(peer.node().clone(), care);
         }

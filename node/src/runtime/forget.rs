@@ -28,7 +28,7 @@ impl Runtime {
             return Err(ForgetError::Alive { node: node.clone(), state });
         }
         let mut incarnations = self.replica.cluster.lock().incarnations_of(node);
-        incarnations.extend(self.replica.watermarks.lock().lost(node).into_iter().map(ActorId::get));
+        incarnations.extend(self.replica.progress().lost_incarnations(node).into_iter().map(ActorId::get));
         incarnations.extend(self.peers.view.lock().incarnation(node));
         if incarnations.is_empty() {
             return Err(ForgetError::Unknown(node.clone()));
@@ -80,7 +80,7 @@ impl Runtime {
         self.replica.cluster.lock().forget(incarnations);
         let clock = self.replica.clock.send_time();
         for incarnation in incarnations {
-            self.replica.watermarks.lock().forget(ActorId::new(*incarnation), clock);
+            self.replica.progress().handle_forgotten(ActorId::new(*incarnation), clock);
         }
         let events = self.peers.view.lock().forget(node, incarnations);
         self.view_changed(events);

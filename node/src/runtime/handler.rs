@@ -66,7 +66,7 @@ impl Handler for Inbox {
             runtime.replica.drop_leases_of(peer.incarnation);
             runtime.services.tracking.handle_missed_notices();
             let clock = runtime.replica.clock.send_time();
-            runtime.replica.store.peers().confirmations.note_lost_link(ActorId::new(peer.incarnation), clock);
+            runtime.replica.progress().handle_lost_link(ActorId::new(peer.incarnation), clock);
             runtime.replica.apply_configuration(false);
             runtime.services.routing.handle_members_changed();
             runtime.services.pubsub.handle_disconnected(peer.incarnation);

@@ -33,7 +33,6 @@ use crate::config::Config;
 use crate::consensus::StrongPrefixes;
 use crate::error::NodeError;
 use crate::peers::{Jobs, Peers};
-use crate::progress::watermarks::Watermarks;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
 use crate::replica::outbox::Fanout;
@@ -190,8 +189,7 @@ fn replica(
     let store =
         Store::new(config.name.clone(), actor, digest_key, environment.observer.clone(), config.memory);
     let clock = NodeClock::new(environment.wall.clone(), actor, max_skew_ms, store.standstill().clone());
-    let watermarks = Watermarks::new(config.name.clone(), actor, clock.timeouts.publish_delay);
-    store.peers().confirmations.notice_delay = clock.timeouts.notice_delay;
+    store.progress().set_timeouts(&clock.timeouts);
     let replica = Arc::new(Replica {
         conflicts,
         namespaces,
@@ -214,7 +212,6 @@ fn replica(
         event_log: EventLog::default(),
         invalidated: Notify::new(),
         unswept: RankedMutex::default(),
-        watermarks: Arc::new(RankedMutex::new(watermarks)),
         granted: Loads::default(),
         wanted: Loads::default(),
         subscriptions: Mutex::default(),

@@ -123,8 +123,8 @@ impl Runtime {
     /// Starts a session with a peer that needs a repair or is owed a purge. Returns whether one is due.
     fn sync_if_due(self: &Arc<Self>, peer: &PeerInfo) -> bool {
         let owner = ActorId::new(peer.incarnation);
-        let is_owed = self.replica.store.peers().debts.owes(owner);
-        let care = match self.replica.needs_repair(owner) {
+        let is_owed = self.replica.progress().owes_purge(owner);
+        let care = match self.replica.progress().needs_repair(owner) {
             true => Thoroughness::Everything,
             false if is_owed => Thoroughness::Settled,
             false => return false,

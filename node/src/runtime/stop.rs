@@ -232,7 +232,7 @@ impl Runtime {
     /// Syncs with each peer if this node may hold the only copy of a lost member's writes or of a debt.
     /// Neither is in a queue.
     async fn hand_over_orphans(&self) {
-        if self.replica.store.creditors() == 0 && !self.replica.watermarks.lock().may_have_orphans() {
+        if self.replica.progress().creditors() == 0 && !self.replica.progress().may_have_orphans() {
             return;
         }
         let sessions = self.connected_peers().into_iter().map(|peer| async move {

@@ -106,7 +106,8 @@ impl Runtime {
             let (node, owner) = (peer.node(), actor_of(peer));
             // Sync would send the queued keys again.
             let is_ready = pressure >= Pressure::High || !replica.fanout.has_backlog(node);
-            let is_needed = has_kept || replica.needs_repair(owner) || !replica.fanout.is_all_queued(node);
+            let is_needed =
+                has_kept || replica.progress().needs_repair(owner) || !replica.fanout.is_all_queued(node);
             if self.services.sync.is_syncing(node) {
                 synced.entry(owner).and_modify(|at| *at = now);
             } else if is_needed && is_ready && !synced.contains_key(&owner) {
@@ -163,23 +164,22 @@ impl Runtime {
         let incarnation =
             self.peers.view.lock().peers().find(|member| member.node == *node).map(|peer| peer.incarnation);
         self.replica.store.set_alone(false);
-        let mut watermarks = self.replica.watermarks.lock();
-        if let Some(incarnation) = incarnation {
-            watermarks.met(node, ActorId::new(incarnation), clock);
-        }
-        if let Some(replaced) = replaces {
-            watermarks.retire(ActorId::new(replaced), clock);
-        }
+        self.replica.progress().handle_reachable(
+            node,
+            incarnation.map(ActorId::new),
+            replaces.map(ActorId::new),
+            clock,
+        );
     }
 
     /// Records that a member is unreachable. It still counts as an owner of its data.
     pub(super) fn mark_owner_unreachable(&self, node: &NodeId) {
-        self.replica.watermarks.lock().away(node);
+        self.replica.progress().handle_unreachable(node);
     }
 
     /// Records that a member left gracefully.
     pub(super) fn owner_left(&self, incarnation: u64) {
         let clock = self.replica.clock.send_time();
-        self.replica.watermarks.lock().retire(ActorId::new(incarnation), clock);
+        self.replica.progress().handle_left(ActorId::new(incarnation), clock);
     }
 }

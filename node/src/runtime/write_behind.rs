@@ -230,7 +230,7 @@ impl Runtime {
             // older writes, so the latest snapshot also bounds the purge.
             // A node that has not found its cluster yet agrees only with itself.
             let is_established = self.replica.cluster.lock().is_established();
-            let agreed = if is_established { self.replica.watermarks.lock().agreed() } else { Hlc::ZERO };
+            let agreed = if is_established { self.replica.progress().agreed_until() } else { Hlc::ZERO };
             let saved = self
                 .snapshots
                 .as_ref()

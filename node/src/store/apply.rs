@@ -11,9 +11,9 @@ use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
-use crate::progress::confirmations::ANY_WRITER;
-use crate::progress::evictions::doubt::Copy;
-use crate::progress::evictions::key_filter::EvictedWrite;
+use crate::progress::ANY_WRITER;
+use crate::progress::Copy;
+use crate::progress::EvictedWrite;
 use crate::store::invalidations::Hidden;
 
 /// How an entry arrived.
@@ -282,11 +282,11 @@ impl Store {
             _ if !may_evict && !doubts().iter().any(|doubt| doubt.is_delta) => return true,
             Delivery::AsHeld => return false,
             Delivery::BySync(sender) | Delivery::ByReplication(sender) => {
-                let is_holder = {
-                    let confirmations = &self.peers().confirmations;
-                    // Former owners count only while this node is being filled from them.
-                    confirmations.covers(sender.actor, slot as u16, sender.read)
-                        && (!self.served.contains(slot) || confirmations.owns(sender.actor, slot as u16))
+                // Former owners count only while this node is being filled from them.
+                let is_holder = if self.served.contains(slot) {
+                    self.progress.covers_owned_copy(sender.actor, slot as u16, sender.read)
+                } else {
+                    self.progress.covers_copy(sender.actor, slot as u16, sender.read)
                 };
                 match is_holder {
                     true => sender,

@@ -16,7 +16,7 @@ use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
 use crate::cluster::slot::{SLOTS, slot_of};
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::evictions::key_filter::EvictedWrite;
+use crate::progress::EvictedWrite;
 
 /// Maximum number of records removed under one shard lock.
 const RECORDS_PER_LOCK: usize = 256;

@@ -56,7 +56,7 @@ impl Store {
             return None;
         }
         let (before, mut merged) = (self.observed(&shard, at), None);
-        let has_merged = |write| self.merged.contains(slot, write);
+        let has_merged = |write| self.progress.has_merged(slot, write);
         let writer = record.newest().actor;
         let mut advance =
             |key: &SoleWriter<'_>, out: &mut Vec<u8>| key.merge(&record, now_ms, &has_merged, out);

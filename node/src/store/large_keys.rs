@@ -5,7 +5,7 @@ use rumour_crdt::{ActorId, Hlc, Stamp};
 
 use super::Store;
 use super::layout::record::Record;
-use crate::progress::confirmations::ANY_WRITER;
+use crate::progress::ANY_WRITER;
 
 /// The memory above which a collection is large. A smaller one is cheaper to send than to wait for.
 const LARGE_BYTES: usize = 8 * 1024;

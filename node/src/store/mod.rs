@@ -44,20 +44,12 @@ use crate::base::standstill::Standstill;
 use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::{SLOTS, SLOTS_PER_SHARD, slot_of};
-use crate::progress::confirmations::Confirmations;
-pub(crate) use crate::progress::confirmations::{Capacity, OwnerSlots, OwnerView};
-use crate::progress::evictions::debts::Debts;
-pub(crate) use crate::progress::evictions::debts::{Debt, Handover};
-pub(crate) use crate::progress::evictions::doubt::{Copy, Doubt, Evidence, Verdict};
-use crate::progress::merged_writes::MergedWrites;
-#[cfg(feature = "redis")]
-pub(crate) use crate::progress::open_writes::LongWrite;
-pub(crate) use crate::progress::open_writes::OpenWrites;
+use crate::progress::{OpenWrites, Progress};
 use crate::store::invalidations::Invalidations;
 pub(crate) use apply::{Applied, Dead, Delivery, Sender, is_written_only_by};
 pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
-pub(crate) use coherence::purge::{Peers, Purged, SlotContents};
+pub(crate) use coherence::purge::{Purged, SlotContents};
 use compared_keys::ComparedKeys;
 pub(crate) use digest::{Found, VersionItem};
 pub use eviction::access::KeyUse;
@@ -109,7 +101,7 @@ pub(crate) struct Store {
     memory: Memory,
     pins: Pins,
     pub(crate) compared: ComparedKeys,
-    peers: RankedMutex<Peers>,
+    progress: Progress,
     hints: Arc<Hints>,
     /// Slots that this node holds.
     held: Marked,
@@ -124,7 +116,6 @@ pub(crate) struct Store {
     /// The slots in which this node has discarded no write to a key that it may not evict.
     complete: Marked,
     may_drop_shares: AtomicBool,
-    merged: MergedWrites,
     pruned: PrunedDots,
     removed: RemovedRecords,
     open_writes: OpenWrites,
@@ -166,6 +157,7 @@ impl Store {
             shards,
             places,
             digest_key,
+            progress: Progress::new(node.clone(), actor),
             node,
             actor,
             observer,
@@ -175,10 +167,6 @@ impl Store {
             memory: Memory::new(limit, newcomers),
             pins: Pins::default(),
             compared: ComparedKeys::default(),
-            peers: RankedMutex::new(Peers {
-                confirmations: Confirmations::new(actor),
-                debts: Debts::new(actor),
-            }),
             hints,
             held: Marked::all(),
             served: Marked::all(),
@@ -188,12 +176,16 @@ impl Store {
             standstill: Arc::default(),
             complete: Marked::all(),
             may_drop_shares: AtomicBool::new(false),
-            merged: MergedWrites::default(),
             pruned: PrunedDots::default(),
             removed: RemovedRecords::default(),
             open_writes: OpenWrites::default(),
             edits: RecentEdits::default(),
         }
+    }
+
+    /// Returns the node's replication progress. It is here because merges and evictions ask it under their locks.
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
     }
 
     /// Returns this node's own actor id.

@@ -63,6 +63,11 @@ fn modules_import_only_from_lower_layers() {
         let layer = layer_of(&module).unwrap_or_else(|| panic!("{module} has no layer yet"));
         for import in imports(&fs::read_to_string(&file).expect("it is text")) {
             let Some(path) = resolve(&module, &import) else { continue };
+            let owns_progress =
+                ["progress", "replica::progress"].iter().any(|owner| module.starts_with(owner));
+            if path.starts_with("progress::evidence") && !owns_progress {
+                against.push(format!("{module} imports {path}; add a question to `Progress` instead"));
+            }
             match layer_of(&path) {
                 Some(other) if other.0 < layer.0 || other.1 == layer.1 => {}
                 Some(_) => against.push(format!("{module} imports {path}, which is no lower")),

@@ -5,9 +5,10 @@ use rumour_crdt::Entry;
 
 use crate::engine::{Engine, View, Writer};
 use crate::error::CacheError;
-use crate::progress::watermarks::Transfer;
+use crate::progress::LongWrite;
+use crate::progress::Transfer;
 use crate::replica::outbox::Change;
-use crate::store::{Held, LongWrite};
+use crate::store::Held;
 
 /// The maximum number of attempts to make a change on a copy while other writers modify the key.
 const ATTEMPTS: usize = 3;
@@ -99,7 +100,7 @@ impl Engine {
         self.check_key(key)?;
         let (store, now_ms) = (&self.inner.store, self.now_ms());
         let rules = self.inner.namespaces.now().key_rules(key);
-        let transfer = Transfer::begin(&self.inner.watermarks, tokio::time::Instant::now());
+        let transfer = self.inner.progress().begin_transfer(tokio::time::Instant::now());
         let pending = (transfer, store.open_writes().begin_long(self.inner.clock.latest()));
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();

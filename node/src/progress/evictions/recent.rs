@@ -250,7 +250,7 @@ impl Review<'_> {
 mod tests {
     use super::*;
     use crate::progress::confirmations::Confirmed;
-    use crate::store::OwnerView;
+    use crate::progress::evidence::OwnerView;
 
     const ME: ActorId = ActorId::new(1);
     const OWNER: ActorId = ActorId::new(2);

@@ -22,7 +22,7 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    pub(crate) fn begin(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
+    pub(in crate::progress) fn begin(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
         let mut locked = watermarks.lock();
         locked.transfer_began(began);
         locked.deliveries.push(began);
@@ -30,7 +30,10 @@ impl Transfer {
     }
 
     /// Begins a sweep of invalidated values, which holds back the agreed time but not the removal of tombstones.
-    pub(crate) fn begin_sweep(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
+    pub(in crate::progress) fn begin_sweep(
+        watermarks: &Arc<RankedMutex<Watermarks>>,
+        began: Instant,
+    ) -> Self {
         watermarks.lock().transfer_began(began);
         Self { watermarks: Arc::clone(watermarks), began, delivers: false }
     }
@@ -96,6 +99,7 @@ impl DelayedWatermark {
     }
 
     pub(super) fn transfer_ended(&mut self, began: Instant, now: Instant) {
+        debug_assert!(self.transfers.contains(&began), "a transfer ends once");
         if let Some(at) = self.transfers.iter().position(|other| *other == began) {
             self.transfers.swap_remove(at);
         }

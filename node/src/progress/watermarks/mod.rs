@@ -1,6 +1,6 @@
 //! Watermarks: the time up to which all members, reachable or not, are known to have each other's data.
 //!
-//! They take a minute or more to advance. [`removal`](crate::replica::progress) usually lets tombstones go sooner.
+//! They take a minute or more to advance. The writers' reports usually let tombstones go sooner.
 //!
 //! A node *holds* an owner up to time T if it has seen all data that the owner had at T, by the owner's
 //! clock. Completed sync sessions establish this ([`Watermarks::completed`]). The minimum over all owners is
@@ -43,8 +43,8 @@ const HELD_LIMIT: usize = 2 * OWNERS_LIMIT;
 /// One node's view of the watermarks of all owners.
 ///
 /// Call [`met`](Self::met), [`away`](Self::away) and [`retire`](Self::retire) on membership changes,
-/// [`tell`](Self::tell) and [`hear`](Self::hear) in every sync session, and [`advance`](Self::advance) before
-/// acting on [`agreed`](Self::agreed).
+/// [`publish_table`](Self::publish_table) and [`merge_table`](Self::merge_table) in every sync session, and
+/// [`advance`](Self::advance) before acting on [`agreed`](Self::agreed).
 pub(crate) struct Watermarks {
     node: NodeId,
     me: ActorId,
@@ -95,6 +95,10 @@ impl Watermarks {
             collected: Hlc::ZERO,
             forced: Hlc::ZERO,
         }
+    }
+
+    pub(super) fn set_publish_delay(&mut self, delay: Duration) {
+        self.own.delay = delay;
     }
 
     /// Sets whether nodes hold different slots, in which case only direct sync sessions count as progress.
@@ -167,7 +171,7 @@ impl Watermarks {
     }
 
     /// Returns the table to send to a peer. `now` and `clock` are local times.
-    pub(crate) fn tell(&mut self, now: Instant, clock: Hlc) -> OwnerTable {
+    pub(crate) fn publish_table(&mut self, now: Instant, clock: Hlc) -> OwnerTable {
         self.advance(now, clock);
         self.told = Some(now);
         let own = OwnerRow {
@@ -198,7 +202,7 @@ impl Watermarks {
     }
 
     /// Merges a peer's table. Returns the owners in it that have ended, to be reported back to the peer.
-    pub(crate) fn hear(&mut self, told: &OwnerTable, clock: Hlc) -> Vec<ActorId> {
+    pub(crate) fn merge_table(&mut self, told: &OwnerTable, clock: Hlc) -> Vec<ActorId> {
         for actor in told.ended.iter().take(OWNERS_LIMIT) {
             // A reachable incarnation cannot have ended.
             if *actor != self.me && !self.is_owner_reachable(*actor) {
@@ -277,6 +281,7 @@ impl Watermarks {
         } else {
             self.own.rise(seen, now);
         }
+        debug_assert!(self.own.ripe <= seen, "a node publishes no more than it has seen");
         let owners = self.fingerprint();
         if self.owners.values().all(|row| row.owners == owners) {
             let lowest = self.owners.values().map(|row| row.watermark).fold(self.own.ripe, Hlc::min);

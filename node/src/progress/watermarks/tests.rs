@@ -39,11 +39,11 @@ impl Nodes {
     /// Simulates a successful sync session.
     fn sync(&mut self, a: usize, b: usize) {
         let (now, clock) = (self.now, self.clock());
-        let (told_a, told_b) = (self.all[a].tell(now, clock), self.all[b].tell(now, clock));
-        let ended_a = self.all[b].hear(&told_a, clock);
-        let ended_b = self.all[a].hear(&told_b, clock);
+        let (told_a, told_b) = (self.all[a].publish_table(now, clock), self.all[b].publish_table(now, clock));
+        let ended_a = self.all[b].merge_table(&told_a, clock);
+        let ended_b = self.all[a].merge_table(&told_b, clock);
         for (node, ended) in [(a, ended_a), (b, ended_b)] {
-            self.all[node].hear(&OwnerTable { ended, ..OwnerTable::default() }, clock);
+            self.all[node].merge_table(&OwnerTable { ended, ..OwnerTable::default() }, clock);
         }
         let (me_a, me_b) = (self.all[a].me, self.all[b].me);
         self.all[a].completed(me_b, clock, &told_b.held);
@@ -160,16 +160,16 @@ fn watermark_computed_without_an_owner_is_ignored() {
     }
     nodes.sync_all(&[0, 1]);
     let (now, clock) = (nodes.now, nodes.clock());
-    let told = nodes.all[1].tell(now, clock);
-    nodes.all[2].hear(&told, clock);
+    let told = nodes.all[1].publish_table(now, clock);
+    nodes.all[2].merge_table(&told, clock);
     nodes.all[2].completed(actor(0), clock, &[(actor(1), clock)]);
     nodes.pass(PUBLISH_DELAY);
     assert_eq!(nodes.agreed(2), Hlc::ZERO);
     // Once they learn of node 2, it holds back their watermarks.
     let before = nodes.agreed(0);
     let (now, clock) = (nodes.now, nodes.clock());
-    let told = nodes.all[2].tell(now, clock);
-    nodes.all[0].hear(&told, clock);
+    let told = nodes.all[2].publish_table(now, clock);
+    nodes.all[0].merge_table(&told, clock);
     nodes.sync_all(&[0, 1]);
     assert_eq!(nodes.agreed(0), before);
     assert_eq!(nodes.all[1].watermark(clock), Hlc::ZERO, "it was told of n2 and holds nothing of it");
@@ -230,7 +230,7 @@ fn peer_cannot_retire_connected_owners_or_exhaust_memory() {
     };
     let one = &mut nodes.all[0];
     for _ in 0..3 {
-        one.hear(&told, clock);
+        one.merge_table(&told, clock);
         one.completed(actor(1), clock, &told.held);
     }
     assert!(one.owners.len() <= OWNERS_LIMIT && one.ended.len() <= OWNERS_LIMIT);
@@ -273,8 +273,8 @@ fn departed_writer_may_leave_orphans_until_all_owners_sync() {
 fn old_incarnation_is_retired_when_its_name_is_reused() {
     let mut nodes = Nodes::new(2);
     let clock = nodes.clock();
-    let past = Watermarks::new(name(1), actor(9), PUBLISH_DELAY).tell(nodes.now, clock);
-    nodes.all.iter_mut().for_each(|node| _ = node.hear(&past, clock));
+    let past = Watermarks::new(name(1), actor(9), PUBLISH_DELAY).publish_table(nodes.now, clock);
+    nodes.all.iter_mut().for_each(|node| _ = node.merge_table(&past, clock));
     nodes.sync_all(&[0, 1]);
     nodes.sync_all(&[0, 1]);
     assert!(nodes.agreed(0) > clock && nodes.agreed(1) > clock);
@@ -308,7 +308,7 @@ fn table_is_due_regularly_and_leaves_out_what_its_receiver_knows() {
     nodes.pass(Duration::from_secs(1));
     nodes.sync(1, 2);
     let (now, clock) = (nodes.now, nodes.clock());
-    let (heard, mut table) = (nodes.all[0].tell(now, clock), nodes.all[1].tell(now, clock));
+    let (heard, mut table) = (nodes.all[0].publish_table(now, clock), nodes.all[1].publish_table(now, clock));
     table.leave_out(&heard);
     assert_eq!(Vec::from_iter(table.rows.iter().map(|row| row.actor)), [1, 2].map(actor));
     assert_eq!(Vec::from_iter(table.held.iter().map(|(actor, _)| *actor)), [0, 2].map(actor));
@@ -336,7 +336,10 @@ fn dead_incarnation_is_retired_once_its_successor_is_reachable() {
     let mut nodes = Nodes::new(3);
     let (now, clock, one) = (nodes.now, nodes.clock(), &mut nodes.all[0]);
     for node in 0..3 {
-        one.hear(&Watermarks::new(name(node), actor(10 + node), PUBLISH_DELAY).tell(now, clock), clock);
+        one.merge_table(
+            &Watermarks::new(name(node), actor(10 + node), PUBLISH_DELAY).publish_table(now, clock),
+            clock,
+        );
     }
     one.away(&name(2));
     one.retire_dead(|_| false, clock);

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use super::State;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::watermarks::Transfer;
+use crate::progress::Transfer;
+use crate::progress::evidence::DirectAccess;
 use crate::replica::Replica;
 
 /// Maximum number of slots in one comparison. Their owner's keys take memory here until it ends.
@@ -33,22 +34,21 @@ impl Replica {
     /// Handles slots that this node is about to give up. A store that evicts every key records debts instead.
     pub(in crate::replica) fn keep_former_slots(&self, given_up: &SlotSet) {
         let may_lack_removals = {
-            let watermarks = self.watermarks.lock();
+            let watermarks = self.progress().watermarks();
             watermarks.forced() > watermarks.agreed()
         };
         if may_lack_removals && !given_up.is_empty() && !self.store.evicts_any() {
             let former = &mut self.removals.state.lock().former;
             let slots = former.iter().fold(given_up.clone(), |slots, former| &slots | &former.slots);
             self.store.set_former(&slots);
-            *former =
-                Some(FormerSlots { slots, hold: Some(Transfer::begin(&self.watermarks, Instant::now())) });
+            *former = Some(FormerSlots { slots, hold: Some(self.progress().begin_transfer(Instant::now())) });
         }
     }
 
     /// If there are former slots, returns a guard to hold while they are compared.
     pub(crate) fn hold_for_former_slots(&self) -> Option<Transfer> {
         let hold = self.removals.state.lock().former.as_mut()?.hold.take();
-        Some(hold.unwrap_or_else(|| Transfer::begin(&self.watermarks, Instant::now())))
+        Some(hold.unwrap_or_else(|| self.progress().begin_transfer(Instant::now())))
     }
 
     /// Returns a connected owner, and some former slots for which it has every acknowledged write.
@@ -81,7 +81,7 @@ impl Replica {
             former.slots.clone_from(&left);
             state.former.take_if(|_| left.is_empty());
             // A released key must not count as removed, so its merged writes go first.
-            self.store.merged().retain(&state.covered_slots());
+            self.progress().merged().retain(&state.covered_slots());
             self.store.set_former(&left);
             released
         };

@@ -1,15 +1,17 @@
-//! Decides when tombstones, expired entries and invalidations are removed.
+//! Feeds the node's [progress](crate::progress) from its configuration, its outboxes and the writers' reports, and
+//! decides in [rounds](round) when tombstones, expired entries and invalidations may go.
 //!
 //! A node asks every writer how far the other owners have acknowledged its writes, and removes a dead record once
 //! all *awaited* members have it. A member that is unreachable is awaited for `accept_loss_after`, or until the
 //! records need their room. It is then *left behind*: a record goes without it only if the writes that it removed
-//! count as [merged](coverage), so that the member's copies of them are recognised as dead when it returns.
+//! count as merged, so that the member's copies of them are recognised as dead when it returns.
 //!
 //! A foreign copy receives no deletes, so its writer drops it before the key's tombstone goes. If too few owners have
 //! the copy for that, the writer reports its slot as *copied*, and the owners keep the dead records of that slot.
 
 mod floor;
 mod former_slots;
+mod owners;
 mod reports;
 mod round;
 mod share_sweep;
@@ -27,14 +29,16 @@ use tokio::time::Instant;
 use super::Replica;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::coverage::Coverage;
-use crate::progress::marks::Marks;
-use crate::progress::merged_writes::Layer;
-pub(crate) use crate::progress::messages::{DeliveryReport, DeliveryRequest};
-use crate::progress::watermarks::CollectedKey;
+use crate::progress::CollectedKey;
+use crate::progress::Layer;
+use crate::progress::Progress;
+use crate::progress::evidence::Coverage;
+use crate::progress::evidence::DirectAccess;
+use crate::progress::evidence::Marks;
 use crate::store::{Dead, Evictable, Pressure};
 use floor::{Absences, Floor};
 use former_slots::FormerSlots;
+pub(crate) use owners::{Filling, NEW_OWNER_GRACE};
 use reports::Report;
 pub(crate) use round::{Members, Round};
 pub(crate) use share_sweep::ShareSweep;
@@ -105,6 +109,10 @@ struct State {
 }
 
 impl Replica {
+    pub(crate) fn progress(&self) -> &Progress {
+        self.store.progress()
+    }
+
     /// Follows a change of the cluster or of the slots that the store holds.
     pub(super) fn follow_slots(&self, lineage: Option<Lineage>, holds: &SlotSet) {
         let state = &mut *self.removals.state.lock();
@@ -112,7 +120,7 @@ impl Replica {
         let is_same_cluster = state.coverage.follow(lineage, holds, self.clock.send_time());
         if state.coverage.changes != before {
             // The members of another cluster were not part of the earlier agreements.
-            self.store.merged().retain(&if is_same_cluster {
+            self.progress().merged().retain(&if is_same_cluster {
                 state.covered_slots()
             } else {
                 SlotSet::none()
@@ -146,7 +154,7 @@ impl Replica {
     pub(crate) fn merged_for(&self, lineage: Option<Lineage>, theirs: Evictable) -> Vec<Layer> {
         let state = self.removals.state.lock();
         let is_valid = state.coverage.lineage == lineage && theirs.includes(self.evictable());
-        if is_valid { self.store.merged().layers() } else { Vec::new() }
+        if is_valid { self.progress().merged().layers() } else { Vec::new() }
     }
 
     /// Adopts the writes that a peer had merged at its time `clock`, after a sync session in these slots. `changes`
@@ -160,14 +168,14 @@ impl Replica {
     ) {
         layers.iter_mut().for_each(|layer| layer.slots = &layer.slots & slots);
         let state = &mut *self.removals.state.lock();
-        let pulled = self.watermarks.lock().pulled_until().get(&peer).copied().unwrap_or_default();
+        let pulled = self.progress().pulled_until().get(&peer).copied().unwrap_or_default();
         if state.coverage.changes == changes {
             let now = self.clock.send_time().max(clock);
             state
                 .coverage
                 .pulled(peer, (clock, layers), pulled)
                 .into_iter()
-                .for_each(|layer| self.store.merged().add(layer, now));
+                .for_each(|layer| self.progress().merged().add(layer, now));
             state.reviewed = None;
         }
     }

@@ -7,11 +7,13 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::{DeliveryReport, DeliveryRequest, State};
+use super::State;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::mark_queue::Mark;
-use crate::progress::watermarks::later;
+use crate::progress::Mark;
+use crate::progress::evidence::DirectAccess;
+use crate::progress::later;
+use crate::progress::{DeliveryReport, DeliveryRequest};
 use crate::replica::Replica;
 
 /// Maximum number of members in a request or a report.
@@ -48,7 +50,7 @@ impl Replica {
     pub(super) fn settle_mark(&self, state: &mut State) -> Mark {
         // In this order, a transfer that has minted a stamp before the mark has also begun before it.
         let (clock, minted, now) = (self.clock.send_time(), self.clock.minted(), Instant::now());
-        let oldest_transfer = || self.watermarks.lock().oldest_transfer();
+        let oldest_transfer = || self.progress().watermarks().oldest_transfer();
         let mark = state.marks.settle((now, clock, minted), self.store.open_writes(), oldest_transfer);
         self.fanout.advance_marks(mark, || (self.clock.minted(), self.clock.latest()));
         mark
@@ -64,9 +66,9 @@ impl Replica {
         let state = self.removals.state.lock();
         let (left_behind, changes, report) =
             (state.unawaited.clone(), state.coverage.changes, state.reports.get(&writer));
-        let received = self.store.peers().confirmations.received_at(writer);
+        let received = self.progress().owners().confirmations.received_at(writer);
         let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
-        let (assigned, latest) = (self.store.peers().confirmations.assigned_at(), self.clock.latest());
+        let (assigned, latest) = (self.progress().owners().confirmations.assigned_at(), self.clock.latest());
         let has_followed_up = |report: &Report, changed: Hlc| {
             let follow_up = later(changed, FOLLOW_UP_AFTER);
             latest < follow_up || follow_up <= report.arrived
@@ -90,7 +92,7 @@ impl Replica {
         ))
     }
 
-    /// Answers a peer. The store's confirmations must be up to date.
+    /// Answers a peer. The confirmations must be up to date.
     pub(crate) fn delivery_report(
         &self,
         (node, asker): (&NodeId, ActorId),
@@ -126,8 +128,10 @@ impl Replica {
         }
         let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
         let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
-        let confirmed = self.store.peers().confirmations.own_report();
+        let confirmed = self.progress().own_report();
         let (minted, clock) = (self.clock.minted(), self.clock.send_time());
+        debug_assert!(delivered <= settled, "a peer can acknowledge only marks that have settled");
+        debug_assert!(settled.seq <= minted, "a mark covers only writes that were made");
         DeliveryReport { clock, minted, settled, delivered, released, copied, runs, confirmed, overflows }
     }
 
@@ -158,7 +162,7 @@ impl Replica {
     ) {
         let State { coverage, reports, overflows, .. } = &mut *self.removals.state.lock();
         {
-            let confirmations = &mut self.store.peers().confirmations;
+            let confirmations = &mut self.progress().owners().confirmations;
             for (owner, at) in answer.overflows.into_iter().take(MEMBERS_LIMIT) {
                 let known = overflows.entry(owner).or_default();
                 if std::mem::replace(known, at.max(*known)) < at {
@@ -183,7 +187,7 @@ impl Replica {
             coverage.note_minted(writer, answer.minted);
         }
         for layer in coverage.delivered(writer, &report.runs.1, report.delivered.seq) {
-            self.store.merged().add(layer, clock);
+            self.progress().merged().add(layer, clock);
         }
         self.removals.merged_more.notify_waiters();
     }

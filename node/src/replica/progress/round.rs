@@ -13,7 +13,8 @@ use crate::base::consistency::Consistency;
 use crate::base::fault_points::Limit;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::watermarks::later;
+use crate::progress::evidence::DirectAccess;
+use crate::progress::later;
 use crate::replica::Replica;
 use crate::store::{Collected, Pressure, Rule};
 
@@ -52,7 +53,40 @@ pub(crate) struct Round {
     pub(crate) floor: Hlc,
 }
 
+/// How urgently this node needs the room of what it keeps for the other members.
+#[derive(Clone, Copy)]
+struct Urgency {
+    tombstones: Pressure,
+    invalidations_lack_room: bool,
+}
+
+/// How far the members have each other's writes.
+#[derive(Clone, Copy)]
+struct Reach {
+    /// The watermark of all members.
+    agreed: Hlc,
+    /// The time that the awaited members have reported.
+    floor: Hlc,
+    /// Whether some members are not awaited.
+    lacks_members: bool,
+}
+
+impl Urgency {
+    fn tombstones_lack_room(self) -> bool {
+        self.tombstones >= Pressure::High
+    }
+
+    fn overall(self) -> Pressure {
+        if self.invalidations_lack_room { self.tombstones.max(Pressure::High) } else { self.tombstones }
+    }
+}
+
 impl State {
+    /// Returns the time before which records may go. If they lack room, they do not wait for messages in flight.
+    fn removable_until(&self, floor: Hlc, lacks_room: bool) -> Hlc {
+        if lacks_room { self.removable.max(floor) } else { self.removable }
+    }
+
     /// Returns the time before which invalidations may go, if the known members have those before `until`. What a node
     /// agreed with itself before it reached its cluster does not count, unless the invalidations need their room.
     pub(super) fn shared_until(&self, until: Hlc, lacks_room: bool) -> Hlc {
@@ -61,81 +95,121 @@ impl State {
 }
 
 impl Replica {
-    /// Starts a round, and retires the invalidations that may go. The store's confirmations must be up to date.
+    /// Starts a round, and retires the invalidations that may go. The confirmations must be up to date.
     pub(crate) fn begin_round(&self, members: &Members, tombstones_limit: usize, now: Instant) -> Round {
-        let (store, invalidations) = (&self.store, self.store.invalidations());
         let state = &mut *self.removals.state.lock();
         let (owners, accept_loss_after) = self.track_absences(state, members);
-        let (agreed, clock) = (self.cover(state, &owners, now), self.clock.send_time());
-        let (pressure, lacks_room) = (store.pressure(tombstones_limit), invalidations.is_full());
+        let agreed = self.cover(state, &owners, now);
+        let clock = self.clock.send_time();
+        let urgency = self.assess_urgency(state, tombstones_limit, now);
+
         let has_waited = state.absences.have_lasted(accept_loss_after, clock);
-        let is_pressed = pressure >= Pressure::High;
-        state.is_pressed = is_pressed || lacks_room;
+        let lacks_members = (has_waited || state.is_pressed) && state.absences.absent().next().is_some();
+        let mut awaited = owners.clone();
+        if lacks_members {
+            self.leave_behind(state, clock);
+            awaited.retain(|owner| !state.absences.is_absent(*owner));
+        }
+
+        let have_copies_changed = self.track_copied(state, &awaited);
+        let (floor, settled) = self.floor_of(state, &awaited, clock);
+        let ripe = if owners.is_empty() {
+            Reached { floor, known_at: Hlc::ZERO }
+        } else {
+            let latest = Reached { floor, known_at: later(clock, self.clock.max_skew()) };
+            state.floor.advance(latest, settled, now, self.clock.max_skew())
+        };
+        debug_assert!(ripe.floor <= floor, "a floor that falls takes the ripe one with it");
+        state.complete = if lacks_members { agreed } else { agreed.max(ripe.floor) };
+        state.removable = if has_waited { state.complete.max(ripe.floor) } else { state.complete };
+
+        self.track_data_holders(state, members, owners, clock);
+        let reach = Reach { agreed, floor, lacks_members };
+        self.retire_invalidations(state, members, reach, urgency.invalidations_lack_room, clock);
+        let forces = state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
+        self.review_kept_records(state, forces, have_copies_changed, now);
+
+        let is_waiting = has_waited || self.needs_reports(state, members);
+        state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
+        if let Some(since) = state.waiting_since {
+            let lag_ms = if urgency.tombstones_lack_room() { PRESSED_LAG_MS } else { SLOW_MS };
+            self.repair_around_broken_links(&awaited, (since, lag_ms), clock);
+        }
+
+        let until = state.removable_until(floor, urgency.tombstones_lack_room());
+        Round {
+            rule: Rule { complete: state.complete, until, lacks_members, forces },
+            known_at: ripe.known_at,
+            is_waiting,
+            needs_repairs: is_waiting || state.peer_waited.is_some_and(|at| now - at < PEER_WAIT),
+            pressure: urgency.overall(),
+            floor,
+        }
+    }
+
+    /// Records whether this node or a peer needs the room of its dead records.
+    fn assess_urgency(&self, state: &mut State, tombstones_limit: usize, now: Instant) -> Urgency {
+        let urgency = Urgency {
+            tombstones: self.store.pressure(tombstones_limit),
+            invalidations_lack_room: self.store.invalidations().is_full(),
+        };
+        state.is_pressed = urgency.overall() >= Pressure::High;
+        state.overfull = (urgency.tombstones == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
         if state.peer_pressed.take_if(|at| now - *at >= PEER_WAIT).is_some() {
             self.removals.is_peer_pressed.store(false, Relaxed);
         }
-        let leaves = (has_waited || state.is_pressed) && state.absences.absent().next().is_some();
-        if leaves {
-            self.leave_behind(state, clock);
-        }
-        let awaited = Vec::from_iter(
-            owners.iter().copied().filter(|owner| !(leaves && state.absences.is_absent(*owner))),
-        );
-        let have_copies_changed = self.track_copied(state, &awaited);
-        let (floor, settled) = self.floor_of(state, &awaited, clock);
-        let latest = Reached { floor, known_at: later(clock, self.clock.max_skew()) };
-        let ripe = match owners.is_empty() {
-            true => Reached { floor, known_at: Hlc::ZERO },
-            false => state.floor.advance(latest, settled, now, self.clock.max_skew()),
-        };
-        state.complete = if leaves { agreed } else { agreed.max(ripe.floor) };
-        state.removable = if has_waited { state.complete.max(ripe.floor) } else { state.complete };
-        let removable = state.removable;
-        let until = |is_urgent| if is_urgent { removable.max(floor) } else { removable };
+        urgency
+    }
+
+    fn track_data_holders(&self, state: &mut State, members: &Members, owners: Vec<ActorId>, clock: Hlc) {
         if members.has_seeds && owners.is_empty() && self.cluster.lock().configuration().is_none() {
             state.unjoined_at = clock;
             state.members = None;
         } else {
             state.members = Some(owners);
         }
+    }
+
+    fn retire_invalidations(
+        &self,
+        state: &State,
+        members: &Members,
+        reach: Reach,
+        lacks_room: bool,
+        clock: Hlc,
+    ) {
+        let invalidations = self.store.invalidations();
+        invalidations.retire(state.shared_until(reach.agreed, lacks_room), u64::MAX, false, clock);
+
         // An invalidation that is not acknowledged may be missing on a member, unless all have agreed.
         let acknowledged = members.connected.iter().map(|(_, number)| *number).min().unwrap_or(u64::MAX);
-        invalidations.retire(state.shared_until(agreed, lacks_room), u64::MAX, false, clock);
-        invalidations.retire(state.shared_until(until(lacks_room), lacks_room), acknowledged, leaves, clock);
+        let until = state.shared_until(state.removable_until(reach.floor, lacks_room), lacks_room);
+        invalidations.retire(until, acknowledged, reach.lacks_members, clock);
         invalidations.forget_floors(state.removable, clock);
-        state.overfull = (pressure == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
-        let forces = state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
-        let is_review_due = state.reviewed.is_none_or(|at| now - at >= REVIEW_INTERVAL);
-        if is_review_due {
+    }
+
+    /// Lets the store examine again the records that it has kept, if their reason may have ended.
+    fn review_kept_records(&self, state: &mut State, forces: bool, have_copies_changed: bool, now: Instant) {
+        let is_due = state.reviewed.is_none_or(|at| now - at >= REVIEW_INTERVAL);
+        if is_due {
             state.reviewed = Some(now);
-            store.review_replaced();
+            self.store.review_replaced();
         }
         // Without room, the records that foreign copies no longer hold back cannot wait for the next review.
-        if forces || is_review_due || state.overfull.is_some_and(|since| since == now || have_copies_changed)
-        {
-            store.review_kept(Hlc::MAX);
+        if forces || is_due || state.overfull.is_some_and(|since| since == now || have_copies_changed) {
+            self.store.review_kept(Hlc::MAX);
         } else if state.copied.is_none() {
-            store.review_kept(state.complete);
+            self.store.review_kept(state.complete);
         }
+    }
+
+    /// Returns whether anything on this node waits for the writers' reports.
+    fn needs_reports(&self, state: &State, members: &Members) -> bool {
         let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
-        let is_waiting = store.tombstones() > 0
-            || invalidations.has_any()
+        self.store.tombstones() > 0
+            || self.store.invalidations().has_any()
             || has_returned
-            || has_waited
-            || state.is_sweeping;
-        state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
-        if let Some(since) = state.waiting_since {
-            let lag_ms = if is_pressed { PRESSED_LAG_MS } else { SLOW_MS };
-            self.repair_around_broken_links(&awaited, (since, lag_ms), clock);
-        }
-        Round {
-            rule: Rule { complete: state.complete, until: until(is_pressed), lacks_members: leaves, forces },
-            known_at: ripe.known_at,
-            is_waiting,
-            needs_repairs: is_waiting || state.peer_waited.is_some_and(|at| now - at < PEER_WAIT),
-            pressure: if lacks_room { pressure.max(Pressure::High) } else { pressure },
-            floor,
-        }
+            || state.is_sweeping
     }
 
     /// Updates the absent members. Returns all other members that may hold data, and how long to await absent ones.
@@ -148,7 +222,7 @@ impl Replica {
         let alive =
             configured.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
         let (owners, absent) = {
-            let watermarks = self.watermarks.lock();
+            let watermarks = self.progress().watermarks();
             let owners = watermarks.owners_with(alive);
             let absent =
                 owners.iter().filter(|owner| !is_connected(owner) || !watermarks.is_owner_reachable(**owner));
@@ -161,13 +235,13 @@ impl Replica {
             });
         let were_left_behind = state.absences.left_behind();
         if absent.iter().any(|(member, _)| !state.absences.is_absent(*member)) {
-            self.store.merged().begin_absence(absent.iter().map(|(member, _)| *member));
+            self.progress().merged().begin_absence(absent.iter().map(|(member, _)| *member));
         } else if absent.is_empty() && were_left_behind.is_empty() {
-            self.store.merged().end_absences();
+            self.progress().merged().end_absences();
         }
         state.absences.track(&absent, is_owner, clock);
         state.absences.readmit(clock, |member| {
-            let confirmations = &self.store.peers().confirmations;
+            let confirmations = &self.progress().owners().confirmations;
             (!confirmations.needs_repair(member)).then(|| confirmations.own_until(member))
         });
         state.reports.retain(|writer, _| is_owner(writer));
@@ -212,14 +286,14 @@ impl Replica {
         for member in state.absences.absent() {
             // Its queue will lack the keys whose tombstones are removed.
             self.fanout.give_up_on(member.get());
-            self.store.peers().confirmations.request_repair(member, clock);
+            self.progress().owners().confirmations.request_repair(member, clock);
         }
     }
 
     /// Requests a repair with the members that keep up with this node but not with another writer, because the link
     /// between those two may be broken for good. Lag counts only from `since`, because idle writers were not asked before.
     fn repair_around_broken_links(&self, awaited: &[ActorId], (since, lag_ms): (Hlc, u64), clock: Hlc) {
-        let confirmations = &mut self.store.peers().confirmations;
+        let confirmations = &mut self.progress().owners().confirmations;
         for member in awaited.iter().copied() {
             let (all, own) =
                 (confirmations.delivered_until(member).max(since), confirmations.own_until(member));
@@ -238,7 +312,7 @@ impl Replica {
         state.coverage.note_minted(me, self.clock.minted());
         let mut layers = state.coverage.delivered(me, &stored, settled.seq);
         {
-            let watermarks = self.watermarks.lock();
+            let watermarks = self.progress().watermarks();
             // A member that is known only from the configuration has taken part in no agreement.
             if watermarks.owners_with([]).len() == owners.len() {
                 layers.push(
@@ -246,7 +320,7 @@ impl Replica {
                 );
             }
         }
-        layers.into_iter().for_each(|layer| self.store.merged().add(layer, clock));
+        layers.into_iter().for_each(|layer| self.progress().merged().add(layer, clock));
         agreed
     }
 
@@ -254,7 +328,7 @@ impl Replica {
     /// writes. Also returns the time before which none of them has a running transfer.
     fn floor_of(&self, state: &mut State, awaited: &[ActorId], clock: Hlc) -> (Hlc, Hlc) {
         let own = state.marks.settled().at;
-        let confirmations = &self.store.peers().confirmations;
+        let confirmations = &self.progress().owners().confirmations;
         let of_member = |member: &ActorId| {
             let knows =
                 |report: &&super::Report| state.unawaited.iter().all(|left| report.knows.contains(left));
@@ -274,11 +348,11 @@ impl Replica {
     /// Returns whether to send a peer the progress of all owners, because local tombstones may be waiting for it or
     /// no report was sent for a while.
     pub(crate) fn should_send_progress(&self, now: Instant) -> bool {
-        self.store.tombstones() > 0 || self.watermarks.lock().is_due(now)
+        self.store.tombstones() > 0 || self.progress().watermarks().is_due(now)
     }
 
     fn advance_watermarks(&self, now: Instant) -> Hlc {
-        let (clock, mut watermarks) = (self.clock.send_time(), self.watermarks.lock());
+        let (clock, mut watermarks) = (self.clock.send_time(), self.progress().watermarks());
         // Checked here because both sides of a session collect before they report what they have seen.
         if self.store.has_evicted_keys() {
             watermarks.stop_sharing_progress();
@@ -292,7 +366,7 @@ impl Replica {
             if round.pressure == Pressure::Overfull { Consistency::One } else { Consistency::Quorum };
         let collected = self.collect_by(round.rule, round.known_at, enough);
         if collected.forced > 0 {
-            self.watermarks.lock().record_forced_collection(round.rule.until);
+            self.progress().watermarks().record_forced_collection(round.rule.until);
         }
         collected
     }
@@ -309,7 +383,8 @@ impl Replica {
 
     /// A dead foreign copy that an absent owner lacks goes only if `enough` owners have it.
     fn collect_by(&self, rule: Rule, known_at: Hlc, enough: Consistency) -> Collected {
-        self.watermarks.lock().collecting(rule.until);
+        debug_assert!(rule.complete <= rule.until, "records that every member has may always go");
+        self.progress().watermarks().collecting(rule.until);
         let limit = self.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
         let refuse_older = || _ = self.removals.stale_before_ms.fetch_max(known_at.millis(), Relaxed);
         let may_release = |key: &[u8]| self.is_delivered(key, enough);
@@ -323,8 +398,10 @@ impl Replica {
     /// Returns the time up to which every member has this node's dead records, and the members that delay removal.
     pub(crate) fn removal_status(&self) -> (Hlc, Vec<NodeId>) {
         let state = self.removals.state.lock();
-        let (is_waiting, watermarks) =
-            (self.store.tombstones() > 0 || self.store.invalidations().has_any(), self.watermarks.lock());
+        let (is_waiting, watermarks) = (
+            self.store.tombstones() > 0 || self.store.invalidations().has_any(),
+            self.progress().watermarks(),
+        );
         let mut delaying = Vec::from_iter(state.absences.absent());
         if delaying.is_empty() && is_waiting {
             delaying.clone_from(&state.slowest);

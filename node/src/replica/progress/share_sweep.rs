@@ -8,6 +8,7 @@
 use rumour_crdt::{ActorId, Hlc};
 
 use super::State;
+use crate::progress::evidence::DirectAccess;
 use crate::replica::Replica;
 
 /// The progress of one sweep.
@@ -58,7 +59,7 @@ impl Replica {
 
     pub(crate) fn begin_share_sweep(&self) -> ShareSweep {
         let state = self.removals.state.lock();
-        let watermarks = self.watermarks.lock();
+        let watermarks = self.progress().watermarks();
         let have_all_agreed = state.members == Some(watermarks.owners_with([]));
         ShareSweep {
             present: state.present_members().chain([self.store.actor()]).collect(),
@@ -71,7 +72,7 @@ impl Replica {
     /// Returns whether a sweep covers the shares of this writer.
     pub(crate) fn sweeps_shares_of(&self, sweep: &ShareSweep, writer: ActorId) -> bool {
         sweep.present.contains(&writer)
-            || sweep.agreed.is_some_and(|agreed| self.watermarks.lock().had_ended(writer, agreed))
+            || sweep.agreed.is_some_and(|agreed| self.progress().watermarks().had_ended(writer, agreed))
     }
 
     /// Call this once the shares are listed, and after each round until it returns `true`. The listed shares that the

@@ -1,13 +1,14 @@
 //! The time through which this node has merged all of a peer's writes, as the peer's frames state it.
 //!
 //! A frame speaks only for the writer's current *runs* of slots. Whether this node has the writes before a run is
-//! known from the [merged writes](crate::progress::coverage).
+//! known from the merged writes.
 
 use std::pin::pin;
 
 use rumour_crdt::{ActorId, Hlc};
 use serde::{Deserialize, Serialize};
 
+use crate::progress::evidence::DirectAccess;
 use crate::replica::Replica;
 
 /// A time through which a writer has logged every write of some runs.
@@ -31,7 +32,7 @@ impl Replica {
         let known = state.logged.get(&writer).filter(|logged| {
             let runs = state.reports.get(&writer).and_then(|report| report.runs_at(logged.runs_version));
             let start = runs.and_then(|runs| state.coverage.run_start(writer, runs, slot));
-            start.is_some_and(|start| self.store.merged().contains_first(slot, writer, start))
+            start.is_some_and(|start| self.progress().merged().contains_first(slot, writer, start))
         });
         known.map_or(Hlc::ZERO, |logged| logged.until)
     }

@@ -9,6 +9,7 @@ use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members};
 use crate::cluster::slot::slot_of;
 use crate::engine::testing::{engine_at, engines};
+use crate::progress::evidence::DirectAccess;
 use crate::services::replication::testing::carry;
 
 /// Returns a writer that owns nothing and two of three owners of a key, and that key. Only the first owner is connected,
@@ -114,7 +115,7 @@ fn idle_writer_is_asked_once_more_after_the_owners_have_changed() {
     let is_due = || node.delivery_request(actor, false).is_some();
     ask_at(998_999);
     assert!(!is_due());
-    node.store.peers().confirmations.assign(|_| None, at(997_000));
+    node.progress().owners().confirmations.assign(|_| None, at(997_000));
     assert!(is_due());
     ask_at(999_000);
     assert!(!is_due());

@@ -226,7 +226,7 @@ impl Runtime {
     /// Returns a function that maps an incarnation to the time on its clock up to which all its data was
     /// requested.
     fn given(&self) -> impl Fn(u64) -> Hlc + use<> {
-        let asked = self.replica.watermarks.lock().pulled_until();
+        let asked = self.replica.progress().pulled_until();
         move |incarnation| asked.get(&ActorId::new(incarnation)).copied().unwrap_or_default()
     }
 

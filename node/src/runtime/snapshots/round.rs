@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::watermarks::Transfer;
+use crate::progress::Transfer;
 use crate::report::events::Event;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::{Reply, Step};
@@ -95,7 +95,7 @@ impl Runtime {
             heard: now,
             prepared: None,
             writing: None,
-            _tombstones: Transfer::begin(&self.replica.watermarks, now),
+            _tombstones: self.replica.progress().begin_transfer(now),
         });
         self.peers.spawn(self.clone().watch_leader(leader, round));
         Ok(())

@@ -210,7 +210,7 @@ impl Runtime {
     async fn sync_until(&self, clocks: &[(u64, Hlc)]) -> Outcome<()> {
         let began = Instant::now();
         loop {
-            let asked = self.replica.watermarks.lock().pulled_until();
+            let asked = self.replica.progress().pulled_until();
             let lacks = |(peer, clock): &&(u64, Hlc)| {
                 *peer != self.me.incarnation
                     && asked.get(&ActorId::new(*peer)).is_none_or(|asked| asked < clock)

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::worker;
 use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_4, actor_of, unavailable};
-use crate::progress::confirmations::Confirmed;
+use crate::progress::Confirmed;
 use crate::replica::Replica;
 use crate::store::{Hint, HotKeys};
 
@@ -89,7 +89,7 @@ impl EvictionService {
     pub(crate) fn ask_for_confirmations(self: &Arc<Self>, peers: &[Peer], awaited: &[ActorId]) {
         for peer in peers {
             let writer = actor_of(peer);
-            if !self.replica.store.peers().confirmations.awaits_report(writer, awaited) {
+            if !self.replica.progress().awaits_report(writer, awaited) {
                 continue;
             }
             let (service, peer) = (Arc::clone(self), peer.clone());
@@ -99,7 +99,7 @@ impl EvictionService {
                     Confirm(service.replica.clock.send_time()).send(&peer, REQUEST_TIMEOUT).await
                     && let Ok(clock) = service.peers.advance_clock_past(clock)
                 {
-                    service.replica.store.peers().confirmations.report(writer, &confirmed, clock);
+                    service.replica.progress().handle_report(writer, &confirmed, clock);
                 }
             });
         }
@@ -118,7 +118,7 @@ impl EvictionService {
             sleep(RECHECK_INTERVAL).await;
             let peers = self.peers.track_owners();
             let is_confirmed =
-                peers.iter().all(|peer| store.peers().confirmations.own_until(actor_of(peer)) >= end);
+                peers.iter().all(|peer| store.progress().acknowledged_until(actor_of(peer)) >= end);
             if is_confirmed || Instant::now() >= deadline {
                 break peers;
             }
@@ -126,7 +126,7 @@ impl EvictionService {
         if self.replica.clock.minted() != minted {
             return;
         }
-        let confirmed = store.peers().confirmations.own_report().ended_at(end);
+        let confirmed = store.progress().own_report().ended_at(end);
         let report = LastConfirmation(Confirmation { clock: self.replica.clock.send_time(), confirmed });
         let mut sent = Vec::new();
         for peer in &peers {
@@ -138,19 +138,13 @@ impl EvictionService {
 
     pub(crate) fn send_hints(self: &Arc<Self>, peers: &[Peer]) {
         let store = &self.replica.store;
-        let is_limited = |peer: &&Peer| store.peers().confirmations.capacity(actor_of(peer)).is_limited;
+        let is_limited = |peer: &&Peer| store.progress().capacity_of(actor_of(peer)).is_limited;
         let limited: Vec<&Peer> = peers.iter().filter(is_limited).collect();
         store.collect_hints(!limited.is_empty() && store.is_near_eviction());
         let hints = store.take_hints();
         for peer in limited.into_iter().filter(|_| !hints.is_empty()) {
-            let owned: Vec<Hint> = {
-                let confirmations = &store.peers().confirmations;
-                hints
-                    .iter()
-                    .filter(|hint| confirmations.owns(actor_of(peer), hint.at.slot))
-                    .copied()
-                    .collect()
-            };
+            let is_owned = |hint: &&Hint| store.progress().receives_slot(actor_of(peer), hint.at.slot);
+            let owned: Vec<Hint> = hints.iter().filter(is_owned).copied().collect();
             if owned.is_empty() {
                 continue;
             }
@@ -175,7 +169,7 @@ impl Serve<Confirm> for EvictionService {
     ) -> Result<Confirmation, RequestRefused> {
         self.replica.follow(clock, Stamp::ZERO);
         self.replica.store.note_evictions();
-        let confirmed = self.replica.store.peers().confirmations.own_report();
+        let confirmed = self.replica.progress().own_report();
         Ok(Confirmation { clock: self.replica.clock.send_time(), confirmed })
     }
 }
@@ -187,7 +181,7 @@ impl Serve<LastConfirmation> for EvictionService {
         LastConfirmation(Confirmation { clock, confirmed }): LastConfirmation,
     ) -> Result<(), RequestRefused> {
         let clock = self.peers.advance_clock_past(clock).map_err(unavailable)?;
-        self.replica.store.peers().confirmations.report(ActorId::new(from.incarnation), &confirmed, clock);
+        self.replica.progress().handle_report(ActorId::new(from.incarnation), &confirmed, clock);
         Ok(())
     }
 }

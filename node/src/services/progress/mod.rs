@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::cluster::placement::Lineage;
 use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, actor_of};
-use crate::progress::merged_writes::Layer;
+use crate::progress::Layer;
+use crate::progress::{DeliveryReport, DeliveryRequest};
 use crate::replica::Replica;
-use crate::replica::progress::{DeliveryReport, DeliveryRequest};
 use crate::services::invalidation::InvalidationService;
 use crate::store::Evictable;
 

@@ -15,8 +15,8 @@ use super::{Fetched, Given, Intent, Key, KeyAnswer, Keys, RECHECK_INTERVAL, Read
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Probe, Rpc, actor_of};
+use crate::progress::{Copy, Evidence, Verdict};
 use crate::replica::Replica;
-use crate::store::{Copy, Evidence, Verdict};
 
 /// How long a suspect owner may take to answer, in addition to three round trips. A plain read waits no longer for
 /// any owner, because a miss does no harm.

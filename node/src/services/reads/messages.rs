@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::positions::Positions;
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{Rpc, VERSION_4};
-use crate::store::Doubt;
+use crate::progress::Doubt;
 
 /// A request for keys that the sender has evicted, or that it reads from other owners.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rumour_crdt::{Hlc, ValueType};
 
-use crate::store::Verdict;
+use crate::progress::Verdict;
 
 /// The purpose for which keys are recalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

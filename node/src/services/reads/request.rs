@@ -13,8 +13,9 @@ use super::{
 };
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{PeerError, actor_of};
+use crate::progress::Doubt;
+use crate::store::PREFETCH_LIMIT;
 use crate::store::compared_keys::Comparison;
-use crate::store::{Doubt, PREFETCH_LIMIT};
 
 /// No more keys are added to a request once its keys take this many bytes.
 const REQUEST_BYTES_LIMIT: usize = 1024 * 1024;

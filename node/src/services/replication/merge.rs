@@ -12,7 +12,7 @@ use super::messages::Ack;
 use super::reassembly::Incoming;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
-use crate::progress::watermarks::CollectedKey;
+use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::replica::outbox::{Change, Form, Priority, Records};
 use crate::store::{Applied, Delivery, PREFETCH_LIMIT, Sender, is_written_only_by};
@@ -50,11 +50,7 @@ pub(super) fn apply(
     }
     let clock = replica.clock.send_time();
     if has_entries {
-        let confirmations = &mut replica.store.peers().confirmations;
-        confirmations.note_received(from, clock);
-        if oldest < Hlc::MAX {
-            confirmations.note_replicated(from, oldest, clock);
-        }
+        replica.progress().handle_frame(from, oldest, clock);
     }
     let complete = refused.is_empty();
     if let Some(logged) =
@@ -135,7 +131,7 @@ struct Merger<'a> {
 
 impl<'a> Merger<'a> {
     fn new(replica: &'a Replica, from: ActorId, batch: &mut Incoming) -> Self {
-        let confirmed = replica.store.peers().confirmations.received_until(from);
+        let confirmed = replica.progress().received_until(from);
         Self {
             replica,
             sender: Sender { actor: from, read: batch.read },

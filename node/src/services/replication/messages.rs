@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::fault_points::InjectedFailure;
 use crate::cluster::configuration::ConfigProgress;
-use crate::progress::watermarks::CollectedKey;
+use crate::progress::CollectedKey;
 use crate::services::replication::reassembly::JoinError;
 
 /// The kinds of frames. Requests do not use these numbers.

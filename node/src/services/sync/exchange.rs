@@ -15,7 +15,7 @@ use super::{
     Collected, OUT_OF_ORDER, Report, SETTLED_AFTER, STALE, SyncRequest, Taken, WANT_LIMIT, collect, merge,
 };
 use crate::base::fault_points::Limit;
-use crate::progress::watermarks::CollectedKey;
+use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::store::{Copies, Found, Sender};
 
@@ -110,8 +110,8 @@ impl Exchange {
 
     /// Starts the session. `mine` is this node's side, with nothing left out yet.
     pub(super) fn begin(&mut self, replica: &Replica, mine: Side) {
-        self.peer_may_lack = replica.store.has_evicted_keys()
-            && replica.store.peers().confirmations.capacity(self.actor).may_lack;
+        self.peer_may_lack =
+            replica.store.has_evicted_keys() && replica.progress().capacity_of(self.actor).may_lack;
         self.began = mine.until;
         self.mine = mine;
     }

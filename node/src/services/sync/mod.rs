@@ -35,7 +35,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::slot_of;
-use crate::progress::watermarks::CollectedKey;
+use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::replica::outbox::{Change, Priority};
 use crate::store::{Applied, Copies, Delivery, Found, PREFETCH_LIMIT, Sender};
@@ -174,12 +174,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
                     }
                     if newest.time > floor && newest.time.millis() < settled_ms {
                         let clock = replica.clock.send_time();
-                        replica.store.peers().confirmations.note_relayed(
-                            sender.actor,
-                            slot_of(&key),
-                            newest,
-                            clock,
-                        );
+                        replica.progress().handle_relayed(sender.actor, slot_of(&key), newest, clock);
                     }
                 }
                 Some(Applied::Collected(dead)) => taken.gone.extend(Replica::gone(key, &dead)),

@@ -98,8 +98,7 @@ pub(crate) fn respond(
             let merged = given.into_iter().filter(differs).map(|(at, _)| at);
             let wanted = want.len();
             want.extend(merged);
-            let is_full = replica.store.has_evicted_keys()
-                && replica.store.peers().confirmations.capacity(from).is_full;
+            let is_full = replica.store.has_evicted_keys() && replica.progress().capacity_of(from).is_full;
             let is_left_out =
                 |index| is_full && index < wanted && replica.store.is_confirmed_for(from, want[index]);
             let Collected { entries, answered, handed, .. } = collect(replica, node, &want, is_left_out);
@@ -114,10 +113,9 @@ pub(crate) fn respond(
                 return Ok(Answer::Ready(SyncReply::Moved));
             }
             let clock = replica.clock.send_time();
-            let mut watermarks = replica.watermarks.lock();
-            watermarks.hear(&owners, clock);
+            replica.progress().merge_table(&owners, clock);
             if until > Hlc::ZERO && common.proves() {
-                watermarks.completed(from, until, &owners.held);
+                replica.progress().handle_synced(from, until, &owners.held);
             }
             SyncReply::Done
         }
@@ -151,12 +149,12 @@ fn root(
     };
     let is_told = told.is_some();
     let heard = told.map(|told| told.owners).unwrap_or_default();
-    let ended = replica.watermarks.lock().hear(&heard, replica.clock.send_time());
+    let ended = replica.progress().merge_table(&heard, replica.clock.send_time());
     // Both sides collect tombstones before comparing, so that they agree on which are gone.
     replica.collect(now);
     let clock = replica.clock.send_time();
     let told = (is_told || replica.should_send_progress(now)).then(|| {
-        let mut owners = replica.watermarks.lock().tell(now, clock);
+        let mut owners = replica.progress().publish_table(now, clock);
         owners.leave_out(&heard);
         owners.ended = ended;
         Told { flushed: replica.store.flushed(), owners }
@@ -165,7 +163,7 @@ fn root(
     let slots = slots(replica, from, &common);
     // The peer may count a purge as seen that this node could not apply. In that case only a repair delivers
     // the current values.
-    let is_unchecked = compared.is_empty() && !slots.is_empty() && replica.needs_repair(from);
+    let is_unchecked = compared.is_empty() && !slots.is_empty() && replica.progress().needs_repair(from);
     let root =
         Root { theirs, held: heard.held, proves: common.proves() && !is_unchecked, clock, given, told };
     if compared.is_empty() {
@@ -205,7 +203,7 @@ impl Comparing {
 impl Root {
     fn reply(self, replica: &Replica, from: ActorId, compared: Bytes, equal: bool) -> SyncReply {
         if equal && self.proves {
-            replica.watermarks.lock().completed(from, self.theirs, &self.held);
+            replica.progress().handle_synced(from, self.theirs, &self.held);
         }
         SyncReply::Root { clock: self.clock, given: self.given, told: self.told, compared }
     }

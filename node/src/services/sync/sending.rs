@@ -9,7 +9,6 @@ use tokio::time::{Instant, timeout};
 use super::SyncRequest;
 use super::messages::SyncReply;
 use crate::peers::{PeerError, Rpc};
-use crate::progress::watermarks::Transfer;
 use crate::replica::Replica;
 
 /// How long one step may take.
@@ -32,7 +31,7 @@ pub(super) async fn ask(
 ) -> Result<Answered, PeerError> {
     // On a slow link, the entries in either direction would otherwise be refused as too old.
     let has_entries = matches!(request, SyncRequest::Exchange { .. });
-    let _transfer = has_entries.then(|| Transfer::begin(&replica.watermarks, Instant::now()));
+    let _transfer = has_entries.then(|| replica.progress().begin_transfer(Instant::now()));
     if request.shows_state() {
         await_units(replica, link.node(), Some(link)).await?;
     }

@@ -278,7 +278,7 @@ impl SyncService {
             self.peers.track_owners();
             return Ok(None);
         }
-        let is_repair = || care == Thoroughness::Everything || self.replica.needs_repair(owner);
+        let is_repair = || care == Thoroughness::Everything || self.replica.progress().needs_repair(owner);
         let is_routine = !is_repair() && {
             self.settle_with(link, Stage::Routine).await?;
             // A purge may have come meanwhile.
@@ -295,17 +295,13 @@ impl SyncService {
             return Ok(Some(Scope::Routine(self.next_routine_turn(owner))));
         }
         self.replica.counters.repairs.add(1);
-        Ok(Some(if store.peers().confirmations.capacity(owner).may_lack {
-            Scope::List
-        } else {
-            Scope::Compare
-        }))
+        Ok(Some(if store.progress().capacity_of(owner).may_lack { Scope::List } else { Scope::Compare }))
     }
 
     /// Returns the turn that selects which slots a routine session lists, or `None` if nothing was written
     /// since the last session.
     fn next_routine_turn(&self, peer: ActorId) -> Option<usize> {
-        let (counters, owners) = (&self.replica.counters, self.replica.watermarks.lock().owners_with([]));
+        let (counters, owners) = (&self.replica.counters, self.replica.progress().known_owners());
         let writes = counters.replication_sent.get() + counters.replication_applied.get();
         let routines = &mut self.syncing.lock().routines;
         routines.retain(|known, _| owners.contains(known));
@@ -323,7 +319,7 @@ impl SyncService {
             let (service, link) = (Arc::clone(self), link.clone());
             self.peers.spawn(async move {
                 if service.await_handover(&link).await.is_ok() {
-                    service.replica.store.peers().confirmations.note_repaired(actor_of(&link), began);
+                    service.replica.progress().handle_repaired(actor_of(&link), began);
                 }
             });
         }
@@ -336,7 +332,7 @@ impl SyncService {
         }
         if !report.left_out && report.handed == 0 {
             self.peers.trace_progress(format_args!("has repaired {}", link.node()));
-            self.replica.store.peers().confirmations.note_repaired(actor_of(link), began);
+            self.replica.progress().handle_repaired(actor_of(link), began);
         }
     }
 

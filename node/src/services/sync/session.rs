@@ -15,7 +15,7 @@ use super::side::Side;
 use super::{INVALID_COMPARISON, OUT_OF_ORDER, SyncRequest, WANT_LIMIT, digest_of};
 use crate::cluster::configuration::Common;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::watermarks::OwnerTable;
+use crate::progress::OwnerTable;
 use crate::replica::Replica;
 use crate::services::sync::messages::Told;
 
@@ -310,9 +310,9 @@ impl SyncSession {
         let clock = replica.clock.send_time();
         self.told = self.peer_moved_on.is_some() || replica.should_send_progress(now);
         let flushed = replica.store.flushed();
-        let told = self.told.then(|| Told { flushed, owners: replica.watermarks.lock().tell(now, clock) });
+        let told = self.told.then(|| Told { flushed, owners: replica.progress().publish_table(now, clock) });
         self.given = replica.given(clock);
-        let held = replica.watermarks.lock().held();
+        let held = replica.progress().seen_times();
         self.exchange.begin(replica, Side::new(clock, held));
         self.slots = {
             let (cluster, peer) = (replica.cluster.lock(), self.peer.get());
@@ -361,7 +361,7 @@ impl SyncSession {
                 self.heard = told.is_some();
                 let owners = told.map(|told| told.owners).unwrap_or_default();
                 if self.heard {
-                    self.ended = replica.watermarks.lock().hear(&owners, replica.clock.send_time());
+                    self.ended = replica.progress().merge_table(&owners, replica.clock.send_time());
                     replica.collect(now);
                 }
                 self.exchange.theirs = Side::new(clock, owners.held);
@@ -389,7 +389,7 @@ impl SyncSession {
         let mut owners = OwnerTable::default();
         if self.heard {
             if !self.told {
-                owners = replica.watermarks.lock().tell(now, replica.clock.send_time());
+                owners = replica.progress().publish_table(now, replica.clock.send_time());
             }
             // Use the values from before the comparison.
             owners.held = std::mem::take(&mut self.exchange.mine.held);
@@ -414,17 +414,16 @@ impl SyncSession {
         }
         let Exchange { began, mine, theirs, report, .. } = &mut self.exchange;
         let is_routine = matches!(self.scope, Scope::Routine(_));
-        let proves = self.common.proves() && !(is_routine && replica.needs_repair(self.peer));
+        let proves = self.common.proves() && !(is_routine && replica.progress().needs_repair(self.peer));
         report.shown = !is_routine && mine.asked >= *began;
         if !is_routine && theirs.asked > Hlc::ZERO {
             replica.filling.lock().record_filled(&self.slots);
         }
-        let mut watermarks = replica.watermarks.lock();
         if !is_routine {
-            watermarks.asked(self.peer, theirs.asked);
+            replica.progress().handle_pulled(self.peer, theirs.asked);
         }
         if proves {
-            watermarks.completed(self.peer, theirs.until, &theirs.held);
+            replica.progress().handle_synced(self.peer, theirs.until, &theirs.held);
         }
         Ok(Step::Done(*report))
     }

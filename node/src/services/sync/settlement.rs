@@ -13,10 +13,11 @@ use super::messages::Stage;
 use super::{Purge, Settlement, SyncService};
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
-use crate::progress::watermarks::later;
+use crate::progress::Handover;
+use crate::progress::later;
 use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
-use crate::store::{Handover, Purged, SlotContents};
+use crate::store::{Purged, SlotContents};
 
 /// Timeout for a settlement or a purge, which may transfer megabytes and require a pass over the peer's
 /// store.
@@ -59,26 +60,22 @@ impl SyncService {
         let (store, capacity) = (&self.replica.store, self.replica.capacity());
         let has_evicted = store.has_evicted_keys();
         let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
-        let reports = {
-            let confirmations = &store.peers().confirmations;
-            let own = (ActorId::new(self.peers.me.incarnation), confirmations.own_report());
-            if has_evicted {
-                confirmations.reports_of_absent().into_iter().chain([own]).collect()
-            } else {
-                Vec::new()
-            }
-        };
+        let mut reports = Vec::new();
+        if has_evicted {
+            reports = store.progress().reports_of_absent();
+            reports.push((store.actor(), store.progress().own_report()));
+        }
         let (clock, floor) = (self.replica.clock.send_time(), store.floor_time());
         Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
     }
 
     fn apply_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), PeerError> {
         let store = &self.replica.store;
-        store.peers().confirmations.set_capacity(peer, settlement.capacity);
+        store.progress().set_capacity(peer, settlement.capacity);
         if self.replica.is_filling() && settlement.floor <= settlement.clock {
             // A watermark that rose while this node was partitioned does not cover its own writes.
             let floor = settlement.floor.min(self.replica.filling.lock().started);
-            store.peers().confirmations.note_floor_of_peer(floor, settlement.clock);
+            store.progress().handle_floor_of_peer(floor, settlement.clock);
             store.raise_floor(floor);
         }
         if !settlement.has_evicted {
@@ -86,10 +83,9 @@ impl SyncService {
         }
         store.note_evictions();
         let clock = self.peers.advance_clock_past(settlement.clock)?;
-        let confirmations = &mut store.peers().confirmations;
         let others =
             settlement.reports.iter().filter(|(writer, _)| writer.get() != self.peers.me.incarnation);
-        others.for_each(|(writer, confirmed)| confirmations.report(*writer, confirmed, clock));
+        others.for_each(|(writer, confirmed)| store.progress().handle_report(*writer, confirmed, clock));
         Ok(())
     }
 
@@ -100,7 +96,7 @@ impl SyncService {
             return sleep(RETRY_PAUSE).await;
         }
         let clock = self.replica.clock.send_time();
-        self.replica.store.peers().confirmations.note_checked(actor_of(peer), began, clock);
+        self.replica.progress().handle_debts_sent(actor_of(peer), began, clock);
     }
 
     /// Sends a peer the debts that concern it.
@@ -116,18 +112,15 @@ impl SyncService {
             while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
                 sleep(RECHECK_INTERVAL).await;
             }
-            let reviewed = store.peers().confirmations.updated().min(later(until, RECHECK_INTERVAL));
+            let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
         }
-        let handovers = {
-            let peers = &mut *store.peers();
-            peers.debts.handovers(owner, stage != Stage::Routine, &peers.confirmations)
-        };
+        let handovers = store.progress().poll_handovers(owner, stage != Stage::Routine);
         let send = async |Handover { creditor, debt, is_paid }| {
             let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: &*debt, is_paid };
             let clock = self.peers.advance_clock_past(purge.send(peer, TIMEOUT).await?)?;
             if creditor == owner {
-                store.peers().debts.note_paid(creditor, &debt, clock);
+                store.progress().handle_debt_paid(creditor, &debt, clock);
             }
             Ok::<(), PeerError>(())
         };
@@ -151,20 +144,11 @@ impl SyncService {
         let handover =
             Handover { creditor: purge.creditor, debt: Arc::new(purge.debt), is_paid: purge.is_paid };
         store.note_evictions();
-        let doubted = {
-            let peers = &mut *store.peers();
-            if !peers.debts.knows(&handover) {
-                peers.confirmations.note_new_debt(clock);
-            }
-            peers.debts.take_over(&handover, clock)
-        };
+        let doubted = store.progress().take_over_debt(&handover, clock);
         self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
-            let applied = {
-                let peers = store.peers();
-                peers.debts.applied_part(&handover, until, &peers.confirmations)
-            };
+            let applied = store.progress().applied_part(&handover, until);
             let (debt, mut purged) = ((&*handover.debt, applied.as_deref()), Purged::default());
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {
@@ -172,7 +156,7 @@ impl SyncService {
                 worker::yield_between_steps().await;
             }
             let clock = self.replica.clock.send_time();
-            store.peers().debts.note_applied(&handover, until, clock);
+            store.progress().handle_debt_applied(&handover, until, clock);
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
             // Other owners may hold the current values. A node that does not evict them must get them all.
@@ -184,7 +168,7 @@ impl SyncService {
             }
             if purged.kept > 0 || is_creditor || purged.dropped > 0 {
                 // New owners may have copied stale values that this node has evicted since.
-                store.peers().confirmations.request_repairs_if_gained(handover.debt.oldest(), clock);
+                store.progress().request_repairs_if_gained(handover.debt.oldest(), clock);
             }
             tracing::info!(
                 purged.dropped,
@@ -201,7 +185,7 @@ impl SyncService {
         let Some(peer) = self.peers.by_incarnation(creditor.get()) else { return false };
         let skew_ms = self.replica.clock.max_skew().as_millis() as u64;
         // Its own clock may be wrong, and this node may have met it late.
-        let met_ms = self.replica.store.peers().confirmations.met_at(creditor).millis();
+        let met_ms = self.replica.progress().met_at(creditor).millis();
         let started_ms = peer.info().started_ms.saturating_sub(skew_ms).min(met_ms);
         later(Hlc::from_parts(started_ms, 0), NEW_OWNER_GRACE) > filled
     }

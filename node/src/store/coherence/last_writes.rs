@@ -3,7 +3,7 @@
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use smallvec::SmallVec;
 
-use crate::progress::confirmations::ANY_WRITER;
+use crate::progress::ANY_WRITER;
 
 /// The nodes that have changed an entry under its epoch, each with the time of its latest change. The entry
 /// itself cannot provide this, because a removal leaves no trace of its writer.

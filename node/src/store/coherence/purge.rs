@@ -8,20 +8,11 @@ use rumour_crdt::{ActorId, Hlc};
 
 use super::horizon::Cause;
 use crate::base::database::{JOURNAL, database_of};
-use crate::base::lock_order::{Rank, Ranked, RankedGuard};
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::confirmations::{Capacity, Confirmations};
-use crate::progress::evictions::debts::{Debt, Debts};
-use crate::progress::evictions::recent::Review;
+use crate::progress::Capacity;
+use crate::progress::Debt;
 use crate::store::layout::record::Record;
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
-
-/// Confirmations from and debts to the other owners. May be locked while a shard is locked; take no further
-/// lock while holding it.
-pub(crate) struct Peers {
-    pub(crate) confirmations: Confirmations,
-    pub(crate) debts: Debts,
-}
 
 /// The contents of a slot when this node starts to fill it from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,14 +35,10 @@ pub(crate) struct Purged {
 }
 
 impl Store {
-    pub(crate) fn peers(&self) -> RankedGuard<'_, Peers> {
-        self.peers.lock()
-    }
-
     /// Records that all owners have every write up to `floor`, so evicting those writes causes no debt.
     pub(crate) fn raise_floor(&self, floor: Hlc) {
         if self.memory.floor.fetch_max(floor.bits(), Relaxed) < floor.bits() {
-            self.peers().confirmations.raise_floor(floor);
+            self.progress.raise_floor(floor);
         }
     }
 
@@ -81,25 +68,17 @@ impl Store {
 
     /// Returns whether this node or `peer` may evict, or any node has evicted.
     pub(crate) fn may_either_evict(&self, peer: ActorId) -> bool {
-        self.has_evicted_keys()
-            || self.is_eviction_enabled()
-            || self.peers().confirmations.capacity(peer).is_limited
+        self.has_evicted_keys() || self.is_eviction_enabled() || self.progress.capacity_of(peer).is_limited
     }
 
     /// Returns whether this node or any other owner may evict, or any node has evicted.
     pub(crate) fn may_any_evict(&self) -> bool {
-        self.has_evicted_keys() || self.is_eviction_enabled() || self.peers().confirmations.is_any_limited()
+        self.has_evicted_keys() || self.is_eviction_enabled() || self.progress.may_any_owner_evict()
     }
 
     /// Returns whether local reads should produce access hints: some node evicts, or this node soon will.
     pub(crate) fn is_near_eviction(&self) -> bool {
         self.has_evicted_keys() || self.memory_use().used_bytes > self.memory.bytes_limit() as u64 / 2
-    }
-
-    /// Returns the number of owners that are still owed a purge.
-    pub(crate) fn creditors(&self) -> usize {
-        let peers = self.peers();
-        peers.debts.creditors(&peers.confirmations)
     }
 
     /// Settles confirmed evictions and turns overdue ones into debts. `due` names an owner that is
@@ -113,15 +92,12 @@ impl Store {
             if shard.recent.is_empty() {
                 continue;
             }
-            let Peers { confirmations, debts } = &mut *self.peers();
-            let clock = clock.max(confirmations.updated());
-            shard.recent.review(&mut Review { confirmations, debts, clock, due, writers: &mut writers });
+            self.progress.review_evictions(&mut shard.recent, clock, due, &mut writers);
             if !shard.recent.is_empty() {
                 self.memory.note_recent();
             }
         }
-        let Peers { confirmations, debts } = &mut *self.peers();
-        debts.review(confirmations, clock.max(confirmations.updated()));
+        self.progress.review_debts(clock);
         writers.into_iter().filter(|(.., waits)| *waits).map(|(writer, ..)| writer).collect()
     }
 
@@ -215,7 +191,7 @@ impl Store {
             oldest = shard.slot(slot % SLOTS_PER_SHARD).records().map(written).fold(oldest, Hlc::min);
         }
         if oldest < Hlc::MAX {
-            self.peers().confirmations.note_adopted(oldest, clock);
+            self.progress.handle_adopted_copies(oldest, clock);
         }
     }
 
@@ -231,8 +207,8 @@ impl Store {
     /// Returns whether `owner` has confirmed every write in the entry at this position.
     pub(crate) fn is_confirmed_for(&self, owner: ActorId, at: Position) -> bool {
         let shard = self.shard(usize::from(at.slot));
-        let (slot, peers) = (shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD), self.peers());
-        let is_confirmed = |(writer, time)| peers.confirmations.has_received(owner, writer, time);
+        let slot = shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD);
+        let is_confirmed = |(writer, time)| self.progress.has_received(owner, writer, time);
         let mut records = slot.find_hash(&self.digest_key, at.hash);
         records.all(|record| {
             let stamp = record.stamp(shard.actors());
@@ -242,8 +218,4 @@ impl Store {
                     .unwrap_or_else(|| is_confirmed((stamp.writer(), stamp.time)))
         })
     }
-}
-
-impl Ranked for Peers {
-    const RANK: Rank = Rank::OwnerKnowledge;
 }

@@ -26,7 +26,7 @@ use super::layout::shard::{Candidate, Shard};
 use super::{Actors, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot::slot_of;
-use crate::progress::open_writes::{OpenWrite, OpenWrites};
+use crate::progress::{OpenWrite, OpenWrites};
 use crate::store::disk::DiskTier;
 use last_resort::Search;
 

@@ -9,7 +9,6 @@ use smallvec::SmallVec;
 
 use crate::base::env::Removal;
 use crate::caching::tracked_keys::Cause;
-use crate::progress::merged_writes::MergedWrites;
 use crate::store::apply::Located;
 use crate::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 
@@ -50,10 +49,6 @@ impl Evictable {
 }
 
 impl Store {
-    pub(crate) fn merged(&self) -> &MergedWrites {
-        &self.merged
-    }
-
     pub(crate) fn evictable(&self, by_namespace: Option<u64>) -> Evictable {
         let limit = self.memory.limit;
         Evictable {
@@ -83,7 +78,8 @@ impl Store {
         entry: &Entry,
         now_ms: u64,
     ) -> Option<Entry> {
-        let kept = entry.without_removed(held, now_ms, |write: Stamp| self.merged.contains(slot, write))?;
+        let kept =
+            entry.without_removed(held, now_ms, |write: Stamp| self.progress.has_merged(slot, write))?;
         if let Some(observer) = &self.observer {
             observer.fenced(&self.node, key, entry, &kept);
         }
@@ -95,7 +91,7 @@ impl Store {
         let pruned = self.pruned.lock();
         let hashes = [hash].into_iter().chain(may_have_pruned(entry).then_some(OTHER_KEYS));
         let pruned = hashes.filter_map(|hash| pruned.get(&(slot, hash))).flat_map(VersionVector::iter);
-        self.merged.contains_all(slot, entry.dots().chain(pruned))
+        self.progress.has_merged_all(slot, entry.dots().chain(pruned))
     }
 
     /// Returns whether this node is known to have had a dead entry.
@@ -124,7 +120,7 @@ impl Store {
         let (slot, hash) = self.place_of(key);
         for dot in replaced {
             let is_shown = entry.header_dots().any(|shown| shown.actor == dot.actor && shown.seq >= dot.seq);
-            if !is_shown && !self.merged.contains_all(slot, [dot]) {
+            if !is_shown && !self.progress.has_merged_all(slot, [dot]) {
                 let mut pruned = self.pruned.lock();
                 let hash = if pruned.len() < PRUNED_LIMIT { hash } else { OTHER_KEYS };
                 pruned.entry((slot, hash)).or_default().insert(dot);
@@ -139,7 +135,7 @@ impl Store {
         *removed = [BTreeSet::new(), std::mem::take(&mut removed[0])];
         drop(removed);
         self.pruned.lock().retain(|(slot, _), dots| {
-            self.held.contains(*slot) && !self.merged.contains_all(*slot, dots.iter())
+            self.held.contains(*slot) && !self.progress.has_merged_all(*slot, dots.iter())
         });
     }
 

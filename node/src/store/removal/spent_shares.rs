@@ -48,7 +48,7 @@ impl Store {
         let (slot, hash) = self.locate(key);
         let mut has_any = false;
         for shares in &mut *elements {
-            has_any |= shares.retain(|last| self.merged.contains_first(slot as u16, last.actor, last.seq));
+            has_any |= shares.retain(|last| self.progress.has_merged_through(slot as u16, last));
         }
 
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);

@@ -4,7 +4,10 @@ use super::*;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::SetOptions;
 use crate::engine::testing::{engine_at, engine_within, engines, evict};
-use crate::store::{Copies, Copy, Delivery, Evidence, Found, OwnerView, Verdict};
+use crate::progress::evidence::DirectAccess;
+use crate::progress::evidence::OwnerView;
+use crate::progress::{Copy, Evidence, Verdict};
+use crate::store::{Copies, Delivery, Found};
 
 /// Copies a key's state from one engine to another.
 fn send(from: &Replica, to: &Replica, key: &[u8]) {
@@ -19,7 +22,7 @@ fn send(from: &Replica, to: &Replica, key: &[u8]) {
 fn pair() -> (Arc<Replica>, Arc<Replica>) {
     let (small, peer) = (engine_within(1, 1_000_000, 60_000), engine_at(2, 1_000_000));
     let owner = OwnerView { actor: ActorId::new(peer.incarnation), is_connected: true };
-    small.store.peers().confirmations.track(&[owner], Hlc::ZERO);
+    small.progress().owners().confirmations.track(&[owner], Hlc::ZERO);
     (small, peer)
 }
 
@@ -179,8 +182,8 @@ fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of
     engine.set_plain(b"key", "value");
     engine.delete(b"key").expect("it serves");
     here.store.hold(&SlotSet::none(), &SlotSet::none());
-    here.watermarks.lock().completed(ActorId::new(owner.incarnation), Hlc::MAX, &[]);
-    here.watermarks.lock().collecting(Hlc::MAX);
+    here.progress().handle_synced(ActorId::new(owner.incarnation), Hlc::MAX, &[]);
+    here.progress().watermarks().collecting(Hlc::MAX);
     let _pinned = PinGuard::new(&here, vec!["key".into()]);
     send(&owner, &here, b"key");
     assert!(!here.engine().is_state_uncertain(b"key"));

@@ -5,7 +5,7 @@ use rumour_transport::NodeId;
 
 use super::Fanout;
 use crate::cluster::slot_runs::SlotRuns;
-use crate::progress::mark_queue::Mark;
+use crate::progress::Mark;
 use crate::replica::outbox::routing::Routing;
 
 impl Fanout {
@@ -31,7 +31,7 @@ impl Fanout {
         let report = queues
             .by_node
             .get(peer)
-            .and_then(|queue| queue.outbox.lock().delivery.report(incarnation, known));
+            .and_then(|queue| queue.outbox.lock().progress.report(incarnation, known));
         report.unwrap_or_default()
     }
 
@@ -41,7 +41,7 @@ impl Fanout {
         let queues = self.queues.read();
         let waiting = queues.routing.iter().flat_map(Routing::queues).filter_map(|queue| {
             let outbox = queue.outbox.lock();
-            let until = outbox.delivery.acknowledged.until().map_or(Hlc::ZERO, |(_, mark)| mark.at);
+            let until = outbox.progress.acknowledged_until();
             (!outbox.is_empty() && (counts_absent || outbox.linked().is_some())).then_some(until)
         });
         waiting.min().unwrap_or(Hlc::MAX)
@@ -51,8 +51,8 @@ impl Fanout {
     pub(crate) fn overflows(&self) -> Vec<(ActorId, Hlc)> {
         let queues = self.queues.read();
         let overflows = queues.by_node.values().filter_map(|queue| {
-            let delivery = &queue.outbox.lock().delivery;
-            Some((ActorId::new(delivery.acknowledged.until()?.0), delivery.broken_at))
+            let progress = &queue.outbox.lock().progress;
+            Some((ActorId::new(progress.incarnation()?), progress.broken_at()))
         });
         overflows.filter(|(_, at)| *at > Hlc::ZERO).collect()
     }
@@ -61,7 +61,7 @@ impl Fanout {
     pub(crate) fn give_up_on(&self, incarnation: u64) {
         for queue in self.queues.read().by_node.values() {
             let mut outbox = queue.outbox.lock();
-            if outbox.delivery.acknowledged.until().is_some_and(|(linked, _)| linked == incarnation) {
+            if outbox.progress.incarnation() == Some(incarnation) {
                 outbox.mark_writes_missed();
             }
         }
@@ -69,7 +69,11 @@ impl Fanout {
 
     /// Records that a write was dropped from some queue although it counts as sent.
     pub(crate) fn interrupt_deliveries(&self) {
-        self.queues.read().by_node.values().for_each(|queue| queue.outbox.lock().delivery.interrupt());
+        self.queues
+            .read()
+            .by_node
+            .values()
+            .for_each(|queue| queue.outbox.lock().progress.handle_skipped_write());
     }
 
     /// Returns whether more keys are queued for `peer` than a link that keeps up would have.

@@ -177,7 +177,7 @@ impl Fanout {
             routing.connect(by_node);
         }
         for (node, queue) in &*by_node {
-            queue.outbox.lock().delivery.route(routing.as_ref().map(|routing| routing.slots_of(node)));
+            queue.outbox.lock().progress.route(routing.as_ref().map(|routing| routing.slots_of(node)));
         }
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::base::consistency::Consistency;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
-use crate::progress::mark_queue::Mark;
+use crate::progress::Mark;
 use crate::replica::outbox::{Change, HandoffStatus};
 
 /// Returns a fanout of node 3 with room for one key per peer, and its queues for nodes 1 and 2.

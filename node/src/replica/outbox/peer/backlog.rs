@@ -7,7 +7,7 @@ use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
 use super::{AckTracker, Behind, HandoffStatus, Outbox};
-use crate::progress::mark_queue::Mark;
+use crate::progress::Mark;
 
 /// The number of unsent records that a link may have although it keeps up.
 const USUAL_BACKLOG: usize = 512;
@@ -69,7 +69,7 @@ impl Outbox {
     /// Returns the timestamp after which the peer may lack writes that are not queued, or `None` if it lacks
     /// no such write.
     pub(crate) fn missed_after(&self) -> Option<Hlc> {
-        (!self.is_all_queued()).then(|| self.confirmed.until().map_or(Hlc::ZERO, |(_, mark)| mark.at))
+        (!self.is_all_queued()).then(|| self.progress.confirmed_until())
     }
 
     /// Returns whether the peer may lack the latest change of `key`: it is queued, in flight, refused, or may
@@ -100,7 +100,7 @@ impl Outbox {
             return false;
         }
         let keeps_up = !self.overflowed
-            && !self.confirmed.is_stalled()
+            && !self.progress.is_stalled()
             && self.log.unsent_records() <= records_limit.max(USUAL_BACKLOG);
         // Most keys are older than the whole log, which then needs no index.
         let is_held = self.whole.find(&self.log, key).is_some()
@@ -125,14 +125,14 @@ impl Outbox {
     /// sets the precision of the result.
     pub(crate) fn confirmed(&mut self, queued: Hlc) -> Option<(u64, Hlc)> {
         let end = ((self.acquainted || self.is_from_start) && !self.lacks_unlogged()).then(|| self.log.end());
-        let (incarnation, until) = self.confirmed.advance(end, Mark { at: queued, seq: 0 })?;
-        Some((incarnation, until.at))
+        self.progress.offer_time(end, queued);
+        Some((self.progress.incarnation()?, self.progress.confirmed_until()))
     }
 
     /// Offers a mark before which all writes were queued. `minted` and `clock` must be read under this queue's lock.
     pub(in crate::replica::outbox) fn advance_mark(&mut self, mark: Mark, minted: u64, clock: Hlc) {
         let end = self.refused.is_empty().then(|| self.log.end());
-        self.delivery.advance(end, mark, minted, clock);
+        self.progress.offer_mark(end, mark, minted, clock);
     }
 
     /// Samples the queue for [`lag`](Self::lag). Must be called regularly.
@@ -156,7 +156,7 @@ impl Outbox {
     /// Records that the peer may have missed writes that were never queued for it.
     pub(crate) fn mark_writes_missed(&mut self) {
         (self.acquainted, self.is_from_start) = (false, false);
-        self.interrupt_marks();
+        self.progress.handle_dropped_write();
     }
 
     /// Records that this node has not written yet, so that a linked peer cannot have missed its writes.

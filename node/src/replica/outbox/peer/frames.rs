@@ -278,7 +278,7 @@ impl Outbox {
             has_units,
             // A peer that has missed writes lacks many keys.
             may_reject: has_units && self.units.rejections < REJECTIONS_LIMIT && self.is_all_queued(),
-            runs_version: self.delivery.version(),
+            runs_version: self.progress.runs_version(),
         })
     }
 
@@ -293,7 +293,7 @@ impl Outbox {
     pub(crate) fn acknowledge(&mut self, link: u64, answer: &Answer<'_>) -> Option<Acknowledged> {
         let mut frame = self.frames.pop_front_if(|frame| link == self.link && frame.end == answer.end)?;
         if !answer.is_complete {
-            self.interrupt_marks();
+            self.progress.handle_dropped_write();
         }
         let segments = self.log.acknowledge(frame.end);
         self.keys.acknowledge(frame.end);

@@ -24,8 +24,7 @@ use super::lag::Lag;
 use super::log::{Log, Pending};
 use super::record::{Form, Record};
 use crate::config::HANDED_KEYS_LIMIT;
-use crate::progress::log::Delivery;
-use crate::progress::mark_queue::ConfirmedTime;
+use crate::progress::LogProgress;
 pub(crate) use frames::{Answer, FrameEnd, FrameStart, Next, Taken, Window};
 use frames::{Flight, WakeOn};
 use units::Units;
@@ -79,8 +78,7 @@ pub(crate) struct Outbox {
     linked_at: u64,
     rtt: Duration,
     lag: Lag,
-    confirmed: ConfirmedTime,
-    pub(super) delivery: Delivery,
+    pub(super) progress: LogProgress,
     /// The offset at which the peer has every key that sync handed to this log.
     handed_until: u64,
     /// Like `handed_until`, at the end of the latest session that repaired an overflow.
@@ -215,13 +213,7 @@ impl Outbox {
         // While the peer is connected, the writer keeps a foreign change that has no room, and offers it again.
         self.has_all_waiting &= self.linked.is_some();
         self.overflowed = true;
-        self.interrupt_marks();
-    }
-
-    /// Keeps the marks from passing a write that the peer may miss.
-    fn interrupt_marks(&mut self) {
-        self.confirmed.interrupt();
-        self.delivery.interrupt();
+        self.progress.handle_dropped_write();
     }
 
     /// Registers `tracker` to be acknowledged when the peer has the change of `key` that was just logged at `offset`.
@@ -262,8 +254,7 @@ impl Outbox {
     /// Records that the peer refused a write of `key` for having a future timestamp. The whole key is retried
     /// at `again`. Returns whether it is retried at once, because the log has a later write of it.
     fn refuse(&mut self, key: &[u8], again: Instant) -> bool {
-        self.confirmed.interrupt();
-        self.delivery.acknowledged.interrupt();
+        self.progress.handle_undelivered_record();
         if let Some(due) = self.refused.get_mut(key) {
             *due = again;
         } else if self.holds(key) {
@@ -297,8 +288,7 @@ impl Outbox {
         self.rewind();
         self.link += 1;
         (self.linked, self.linked_at) = (Some(incarnation), self.log.end());
-        self.delivery.acknowledged.link(incarnation);
-        if self.confirmed.link(incarnation) {
+        if self.progress.link(incarnation) {
             self.mark_writes_missed();
         }
         self.link
@@ -333,8 +323,8 @@ impl Outbox {
         self.log.clear();
         (self.keys, self.whole, self.frames, self.gaps, self.awaited) = Default::default();
         (self.refused, self.refused_bytes) = Default::default();
-        self.delivery.acknowledged.interrupt();
-        self.interrupt_marks();
+        self.progress.handle_undelivered_record();
+        self.progress.handle_dropped_write();
         self.confirm_delivered();
         (self.acquainted, self.is_from_start, self.overflowed, self.making_up) = Default::default();
         self.has_all_waiting = false;
@@ -344,9 +334,7 @@ impl Outbox {
     }
 
     fn confirm_delivered(&mut self) {
-        let delivered = self.delivered();
-        self.confirmed.deliver(delivered);
-        self.delivery.acknowledged.deliver(delivered);
+        self.progress.handle_delivered(self.delivered());
     }
 
     /// Returns the keys of all records, and the refused ones. A key may appear more than once.

@@ -334,7 +334,7 @@ impl<'a> Builder<'a> {
         }
         // The key may have been deleted before it was evicted, so a peer that can be purged is left to the purge.
         // Any other peer gets the delta.
-        let keeps_all = store.peers().confirmations.cannot_be_purged(self.peer);
+        let keeps_all = store.progress().cannot_be_purged(self.peer);
         (keeps_all && self.may_be_lost(key) && since > self.collected()).then_some(Checked::Delta(delta))
     }
 
@@ -344,6 +344,6 @@ impl<'a> Builder<'a> {
 
     /// Returns the time up to which tombstones were removed.
     fn collected(&self) -> Hlc {
-        self.replica.watermarks.lock().collected()
+        self.replica.progress().collected_until()
     }
 }

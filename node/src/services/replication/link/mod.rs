@@ -26,7 +26,6 @@ use super::log_frame::Flags;
 use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
-use crate::progress::watermarks::Transfer;
 use crate::replica::Replica;
 use crate::replica::outbox::{Next, PeerQueue, Window};
 use acknowledgement::acknowledge;
@@ -175,7 +174,7 @@ impl SendLoop<'_> {
         // while it catches up.
         let oldest = began.checked_sub(FRESH_AGE_MAX + replica.clock.max_skew()).unwrap_or(began);
         let is_fragmented = matches!(&encoded, Encoded::Batch(cut) if cut.is_fragmented());
-        let _transfer = is_fragmented.then(|| Transfer::begin(&replica.watermarks, oldest));
+        let _transfer = is_fragmented.then(|| replica.progress().begin_transfer(oldest));
         let is_stated = |due: &Hlc| matches!(encoded, Encoded::Log(_)) && *due <= logged_until;
         self.answers.due = self.answers.due.max(due).filter(|due| !is_stated(due));
         if let Some(contexts) = contexts {

@@ -6,9 +6,11 @@ use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
+use crate::progress::evidence::DirectAccess;
+use crate::progress::evidence::OwnerView;
 use crate::replica::outbox::{AckTracker, Change, Priority};
 use crate::services::replication::reassembly::Reassembler;
-use crate::store::{Delivery, ExpiryCursor, OwnerView};
+use crate::store::{Delivery, ExpiryCursor};
 
 /// The number of members in the large set of the delta tests.
 const MEMBERS: u32 = 40_000;
@@ -96,13 +98,13 @@ fn stale_delta_is_dropped_when_peer_retains_its_base() {
 fn track(replica: &Replica, peer: &Replica) -> ActorId {
     let actor = ActorId::new(peer.incarnation);
     let owner = OwnerView { actor, is_connected: true };
-    replica.store.peers().confirmations.track(&[owner], Hlc::ZERO);
+    replica.progress().owners().confirmations.track(&[owner], Hlc::ZERO);
     actor
 }
 
 fn track_with_capacity(replica: &Replica, peer: &Replica) {
     let (actor, capacity) = (track(replica, peer), peer.capacity());
-    replica.store.peers().confirmations.set_capacity(actor, capacity);
+    replica.progress().set_capacity(actor, capacity);
 }
 
 #[test]
@@ -173,7 +175,7 @@ async fn old_delta_is_not_sent_if_its_key_has_returned_without_it() {
 #[test]
 fn only_a_frame_with_entries_leaves_writes_to_confirm() {
     let [a, b] = linked(engines());
-    let received_at = || b.store.peers().confirmations.received_at(ActorId::new(a.incarnation));
+    let received_at = || b.progress().owners().confirmations.received_at(ActorId::new(a.incarnation));
     assert!(carry(&a, &b).1 > 0, "a new link announces itself");
     assert_eq!(received_at(), Hlc::ZERO);
     a.engine().set_plain(KEY, "v");

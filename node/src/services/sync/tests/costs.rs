@@ -2,6 +2,7 @@
 //! regressions.
 
 use super::*;
+use crate::progress::evidence::DirectAccess;
 
 /// Returns two copies of `filled`. The second has new values for the given keys.
 fn differing(filled: &Arc<Replica>, keys: impl Iterator<Item = usize>) -> [Arc<Replica>; 2] {
@@ -37,7 +38,7 @@ fn costs(keys: usize) -> [String; 5] {
     let [none, one, ten, many] = [0, 1, 10, 1_000].map(|changed: usize| {
         let pair = differing(&filled, (0..keys).step_by(keys / changed.max(1)).take(changed));
         for node in &pair {
-            node.watermarks.lock().tell(Instant::now(), Hlc::ZERO);
+            node.progress().publish_table(Instant::now(), Hlc::ZERO);
         }
         let [a, b] = pair;
         cost(&a, &b)
@@ -75,7 +76,7 @@ fn idle_costs(nodes: u64) -> (usize, usize) {
     // Large actor IDs give the encoded incarnations and clocks a realistic length.
     let all: Vec<_> = (1..=nodes).map(|node| later(&first, u64::MAX - node)).collect();
     for (at, node) in all.iter().enumerate() {
-        let mut watermarks = node.watermarks.lock();
+        let mut watermarks = node.progress().watermarks();
         let others = all.iter().enumerate().filter(|(other, _)| *other != at);
         others.for_each(|(_, node)| watermarks.met(&node.node, actor(node), Hlc::from_parts(WRITTEN_MS, 0)));
     }

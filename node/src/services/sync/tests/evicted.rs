@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::cluster::slot::SLOTS;
-use crate::progress::confirmations::Confirmed;
-use crate::store::{Capacity, OwnerView};
+use crate::progress::Capacity;
+use crate::progress::Confirmed;
+use crate::progress::evidence::DirectAccess;
+use crate::progress::evidence::OwnerView;
 
 /// Returns a full node and a large node. The large node wrote all keys and knows that the full node has
 /// confirmed them.
@@ -12,7 +14,7 @@ fn full_and_large() -> (Arc<Replica>, Arc<Replica>) {
     (0..2_000).for_each(|key| set(&large, &format!("k{key}"), "value"));
     large.export().into_iter().for_each(|(key, entry)| _ = full.apply(&key, entry, JUST_SENT));
     large.store.note_evictions();
-    let (clock, confirmations) = (large.clock.send_time(), &mut large.store.peers().confirmations);
+    let (clock, confirmations) = (large.clock.send_time(), &mut large.progress().owners().confirmations);
     confirmations.track(&[OwnerView { actor: actor(&full), is_connected: true }], clock);
     confirmations.report(actor(&large), &Confirmed([(actor(&full), clock)].into()), clock);
     confirmations.note_repaired(actor(&full), Hlc::from_bits(clock.bits() + 1));
@@ -70,7 +72,7 @@ fn routine_session_neither_fills_a_node_nor_shows_its_data() {
         let [a, b] = engines();
         introduce(&a, &b);
         let is_shown = run_scoped(&a, &b, scope).shown;
-        let has_pulled = !a.watermarks.lock().pulled_until().is_empty();
+        let has_pulled = !a.progress().pulled_until().is_empty();
         let is_filled = a.filling.lock().unfilled.is_empty();
         assert_eq!([is_shown, has_pulled, is_filled], [is_whole; 3], "{scope:?}");
     }
@@ -82,11 +84,11 @@ fn write_that_replication_should_have_delivered_causes_a_repair_with_the_other_o
         let (here, there, third) =
             (engine_at(1, WRITTEN_MS + age_ms), engine_at(2, WRITTEN_MS), ActorId::new(3));
         let [met, repaired] = [1, 2].map(Hlc::from_bits);
-        here.store.peers().confirmations.track(&[OwnerView { actor: third, is_connected: true }], met);
-        here.store.peers().confirmations.note_repaired(third, repaired);
+        here.progress().owners().confirmations.track(&[OwnerView { actor: third, is_connected: true }], met);
+        here.progress().handle_repaired(third, repaired);
         set(&there, "k", "v");
         merge(&here, Sender { actor: actor(&there), read: Hlc::MAX }, there.export().into_iter());
-        assert_eq!(here.needs_repair(third), needs_repair);
+        assert_eq!(here.progress().needs_repair(third), needs_repair);
     }
 }
 
@@ -124,7 +126,8 @@ fn merge_across_epochs_is_passed_on_before_the_first_eviction() {
         set(&here, "set", "value");
         there.engine().add_members("set", 0..1);
         {
-            let (clock, confirmations) = (here.clock.send_time(), &mut here.store.peers().confirmations);
+            let (clock, confirmations) =
+                (here.clock.send_time(), &mut here.progress().owners().confirmations);
             confirmations.track(&[OwnerView { actor: actor(&there), is_connected: true }], clock);
             let capacity = Capacity { is_limited: is_peer_limited, ..Capacity::default() };
             confirmations.set_capacity(actor(&there), capacity);

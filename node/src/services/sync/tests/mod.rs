@@ -15,6 +15,7 @@ use crate::base::trials::effort;
 use crate::cluster::slot_set::SlotSet;
 use crate::config::HANDED_KEYS_LIMIT;
 use crate::engine::testing::{JUST_SENT, engine_at, engine_with, engine_within, engines};
+use crate::progress::evidence::DirectAccess;
 use crate::services::replication::testing::carry;
 use crate::store::VersionItem;
 
@@ -36,7 +37,7 @@ fn actor(node: &Replica) -> ActorId {
 fn introduce(a: &Replica, b: &Replica) {
     for (one, other) in [(a, b), (b, a)] {
         let (actor, clock) = (actor(other), one.clock.send_time());
-        one.watermarks.lock().met(&other.node, actor, clock);
+        one.progress().watermarks().met(&other.node, actor, clock);
     }
 }
 
@@ -115,7 +116,7 @@ fn delete(node: &Arc<Replica>, key: &str) {
 
 /// Returns whether `node` knows that it has seen `entry`, and would not accept it again after a removal.
 fn has_seen(node: &Replica, entry: &Entry) -> bool {
-    let mut watermarks = node.watermarks.lock();
+    let mut watermarks = node.progress().watermarks();
     watermarks.collecting(Hlc::MAX);
     watermarks.is_collected(entry, false)
 }
@@ -326,7 +327,7 @@ fn recreated_key_wins_over_an_uncollected_tombstone() {
         }
         assert_eq!(a.store.root_cell(), b.store.root_cell());
         assert_eq!((b.store.tombstones(), b.engine().exists(b"k")), (0, true));
-        assert_eq!(b.watermarks.lock().forced(), Hlc::ZERO, "every owner knew of the delete");
+        assert_eq!(b.progress().forced_until(), Hlc::ZERO, "every owner knew of the delete");
     }
 }
 
@@ -495,12 +496,12 @@ fn small_messages(actor: u64) -> Arc<Replica> {
 #[test]
 fn replicated_state_of_a_changing_large_key_counts_as_progress() {
     let [a, b] = [1, 2].map(|actor| engine_with(actor, WRITTEN_MS, LARGE));
-    b.watermarks.lock().met(&a.node, actor(&a), b.clock.send_time());
+    b.progress().watermarks().met(&a.node, actor(&a), b.clock.send_time());
     let mut asked = Vec::new();
     for round in 1..=3 {
         set(&a, "k", &"x".repeat(2 * LARGE + round));
         assert!(run_to(&b, &a, false).handed > 0);
-        asked.push(b.watermarks.lock().pulled_until()[&actor(&a)]);
+        asked.push(b.progress().pulled_until()[&actor(&a)]);
         let later = Hlc::from_parts(WRITTEN_MS + 150 * round as u64, 0);
         a.clock.observe(later).expect("it is soon");
         carry(&a, &b);

@@ -10,9 +10,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
-use crate::cluster::slot_set::SlotSet;
-use crate::progress::evictions::doubt::{Copy, Doubt, Evidence, Verdict};
-use crate::progress::evictions::key_filter::EvictedWrite;
+use crate::progress::EvictedWrite;
+use crate::progress::{Copy, Doubt, Evidence, Verdict};
 use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::USES;
 use crate::store::layout::record::Record;
@@ -117,9 +116,8 @@ impl Store {
         }
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
-        let peers = self.peers();
         shard.recent.may_have_evicted_after((slot, hash), time)
-            || peers.debts.doubt(hash, &peers.confirmations).is_some_and(|doubt| doubt.write.time > time)
+            || self.progress.doubt_from_debts(hash).is_some_and(|doubt| doubt.write.time > time)
     }
 
     /// This node's doubts about other owners' copies of a key that it lacks. `None` if it cannot have evicted the key.
@@ -133,10 +131,7 @@ impl Store {
     }
 
     pub(in crate::store) fn doubts(&self, shard: &Shard, slot: usize, hash: u64) -> Vec<Doubt> {
-        let peers = self.peers();
-        let mut doubts = shard.recent.doubts((slot, hash), &peers.confirmations);
-        doubts.extend(peers.debts.doubt(hash, &peers.confirmations));
-        doubts
+        self.progress.doubts(&shard.recent, slot, hash)
     }
 
     /// Evaluates the owners' answers about a pinned key, and stores the merge of their copies if it is
@@ -146,7 +141,7 @@ impl Store {
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         let (mut copies, mut doubts) = (evidence.copies.clone(), evidence.doubts.clone());
         for copy in &mut copies {
-            if !self.peers().confirmations.covers(copy.owner, slot as u16, copy.read) {
+            if !self.progress.covers_copy(copy.owner, slot as u16, copy.read) {
                 // Only its epoch or version can prove such a copy current.
                 copy.read = Hlc::ZERO;
             }
@@ -191,10 +186,7 @@ impl Store {
                     |owner: &ActorId| *owner == self.actor || evidence.answered.contains(owner);
                 !doubt.lacking.iter().all(|owner| is_recent && has_answered(owner))
             };
-            let was_owed = || {
-                let peers = self.peers();
-                peers.debts.doubt(hash, &peers.confirmations).is_some()
-            };
+            let was_owed = || self.progress.doubt_from_debts(hash).is_some();
             return match doubts.iter().any(is_missed) || was_owed() {
                 true => Verdict::StaleElsewhere,
                 false => Verdict::Absent,
@@ -213,19 +205,10 @@ impl Store {
         Verdict::Held
     }
 
-    /// Returns whether no confirmation will resolve a doubt soon: its write is old at `now`, confirmations have failed
-    /// before, and every copy is on an owner that awaits a purge or a repair.
+    /// Returns whether no confirmation will resolve a doubt soon: its write is old at `now`, and it needs a sync.
     fn is_overdue(&self, doubt: &Doubt, copies: &[Copy], now: Hlc) -> bool {
-        let peers = self.peers();
-        let awaits_sync = |copy: &Copy| {
-            (doubt.lacking.contains(&copy.owner) || copy.read == Hlc::ZERO)
-                && (peers.debts.owes(copy.owner) || peers.confirmations.needs_repair(copy.owner))
-        };
         doubt.write.time.millis() + CONFIRMATION_MS <= now.millis()
-            && peers.debts.has_any()
-            // A joining node needs a repair with every owner, but does not wait for it to send its debts.
-            && !peers.confirmations.is_joining()
-            && copies.iter().all(awaits_sync)
+            && self.progress.needs_sync_to_resolve(doubt, copies)
     }
 
     /// Records that no owner had a pinned key when asked at `asked`, so a write may recreate the key from
@@ -297,7 +280,7 @@ impl Store {
         self.note_lost_replacement(shard, (slot, hash), &record);
         if self.is_former(slot) && !self.may_evict(record.key(), || record.has_expiry()) {
             // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
-            self.merged.retain(&!&SlotSet::from_iter([slot as u16]));
+            self.progress.forget_merged(slot as u16);
         }
         self.compared.forget(hash);
         self.pins.with(hash, |pin| {
@@ -363,8 +346,7 @@ impl Store {
         });
         writers.retain(|writer| {
             // A writer that has gone would never confirm that time.
-            *writer != stamp.actor
-                && (*writer == self.actor || self.peers().confirmations.is_connected(*writer))
+            *writer != stamp.actor && (*writer == self.actor || self.progress.is_connected(*writer))
         });
         for writer in writers {
             shard.recent.push(at, writer, EvictedWrite { time, version }, false);

@@ -5,9 +5,12 @@ use super::*;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::confirmations::Confirmed;
+use crate::progress::Capacity;
+use crate::progress::Confirmed;
+use crate::progress::evidence::DirectAccess;
+use crate::progress::evidence::OwnerView;
 use crate::store::tests::{at, get, store_with, write};
-use crate::store::{Applied, Capacity, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents};
+use crate::store::{Applied, Delivery, MemoryLimit, Purged, Sender, SlotContents};
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
@@ -18,7 +21,7 @@ fn store_of(actor: ActorId, policy: EvictionPolicy) -> Store {
     let store = store_with(actor, MemoryLimit { bytes: Some(1_000_000), policy });
     let others = [ME, WRITER, OTHER].into_iter().filter(|other| *other != actor);
     let owners = Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true }));
-    store.peers().confirmations.track(&owners, at(1));
+    store.progress().owners().confirmations.track(&owners, at(1));
     store
 }
 
@@ -32,7 +35,7 @@ fn send(store: &Store, entry: Entry, actor: ActorId, read_ms: u64) -> Applied {
 
 fn confirm(store: &Store, until_ms: u64, clock_ms: u64) {
     let confirmed = Confirmed([(ME, at(until_ms)), (OTHER, at(until_ms))].into());
-    store.peers().confirmations.report(WRITER, &confirmed, at(clock_ms));
+    store.progress().handle_report(WRITER, &confirmed, at(clock_ms));
 }
 
 /// A store that has evicted a value written at 200.
@@ -61,7 +64,7 @@ fn copy_that_was_read_before_the_confirmation_is_discarded() {
             store.review_evictions(at(ms), None);
         }
         assert_eq!(send(&store, value("old", 100), OTHER, 299), Applied::Discarded, "{review_ms:?}");
-        assert_eq!(store.creditors(), 0);
+        assert_eq!(store.progress().creditors(), 0);
     }
 }
 
@@ -81,7 +84,7 @@ fn key_does_not_start_afresh_while_a_deleted_write_may_be_in_flight() {
         let stamp = Stamp { time: at(200), actor: OTHER, seq: 1 };
         send(&store, Entry::tombstone(stamp, Some(&value("old", 100))), OTHER, 200);
         let delete = Confirmed([(ME, at(250)), (WRITER, at(250))].into());
-        store.peers().confirmations.report(OTHER, &delete, at(300));
+        store.progress().handle_report(OTHER, &delete, at(300));
         confirm(&store, until_ms, 300);
         store.drop_stale(KEY);
         let evidence = Evidence { answered: vec![WRITER, OTHER], until: at(5_000), ..Evidence::default() };
@@ -112,14 +115,14 @@ fn copy_of_an_owner_that_had_not_caught_up_is_discarded() {
     let store = after_eviction();
     confirm(&store, 250, 300);
     let progress = OwnerProgress { caught_up_at: at(500), ..OwnerProgress::default() };
-    store.peers().confirmations.set_progress(OTHER, progress);
+    store.progress().owners().confirmations.set_progress(OTHER, progress);
     assert_eq!(send(&store, value("old", 100), OTHER, 400), Applied::Discarded);
 }
 
 #[test]
 fn copy_that_was_read_before_a_peer_reported_its_floor_is_discarded() {
     let store = store_of(ME, EvictionPolicy::AllKeysLru);
-    store.peers().confirmations.note_floor_of_peer(at(250), at(300));
+    store.progress().handle_floor_of_peer(at(250), at(300));
     store.raise_floor(at(250));
     send(&store, value("new", 200), WRITER, 200);
     store.drop_stale(KEY);
@@ -138,7 +141,7 @@ fn foreign_write_in_a_gained_slot_is_not_confirmed_by_earlier_repairs() {
     let store = store_of(ME, EvictionPolicy::AllKeysLru);
     send(&store, value("new", 200), WRITER, 200);
     confirm(&store, 250, 300);
-    store.peers().confirmations.note_repaired(OTHER, at(300));
+    store.progress().handle_repaired(OTHER, at(300));
     store.gain_slots(&SlotSet::all(), at(400));
     store.drop_stale(KEY);
     assert_eq!(send(&store, value("old", 100), OTHER, 500), Applied::Discarded);
@@ -283,10 +286,7 @@ fn policy_decides_which_keys_a_node_may_lack() {
         assert_eq!(store.capacity(), Capacity { is_limited, may_lack, is_full: false });
         assert_eq!([true, false].map(|expires| store.may_evict(KEY, || expires)), [is_limited, may_lack]);
         assert_eq!([store.may_any_evict(), store.counts_changes()], [is_limited; 2]);
-        store
-            .peers()
-            .confirmations
-            .set_capacity(WRITER, Capacity { is_limited: true, ..Capacity::default() });
+        store.progress().set_capacity(WRITER, Capacity { is_limited: true, ..Capacity::default() });
         assert_eq!([WRITER, OTHER].map(|peer| store.may_either_evict(peer)), [true, is_limited]);
         assert!(store.may_any_evict() && !store.is_near_eviction());
     }
@@ -309,7 +309,7 @@ fn inherited_horizon_spares_served_and_copied_values_and_a_node_that_evicts_noth
 #[test]
 fn evicted_write_is_awaited_from_its_writer_until_it_becomes_a_debt() {
     let store = after_eviction();
-    let states = [300, 2_300].map(|ms| (store.review_evictions(at(ms), None), store.creditors()));
+    let states = [300, 2_300].map(|ms| (store.review_evictions(at(ms), None), store.progress().creditors()));
     assert_eq!(states, [(vec![WRITER], 0), (vec![], 1)]);
 }
 
@@ -317,7 +317,7 @@ fn evicted_write_is_awaited_from_its_writer_until_it_becomes_a_debt() {
 fn held_value_is_confirmed_for_an_owner_once_its_writer_says_so() {
     let store = store_of(ME, EvictionPolicy::AllKeysLru);
     send(&store, value("new", 200), WRITER, 200);
-    store.peers().confirmations.note_repaired(OTHER, at(2));
+    store.progress().handle_repaired(OTHER, at(2));
     for until_ms in [199, 200] {
         confirm(&store, until_ms, 300);
         assert_eq!(store.is_confirmed_for(OTHER, store.position(KEY)), until_ms == 200);

@@ -15,7 +15,7 @@ use super::due::DueTimes;
 use super::record::Held;
 use super::slots::{Slot, SlotMut};
 use super::table_place::TablePlace;
-use crate::progress::evictions::recent::RecentEvictions;
+use crate::progress::RecentEvictions;
 use crate::store::eviction::access::Usage;
 use crate::store::removal::tombstone_queue::TombstoneQueue;
 use crate::store::tag_index::ShardTags;

@@ -146,7 +146,10 @@ impl Store {
             && self.may_evict(key, || true);
         let is_guarded = || match is_held {
             true if needs_debt && self.may_evict(key, || false) => true,
-            true => self.has_merged(slot, hash, &entry) && !self.merged.has_gap_before(slot, entry.dots()),
+            true => {
+                self.has_merged(slot, hash, &entry)
+                    && !self.progress.may_absent_member_precede(slot, entry.dots())
+            }
             false => is_delivered(key),
         };
         let is_guarded = !(is_held && self.copied.contains(slot)) && (is_complete || is_guarded());

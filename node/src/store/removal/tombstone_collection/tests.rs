@@ -4,7 +4,8 @@ use rumour_crdt::{ActorId, Minter, Stamp};
 use super::*;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::testing::engine_at;
-use crate::progress::merged_writes::Layer;
+use crate::progress::Layer;
+use crate::progress::evidence::DirectAccess;
 use crate::store::tests::{at, limited, store};
 use crate::store::{Applied, Delivery, EvictionPolicy};
 
@@ -126,7 +127,7 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
         assert_eq!(store.collect(rule, 100, || at(500), (&|| (), &|_| false)).forced, 0, "without {writer}");
         assert_eq!(store.kept_tombstones(), 1);
         let dots = [rumour_crdt::Dot { actor: ActorId::new(writer), seq: 1 }].into_iter().collect();
-        store.merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+        store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
         store.review_kept(Hlc::MAX);
     }
     assert_eq!(store.collect(rule, 100, || at(500), (&|| (), &|_| false)).forced, 1);
@@ -160,7 +161,7 @@ fn writer_that_an_expiry_pushes_out_of_the_version_vector_keeps_the_tombstone() 
         for writer in [1, 6, 5, 4, 3, 2] {
             assert!(!store.has_merged(slot, hash, &entry), "{change}, without {writer}");
             let dots = [stamp(writer).dot()].into_iter().collect();
-            store.merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+            store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
         }
         assert!(store.has_merged(slot, hash, &entry), "{change}");
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
-use crate::progress::mark_queue::Mark;
+use crate::progress::Mark;
 use crate::replica::outbox::log::FULL_RECORDS;
 use crate::replica::outbox::record::DELTA;
 
@@ -251,7 +251,7 @@ fn rejected_delta_holds_back_waiters_and_marks_until_its_whole_key_has_arrived()
     outbox.confirmed(WRITTEN);
     outbox.advance_mark(mark, 0, WRITTEN);
     let passed = |outbox: &mut Outbox| {
-        let is_marked = outbox.delivery.report(PEER, 0).is_some_and(|(reached, _)| reached == mark);
+        let is_marked = outbox.progress.report(PEER, 0).is_some_and(|(reached, _)| reached == mark);
         let is_confirmed = outbox.confirmed(WRITTEN) == Some((PEER, WRITTEN));
         [tracker.is_held_by(PEER), everything.is_held_by(PEER), is_marked, is_confirmed]
     };
