@@ -21,12 +21,15 @@ use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
 use crate::replica::Replica;
 use crate::runtime::{
-    AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle, VersionsRequest,
+    AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
 };
+use crate::services::removal::VersionsRequest;
 use crate::services::replication::fuzzing::merge_frames;
 pub use crate::services::replication::fuzzing::{LOG_WRITER, log_frame};
 use crate::services::replication::{Ack, Reassembler};
-use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync};
+use crate::services::{
+    eviction, forwarding, invalidation, loading, locks, progress, rate_limits, reads, sync,
+};
 use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
 
 /// Decodes a message and encodes it again. Returns `None` if the message is invalid.
@@ -76,23 +79,23 @@ pub const MESSAGES: &[Recode] = [
     rpc::<sync::SyncRequest>(),
     rpc::<sync::Settlement>(),
     rpc::<sync::Purge>(),
-    rpc::<eviction::Confirm>(),
-    rpc::<eviction::LastConfirmation>(),
+    rpc::<progress::Confirm>(),
+    rpc::<progress::LastConfirmation>(),
     rpc::<crate::progress::DeliveryRequest>(),
-    rpc::<crate::services::progress::MergedRequest>(),
+    rpc::<progress::MergedRequest>(),
     rpc::<eviction::Hints>(),
     rpc::<eviction::HotKeysRequest>(),
     rpc::<locks::RaftRequest>(),
     rpc::<locks::GroupRequest>(),
-    rpc::<reads::QueryRequest>(),
-    rpc::<reads::Forward>(),
-    rpc::<reads::ForwardUpdates>(),
-    rpc::<reads::Spread>(),
+    rpc::<forwarding::QueryRequest>(),
+    rpc::<forwarding::Forward>(),
+    rpc::<forwarding::ForwardUpdates>(),
+    rpc::<forwarding::Spread>(),
     rpc::<reads::PositionsRequest>(),
     rpc::<reads::Prompt>(),
     rpc::<reads::CompareRequest>(),
     rpc::<reads::PullRequest>(),
-    rpc::<reads::HasMerged>(),
+    rpc::<forwarding::HasMerged>(),
     rpc::<reads::ExportRequest>(),
     [recode::<Traced>, recode::<Ack>],
 ]

@@ -44,10 +44,10 @@ use crate::services::rate_limits::RateLimitService;
 pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 pub(crate) use crate::replica::limits::{check_name, check_value};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
+#[cfg(feature = "redis")]
+pub(crate) use crate::services::forwarding::{Answer, ForwardedCommands, Outcome, Query};
 pub use crate::services::reads::Access;
 pub(crate) use crate::services::reads::Intent;
-#[cfg(feature = "redis")]
-pub(crate) use crate::services::reads::{Answer, ForwardedCommands, Outcome, Query};
 pub(crate) use control::Control;
 #[cfg(feature = "redis")]
 pub(crate) use invalidation::database_tags::DatabaseTags;

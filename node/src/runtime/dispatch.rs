@@ -12,7 +12,6 @@ use super::configuration::AsksForAll;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
-use super::member_versions::VersionsRequest;
 use super::settling::Settle;
 use super::stop::{Goodbye, PausePops};
 use crate::caching::subscriptions::Poll;
@@ -22,7 +21,10 @@ use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::progress::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::ClientRequest;
-use crate::services::eviction::{Confirm, Hints, HotKeysRequest, LastConfirmation};
+use crate::services::eviction::{Hints, HotKeysRequest};
+use crate::services::forwarding::{
+    Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest, Spread,
+};
 use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
 use crate::services::loading::LoadRequest;
@@ -30,12 +32,14 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 #[cfg(feature = "scripts")]
 use crate::services::long_scripts::Kill;
 use crate::services::progress::MergedRequest;
+use crate::services::progress::{Confirm, LastConfirmation};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
-    CompareRequest, ExportRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest,
-    ListRequest, PositionsRequest, Prompt, PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
+    CompareRequest, ExportRequest, KeysRequest, ListRequest, PositionsRequest, Prompt, PullRequest,
+    ReadRequest,
 };
+use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
     Announcement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply,
     RoutedRequest,
@@ -47,7 +51,7 @@ use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
 #[cfg(feature = "redis")]
-const QUERIES_LIMIT: usize = crate::services::reads::COMMANDS_LIMIT;
+const QUERIES_LIMIT: usize = crate::services::forwarding::COMMANDS_LIMIT;
 
 impl Runtime {
     /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
@@ -73,6 +77,7 @@ impl Runtime {
             locks,
             rate_limits,
             routing,
+            progress,
             removal,
             pubsub,
             scripts,
@@ -109,12 +114,12 @@ impl Runtime {
             SyncRequest::KIND => request.serve::<SyncRequest>(sync).await,
             Settlement::KIND => request.serve::<Settlement>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
-            Confirm::KIND => request.serve::<Confirm>(eviction).await,
-            LastConfirmation::KIND => request.serve::<LastConfirmation>(eviction).await,
-            VersionsRequest::KIND => request.serve::<VersionsRequest>(self).await,
+            Confirm::KIND => request.serve::<Confirm>(progress).await,
+            LastConfirmation::KIND => request.serve::<LastConfirmation>(progress).await,
+            VersionsRequest::KIND => request.serve::<VersionsRequest>(removal).await,
             Settle::KIND => request.serve::<Settle>(self).await,
-            DeliveryRequest::KIND => request.serve::<DeliveryRequest>(removal).await,
-            MergedRequest::KIND => request.serve::<MergedRequest>(removal).await,
+            DeliveryRequest::KIND => request.serve::<DeliveryRequest>(progress).await,
+            MergedRequest::KIND => request.serve::<MergedRequest>(progress).await,
             Hints::KIND => request.serve::<Hints>(eviction).await,
             HotKeysRequest::KIND => request.serve::<HotKeysRequest>(eviction).await,
             RaftRequest::KIND => request.serve::<RaftRequest>(locks).await,
@@ -126,7 +131,7 @@ impl Runtime {
                 let reply = request.serve::<ForwardUpdates>(self).await?;
                 self.count_reply(reply.clone()).or(Ok(reply))
             }
-            HasMerged::KIND => request.serve::<HasMerged>(reads).await,
+            HasMerged::KIND => request.serve::<HasMerged>(&self.services.forwarding).await,
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,

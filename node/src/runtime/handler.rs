@@ -53,7 +53,7 @@ impl Handler for Inbox {
 
     fn connected(&self, peer: Peer) {
         if let Some(runtime) = self.runtime() {
-            runtime.track_member_versions();
+            runtime.services.removal.track_member_versions();
             runtime.peer_connected(&peer);
         }
     }
@@ -62,6 +62,7 @@ impl Handler for Inbox {
         if let Some(runtime) = self.runtime() {
             tracing::debug!(peer = %peer.node, reason, "disconnected");
             runtime.services.reads.disconnected(&peer.node);
+            runtime.services.forwarding.handle_disconnected(&peer.node);
             runtime.replica.cluster.lock().lost(&peer.node, peer.incarnation);
             runtime.replica.drop_leases_of(peer.incarnation);
             runtime.services.tracking.handle_missed_notices();

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rand::seq::IndexedRandom;
+use rumour_crdt::ActorId;
 use rumour_transport::NodeId;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -133,5 +134,30 @@ impl Runtime {
         self.replica.clock.forget(&node);
         self.serving_peers.lock().remove(&node);
         self.emit(Event::MemberLeft { node });
+    }
+
+    /// Records that a member is reachable. It counts as an owner of the data that it receives.
+    pub(super) fn mark_owner_reachable(&self, node: &NodeId, replaces: Option<u64>) {
+        let clock = self.replica.clock.send_time();
+        let incarnation =
+            self.peers.view.lock().peers().find(|member| member.node == *node).map(|peer| peer.incarnation);
+        self.replica.store.set_alone(false);
+        self.replica.progress().handle_reachable(
+            node,
+            incarnation.map(ActorId::new),
+            replaces.map(ActorId::new),
+            clock,
+        );
+    }
+
+    /// Records that a member is unreachable. It still counts as an owner of its data.
+    pub(super) fn mark_owner_unreachable(&self, node: &NodeId) {
+        self.replica.progress().handle_unreachable(node);
+    }
+
+    /// Records that a member left gracefully.
+    pub(super) fn owner_left(&self, incarnation: u64) {
+        let clock = self.replica.clock.send_time();
+        self.replica.progress().handle_left(ActorId::new(incarnation), clock);
     }
 }

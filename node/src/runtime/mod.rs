@@ -11,25 +11,22 @@ mod configuration;
 mod connections;
 mod control;
 mod dispatch;
-mod eviction;
 mod forget;
 mod handler;
 mod hot_keys;
 mod housekeeping;
 mod join;
 mod maintenance;
-mod member_versions;
 mod members;
 mod open;
 mod report;
 mod seeds;
+mod service_tasks;
 mod settling;
 mod snapshots;
-mod spent_shares;
 mod stop;
 mod suspension;
 mod sync;
-mod tombstones;
 mod write_behind;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +54,7 @@ pub(crate) use self::certificate::identity;
 #[cfg(fuzzing)]
 pub(crate) use self::{
     clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,
-    forget::Forgotten, member_versions::VersionsRequest, settling::Settle, stop::Goodbye, stop::PausePops,
+    forget::Forgotten, settling::Settle, stop::Goodbye, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.
@@ -84,8 +81,8 @@ pub(crate) struct Runtime {
     own_addrs: Mutex<BTreeSet<SocketAddr>>,
     /// Whether each peer serves, according to its greeting.
     serving_peers: Mutex<BTreeMap<NodeId, bool>>,
-    member_versions: Mutex<member_versions::MemberVersions>,
-    jobs: Jobs<Job>,
+    /// The one task that hands over this node's data for suspended slots.
+    draining: Jobs<()>,
     /// Answers queries from peers. Created on the first query.
     #[cfg(feature = "redis")]
     answerer: OnceLock<crate::redis::QueryExecutor>,
@@ -110,16 +107,6 @@ enum Outcome {
     Serving,
     Failed(NodeError),
     Stopped,
-}
-
-/// Background work of which only one instance runs at a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Job {
-    RecallMissed,
-    SendDebts(rumour_crdt::ActorId),
-    Drain,
-    CompareFormerSlots,
-    AskVersions,
 }
 
 impl Runtime {

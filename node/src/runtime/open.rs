@@ -101,8 +101,7 @@ impl Runtime {
             dial_plan: Mutex::default(),
             own_addrs: Mutex::default(),
             serving_peers: Mutex::default(),
-            member_versions: Mutex::default(),
-            jobs: Jobs::default(),
+            draining: Jobs::default(),
             #[cfg(feature = "redis")]
             answerer: OnceLock::new(),
             snapshots: config.snapshots.map(|settings| Snapshots::new(settings, config.cluster.to_string())),
@@ -126,10 +125,10 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().clock_loop());
         runtime.peers.spawn(runtime.clone().configuration_loop());
         runtime.peers.spawn(runtime.clone().expiry_loop());
-        runtime.peers.spawn(runtime.clone().collect_loop());
+        runtime.peers.spawn(runtime.clone().removal_loop());
         runtime.peers.spawn(runtime.clone().spent_shares_loop());
         runtime.peers.spawn(runtime.clone().namespace_limits_loop());
-        runtime.peers.spawn(runtime.clone().eviction_loop());
+        runtime.peers.spawn(runtime.services.eviction.clone().run(runtime.clone()));
         runtime.peers.spawn(runtime.clone().foreign_copies_loop());
         runtime.peers.spawn(Sweeper::new(runtime.replica.clone()).run());
         runtime.peers.spawn(runtime.services.invalidation.clone().run());

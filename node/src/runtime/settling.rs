@@ -14,7 +14,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Job, Runtime};
+use super::Runtime;
 use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::replica::NEW_OWNER_GRACE;
 use crate::services::sync::Thoroughness;
@@ -111,7 +111,7 @@ impl Runtime {
         for peer in &peers {
             is_busy |= self.sync_if_due(peer.info());
         }
-        if is_busy || self.replica.store.is_far_from_full() && self.jobs.is_running(Job::RecallMissed) {
+        if is_busy || self.replica.store.is_far_from_full() && self.services.eviction.is_recalling() {
             Round::Busy
         } else if replies.iter().any(Result::is_err) {
             Round::Unanswered

@@ -150,7 +150,7 @@ impl Runtime {
         self.replica.phase.close();
         #[cfg(feature = "redis")]
         self.services.routing.await_routed().await;
-        self.services.reads.drain_forwarded(None, FORWARDED_TIMEOUT).await;
+        self.services.forwarding.drain_forwarded(None, FORWARDED_TIMEOUT).await;
         self.services.locks.retire().await;
         self.replica.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
@@ -162,7 +162,7 @@ impl Runtime {
         )
         .await;
         self.services.locks.stop().await;
-        self.services.eviction.send_last_confirmation().await;
+        self.services.progress.send_last_confirmation().await;
         self.say_goodbye(for_good).await;
         self.peers.stop.cancel();
         self.transport.close().await;
@@ -294,7 +294,7 @@ impl Serve<Goodbye> for Runtime {
         let events = self.peers.view.lock().reported(from, reported, Instant::now());
         self.view_changed(events);
         // The peer closes the connection after this reply, which would leave updates in doubt.
-        self.services.reads.drain_forwarded(Some(from.incarnation), FORWARDED_TIMEOUT).await;
+        self.services.forwarding.drain_forwarded(Some(from.incarnation), FORWARDED_TIMEOUT).await;
         Ok(())
     }
 }

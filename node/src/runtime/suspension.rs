@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Job, Runtime};
+use super::Runtime;
 use crate::base::consistency::Consistency;
 use crate::base::worker;
 use crate::cluster::configuration::Notice;
@@ -49,7 +49,7 @@ impl Runtime {
     pub(super) fn drain_if_missing(self: &Arc<Self>) {
         let due = self.replica.cluster.lock().pending_drain().map(|(epoch, slots)| (epoch, slots.clone()));
         let (runtime, Some((epoch, slots))) = (Arc::clone(self), due) else { return };
-        self.jobs.spawn(&self.peers, Job::Drain, async move {
+        self.draining.spawn(&self.peers, (), async move {
             if runtime.drain_slots(epoch, &slots).await.is_some() {
                 tracing::info!(slots = slots.len(), "handed over this node's data for the suspended slots");
                 runtime.replica.cluster.lock().note_drained(runtime.me.incarnation, epoch);

@@ -5,6 +5,8 @@
 pub(crate) mod clients;
 pub(crate) mod dropped_pops;
 pub(crate) mod eviction;
+#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards nothing"))]
+pub(crate) mod forwarding;
 pub(crate) mod invalidation;
 pub(crate) mod libraries;
 pub(crate) mod loading;
@@ -15,6 +17,7 @@ pub(crate) mod progress;
 pub(crate) mod pubsub;
 pub(crate) mod rate_limits;
 pub(crate) mod reads;
+pub(crate) mod removal;
 pub(crate) mod replication;
 pub(crate) mod routing;
 #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
@@ -37,16 +40,18 @@ use crate::config::Tuning;
 use crate::peers::Peers;
 use crate::services::clients::ClientService;
 use crate::services::dropped_pops::DroppedPops;
+use crate::services::forwarding::ForwardingService;
 use crate::services::invalidation::InvalidationService;
 use crate::services::libraries::LibraryService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
 #[cfg(feature = "scripts")]
 use crate::services::long_scripts::LongScriptService;
-use crate::services::progress::RemovalService;
+use crate::services::progress::ProgressService;
 use crate::services::pubsub::PubSubService;
 use crate::services::rate_limits::RateLimitService;
 use crate::services::reads::ReadService;
+use crate::services::removal::RemovalService;
 use crate::services::routing::RoutingService;
 use crate::services::scripts::ScriptService;
 use crate::services::sync::SyncService;
@@ -61,6 +66,8 @@ pub(crate) struct Services {
     pub(crate) loading: Arc<LoadingService>,
     pub(crate) tracking: Arc<TrackingService>,
     pub(crate) sync: Arc<SyncService>,
+    pub(crate) forwarding: Arc<ForwardingService>,
+    pub(crate) progress: Arc<ProgressService>,
     pub(crate) removal: Arc<RemovalService>,
     pub(crate) eviction: Arc<EvictionService>,
     pub(crate) locks: Arc<LockService>,
@@ -92,8 +99,10 @@ impl Services {
             sync_kicks,
             tuning.sync_rate,
         ));
+        let forwarding = ForwardingService::new(&peers, invalidation.clone(), reads.clone());
+        let progress = Arc::new(ProgressService::new(&peers, invalidation.clone()));
         let routing =
-            Arc::new(RoutingService::new(&peers, sync.clone(), reads.clone(), invalidation.clone()));
+            Arc::new(RoutingService::new(&peers, sync.clone(), forwarding.clone(), invalidation.clone()));
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
@@ -109,14 +118,22 @@ impl Services {
             has_suggested_routing: Arc::default(),
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),
-            sync,
-            removal: Arc::new(RemovalService::new(&peers, invalidation.clone())),
-            eviction: Arc::new(EvictionService::new(&peers)),
+            removal: Arc::new(RemovalService::new(
+                &peers,
+                invalidation.clone(),
+                progress.clone(),
+                sync.clone(),
+                tuning.tombstones_limit,
+            )),
+            eviction: Arc::new(EvictionService::new(&peers, progress.clone(), sync.clone())),
             locks: Arc::new(LockService::new(&peers, tuning.outbox_keys_limit)),
             rate_limits: Arc::new(RateLimitService::new(&peers)),
             peers,
             invalidation,
             reads,
+            forwarding,
+            progress,
+            sync,
         }
     }
 }

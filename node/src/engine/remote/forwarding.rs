@@ -9,7 +9,8 @@ use rumour_crdt::Hlc;
 use crate::base::consistency::Consistency;
 use crate::base::traces::Tracer;
 use crate::engine::{Access, Engine, Intent, PinGuard};
-use crate::services::reads::{ForwardedCommands, Query, UPDATE_WAIT_LIMIT, Wanted};
+use crate::services::forwarding::{ForwardedCommands, Query, UPDATE_WAIT_LIMIT};
+use crate::services::reads::Wanted;
 
 impl Engine {
     /// Returns whether this node holds the complete state of a key, and can serve a read of it.
@@ -60,9 +61,8 @@ impl Engine {
 
     /// Lets owners execute commands for which [`may_forward_key`](Self::may_forward_key) holds.
     pub(crate) async fn forward(&self, commands: &mut ForwardedCommands, resp3: bool, takes_turn: bool) {
-        let reads = &self.services().reads;
-        reads.forward(commands, resp3, takes_turn).await;
-        if self.inner.tracked.has_listeners() || reads.has_fetches() {
+        self.services().forwarding.forward(commands, resp3, takes_turn).await;
+        if self.inner.tracked.has_listeners() || self.services().reads.has_fetches() {
             self.forget_near_copies(commands.updated_keys());
         }
         self.inner.counters.fetched.add(commands.hits());
@@ -108,12 +108,12 @@ impl Engine {
         intent: Intent,
         resp3: bool,
     ) -> (PinGuard, Vec<Option<Bytes>>) {
-        let (reads, mut answers) = (&self.services().reads, vec![None; queries.len()]);
+        let (forwarding, mut answers) = (&self.services().forwarding, vec![None; queries.len()]);
         let mut kept = self.fetch(queries.iter().map(|query| &query.key[..]), intent, Wanted::Small).await;
         let large = Vec::from_iter((0..queries.len()).filter(|at| kept.large.contains(&queries[*at].key)));
         if !large.is_empty() {
             let replies =
-                reads.forward_large(large.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
+                forwarding.forward_large(large.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
             large.iter().zip(replies).for_each(|(at, reply)| answers[*at] = reply);
             let unanswered = large.into_iter().filter(|at| answers[*at].is_none());
             let unanswered = BTreeSet::from_iter(unanswered.map(|at| &queries[at].key[..]));

@@ -1,5 +1,7 @@
 //! Asks writers how far they have delivered their writes, and peers which writes they have merged.
 
+mod confirmations;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use crate::progress::{DeliveryReport, DeliveryRequest};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
 use crate::store::Evictable;
+pub(crate) use confirmations::{Confirm, LastConfirmation};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -43,41 +46,63 @@ impl MergedRequest {
     }
 }
 
-/// Exchanges the reports by which nodes remove tombstones.
-pub(crate) struct RemovalService {
+/// The reason for a poll, which decides who is asked, and for how much.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PollReason<'a> {
+    /// Evictions wait for the `awaited` writers. They poll ten times a second, so they ask only for confirmations.
+    Eviction { awaited: &'a [ActorId] },
+    /// Removal needs full reports: from every writer if it `is_waiting`, and otherwise from those with new writes.
+    Removal { is_waiting: bool },
+}
+
+/// Polls the writers for their reports, and answers such polls.
+pub(crate) struct ProgressService {
     peers: Arc<Peers>,
     replica: Arc<Replica>,
     invalidation: Arc<InvalidationService>,
-    /// The requests in flight, at most one to a peer.
-    asking: Jobs<ActorId>,
+    /// The requests in flight, at most one of each kind to a peer.
+    asking: Jobs<(ActorId, u8)>,
 }
 
-impl RemovalService {
+impl ProgressService {
     pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
         Self { peers: peers.clone(), replica: peers.replica.clone(), invalidation, asking: Jobs::default() }
     }
 
-    /// Asks the peers whose reports are needed. An unanswered request is repeated in a later round.
-    pub(crate) fn ask(self: &Arc<Self>, peers: &[Peer], is_waiting: bool) {
+    /// Asks the peers whose reports are needed. An unanswered request is repeated by a later poll.
+    pub(crate) fn poll(self: &Arc<Self>, peers: &[Peer], reason: PollReason<'_>) {
         for peer in peers {
             let writer = actor_of(peer);
-            let Some(asked) = self.replica.delivery_request(writer, is_waiting) else { continue };
-            let (service, peer) = (Arc::clone(self), peer.clone());
-            self.asking.spawn(&self.peers, writer, async move {
-                if service.replica.store.invalidations().is_full() {
-                    service.invalidation.bring_up_to_date(&peer, Instant::now() + REQUEST_TIMEOUT).await;
+            match reason {
+                PollReason::Eviction { awaited } => {
+                    if self.replica.progress().awaits_report(writer, awaited) {
+                        let asking = self.clone().ask_for_confirmations(peer.clone());
+                        self.asking.spawn(&self.peers, (writer, Confirm::KIND), asking);
+                    }
                 }
-                if let Ok(report) = asked.0.send(&peer, REQUEST_TIMEOUT).await
-                    && let Ok(clock) = service.peers.advance_clock_past(report.clock)
-                {
-                    service.replica.handle_delivery_report(writer, asked, report, clock);
+                PollReason::Removal { is_waiting } => {
+                    if let Some((request, slot_changes)) = self.replica.delivery_request(writer, is_waiting) {
+                        let asking = self.clone().ask_for_report(peer.clone(), request, slot_changes);
+                        self.asking.spawn(&self.peers, (writer, DeliveryRequest::KIND), asking);
+                    }
                 }
-            });
+            }
+        }
+    }
+
+    async fn ask_for_report(self: Arc<Self>, writer: Peer, request: DeliveryRequest, slot_changes: u64) {
+        if self.replica.store.invalidations().is_full() {
+            self.invalidation.bring_up_to_date(&writer, Instant::now() + REQUEST_TIMEOUT).await;
+        }
+        if let Ok(report) = request.send(&writer, REQUEST_TIMEOUT).await
+            && let Ok(clock) = self.peers.advance_clock_past(report.clock)
+        {
+            self.replica.handle_delivery_report(actor_of(&writer), (request, slot_changes), report, clock);
         }
     }
 }
 
-impl Serve<DeliveryRequest> for RemovalService {
+impl Serve<DeliveryRequest> for ProgressService {
     async fn serve(
         self: &Arc<Self>,
         from: &PeerInfo,
@@ -89,7 +114,7 @@ impl Serve<DeliveryRequest> for RemovalService {
     }
 }
 
-impl Serve<MergedRequest> for RemovalService {
+impl Serve<MergedRequest> for ProgressService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,

@@ -204,7 +204,7 @@ impl ReadService {
         (rtt, answers == holders.len())
     }
 
-    pub(super) fn is_suspect(&self, peer: &Peer) -> bool {
+    pub(in crate::services) fn is_suspect(&self, peer: &Peer) -> bool {
         matches!(self.peers.view.lock().state(peer.node()), Some(MemberState::Suspect | MemberState::Down))
     }
 

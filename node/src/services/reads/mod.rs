@@ -10,23 +10,18 @@
 //! - `batch` and `request`: batch the reads from one peer, and send them,
 //! - `positions`: waits for replication to deliver the changes of a large key, instead of fetching it.
 //!
-//! `forward` and `query` send whole commands to the owners of their keys: the first in shared batches, and the
-//! second for large keys. `scan` iterates over the keys of all owners, and `export` over their entries.
+//! `scan` iterates over the keys of all owners, and `export` over their entries.
 
 mod batch;
 mod evicted;
 mod export;
 mod fetch;
-#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards nothing"))]
-mod forward;
 mod keys;
 mod large;
 mod messages;
 mod outcome;
 mod owner;
 mod positions;
-#[cfg(feature = "redis")]
-mod query;
 mod quorum;
 mod request;
 mod respond;
@@ -34,7 +29,7 @@ mod scan;
 mod search;
 mod unseen;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use batch::Batches;
@@ -52,30 +47,27 @@ use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::peers::{Jobs, Peers};
 use crate::replica::Replica;
 
+pub(super) use batch::gather;
 pub(crate) use export::ExportRequest;
+#[cfg(feature = "redis")]
+pub(crate) use export::{ExportPage, KeyCopy};
 pub(crate) use keys::{Key, Keys};
 pub(crate) use messages::{
-    Forward, ForwardReply, ForwardUpdates, HasMerged, KeyState, PositionsReply, PositionsRequest, QueryReply,
-    QueryRequest, ReadReply, ReadRequest, RequestedKey, Spread, Wanted,
+    KeyState, PositionsReply, PositionsRequest, ReadReply, ReadRequest, RequestedKey, Wanted,
 };
 pub use outcome::Access;
 pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
+pub(super) use owner::ForwardedUpdates;
 pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
 pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
-#[cfg(feature = "redis")]
-pub(crate) use {
-    export::{ExportPage, KeyCopy},
-    forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_WAIT_LIMIT},
-    messages::Outcome,
-    query::Query,
-};
+pub(super) use search::Search;
 
 /// Maximum number of keys in one request.
 pub(super) const KEYS_LIMIT: usize = 1024;
 /// How long a peer may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a check or a request is repeated.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Round-trip times are rounded down to a multiple of this before peers are compared, because load alone makes
 /// them vary by this much.
@@ -88,8 +80,8 @@ pub(crate) struct ReadService {
     invalidation: Arc<InvalidationService>,
     fetches: Mutex<Fetches>,
     batches: Mutex<Batches>,
-    forwarded: forward::Forwarded,
-    paces: RankedMutex<PeerLatencies>,
+    forwarded: OnceLock<Weak<dyn ForwardedUpdates>>,
+    pub(super) paces: RankedMutex<PeerLatencies>,
     large: Mutex<Large>,
     /// The owners that left a recall unanswered, and are skipped until they answer a probe.
     probes: Jobs<ActorId>,
@@ -111,7 +103,7 @@ impl ReadService {
             invalidation,
             fetches,
             batches,
-            forwarded: forward::Forwarded::default(),
+            forwarded: OnceLock::new(),
             paces,
             large,
             probes,
@@ -122,10 +114,9 @@ impl ReadService {
         }
     }
 
-    /// Forgets the response times and the link of a peer whose connection has closed.
+    /// Forgets the response times of a peer whose connection has closed.
     pub(crate) fn disconnected(&self, peer: &NodeId) {
         self.paces.lock().forget(peer);
-        self.drop_link(peer);
         // Positions no longer list its deltas, and it may miss writes that they leave out later.
         self.replica.store.compared.clear();
     }
@@ -133,7 +124,7 @@ impl ReadService {
     /// Orders peers from the best to ask to the worst: the nearest first, and last those that were recently late
     /// or may lack this node's writes. Among equals each node starts with its successor by name, which spreads
     /// the load and still lets a node's reads share their batches.
-    fn sort_by_preference<T>(&self, peers: &mut [T], peer: impl Fn(&T) -> &Peer) {
+    pub(super) fn sort_by_preference<T>(&self, peers: &mut [T], peer: impl Fn(&T) -> &Peer) {
         let (now, me) = (Instant::now(), &self.peers.me.node);
         peers.sort_by_cached_key(|one| {
             let (node, distance) =

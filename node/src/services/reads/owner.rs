@@ -1,10 +1,10 @@
 //! Fetches keys that other nodes own from the first owner that answers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use futures_util::future::{FutureExt, OptionFuture};
+use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
@@ -18,7 +18,28 @@ use crate::services::reads::search::{Search, Sources};
 /// The node that was asked, the requested keys, and its answer, if any.
 type Answered = (NodeId, Vec<Bytes>, Option<Given>);
 
+/// The updates that this node has forwarded to owners, which its fetches must not overtake.
+pub(in crate::services) trait ForwardedUpdates: Send + Sync {
+    /// Makes a search begin with the owners that have executed this node's updates of the keys' slots.
+    fn prefer_updated_owners(&self, search: &mut Search, now: Instant);
+
+    /// Returns a future that must complete before `source` is asked for these keys, if it may lack updates of them.
+    fn await_updates_at(self: Arc<Self>, source: &NodeId, keys: &[Bytes]) -> Option<BoxFuture<'static, ()>>;
+}
+
 impl ReadService {
+    pub(in crate::services) fn follow_updates(&self, updates: Weak<dyn ForwardedUpdates>) {
+        self.forwarded.get_or_init(|| updates);
+    }
+
+    fn forwarded(&self) -> Option<Arc<dyn ForwardedUpdates>> {
+        self.forwarded.get()?.upgrade()
+    }
+
+    pub(in crate::services) fn has_large_keys(&self) -> bool {
+        !self.large.lock().is_empty()
+    }
+
     /// Fetches these keys from other nodes and merges them. One owner's answer is enough if that owner serves
     /// the slot. If no such owner is reachable, all peers are asked, because any of them may have accepted
     /// writes in place of the owners. The combined answers of all reachable owners count as complete. Also
@@ -47,7 +68,7 @@ impl ReadService {
 
     /// Sends the requests that `search` chooses until it is over. Returns the unresolved keys, each with
     /// whether a node that did not answer might have resolved it.
-    pub(super) async fn run_search<A, Asked: Future<Output = A>>(
+    pub(in crate::services) async fn run_search<A, Asked: Future<Output = A>>(
         &self,
         mut search: Search,
         deadline: Instant,
@@ -59,7 +80,10 @@ impl ReadService {
             let next = search.next(&mut self.paces.lock(), Instant::now());
             ended.extend(next.ended);
             asking.extend(next.questions.into_iter().map(|(source, keys)| {
-                let (updated, asked) = (self.await_updates_at(&source, &keys), ask(source, keys));
+                let (updated, asked) = (
+                    self.forwarded().and_then(|updates| updates.await_updates_at(&source, &keys)),
+                    ask(source, keys),
+                );
                 OptionFuture::from(updated).then(|_| asked)
             }));
             if search.is_over() {
@@ -80,13 +104,13 @@ impl ReadService {
 
     /// Returns whether a foreign key was recently found to be large, and this node has no copy with writes
     /// that an owner may lack.
-    pub(super) fn is_large(&self, key: &[u8]) -> bool {
+    pub(in crate::services) fn is_large(&self, key: &[u8]) -> bool {
         let store = &self.replica.store;
         self.large.lock().contains(store.position(key).hash, Instant::now()) && store.version(key).is_none()
     }
 
     /// Records that an owner did not answer. Its state of the keys counts as unknown unless it is down.
-    pub(super) fn record_no_answer(&self, source: &NodeId, keys: &[Bytes], search: &mut Search) {
+    pub(in crate::services) fn record_no_answer(&self, source: &NodeId, keys: &[Bytes], search: &mut Search) {
         let state = self.peers.view.lock().state(source);
         let is_within_reach = state.is_some_and(|state| state != MemberState::Down);
         keys.iter().for_each(|key| search.unanswered(source, key, is_within_reach));
@@ -123,7 +147,7 @@ impl ReadService {
         }
     }
 
-    pub(super) fn search(&self, keys: BTreeSet<Bytes>) -> Search {
+    pub(in crate::services) fn search(&self, keys: BTreeSet<Bytes>) -> Search {
         let connected = self.peers.connected();
         let behind =
             Vec::from_iter(connected.iter().map(Peer::node).filter(|node| self.may_lack_writes(node)));
@@ -152,7 +176,9 @@ impl ReadService {
             search.add(key, sources, &paces, now);
         }
         drop(paces);
-        self.prefer_updated_owners(&mut search, now);
+        if let Some(updates) = self.forwarded() {
+            updates.prefer_updated_owners(&mut search, now);
+        }
         search
     }
 

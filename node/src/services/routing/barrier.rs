@@ -40,14 +40,14 @@ impl RoutingService {
 
     /// Like [`await_members`](Self::await_members), and also for the updates that owners have executed for this node.
     pub(crate) async fn barrier(self: &Arc<Self>) {
-        self.reads.await_spread().await;
+        self.forwarding.await_spread().await;
         self.await_members().await;
     }
 
     /// Like [`barrier`](Self::barrier), after this node has executed commands as a primary. Returns whether their
     /// replies may be sent. If not, another primary may have executed conflicting commands.
     pub(crate) async fn confirm(self: &Arc<Self>, mandate: Mandate) -> bool {
-        self.reads.await_spread().await;
+        self.forwarding.await_spread().await;
         let holders = self.await_members().await;
         let has_writes = self.may_answer(mandate, &holders) || Box::pin(self.await_majority(mandate)).await;
         has_writes

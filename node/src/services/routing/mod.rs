@@ -22,8 +22,8 @@ use rumour_transport::Peer;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
+use super::forwarding::ForwardingService;
 use super::invalidation::InvalidationService;
-use super::reads::ReadService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
@@ -55,7 +55,7 @@ pub(crate) struct TermGuard {
 pub(crate) struct RoutingService {
     peers: Arc<Peers>,
     sync: Arc<SyncService>,
-    reads: Arc<ReadService>,
+    forwarding: Arc<ForwardingService>,
     is_active: AtomicBool,
     /// Whether this node has needed a primary.
     is_needed: AtomicBool,
@@ -96,7 +96,7 @@ impl RoutingService {
     pub(super) fn new(
         peers: &Arc<Peers>,
         sync: Arc<SyncService>,
-        reads: Arc<ReadService>,
+        forwarding: Arc<ForwardingService>,
         invalidation: Arc<InvalidationService>,
     ) -> Self {
         let (me, replica) = ((peers.me.node.clone(), peers.me.incarnation), &peers.replica);
@@ -104,7 +104,7 @@ impl RoutingService {
         Self {
             peers: peers.clone(),
             sync,
-            reads,
+            forwarding,
             is_active: AtomicBool::new(false),
             is_needed: AtomicBool::new(false),
             has_resigned: AtomicBool::new(false),

@@ -122,7 +122,7 @@ impl Engine {
     /// Waits until the pipelines whose forwarded updates a fetch of `keys` may have seen have taken full effect.
     pub(in crate::engine) async fn await_forwarded(&self, keys: &[Bytes]) {
         if !self.holds_turn && !self.serves_all() {
-            self.services().reads.await_turns(keys).await;
+            self.services().forwarding.await_turns(keys).await;
         }
     }
 

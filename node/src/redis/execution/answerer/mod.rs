@@ -26,7 +26,7 @@ use crate::redis::protocol::{
     Args, BufferLimits, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES,
 };
 use crate::redis::server_state::ServerState;
-use crate::services::reads::Forward;
+use crate::services::forwarding::Forward;
 use crate::services::routing::{Job, JobResult};
 
 /// The maximum total size of the replies to one message. The largest value fits. Beyond the limit, the other

@@ -11,7 +11,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{Job, Runtime};
+use super::{RemovalJob, RemovalService};
 use crate::peers::{Rpc, Serve, VERSION_5, actor_of};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,9 +57,9 @@ impl MemberVersions {
     }
 }
 
-impl Runtime {
+impl RemovalService {
     /// Decides whether shares may be dropped. Call it after each round of removal, and when a peer connects.
-    pub(super) fn track_member_versions(self: &Arc<Self>) {
+    pub(crate) fn track_member_versions(self: &Arc<Self>) {
         // The lock comes first, so that an older list of peers cannot overrule a newer one.
         let mut versions = self.member_versions.lock();
         let members = self.replica.data_holders();
@@ -68,7 +68,7 @@ impl Runtime {
         versions.track(members.as_deref().unwrap_or_default(), connected);
         self.replica.store.set_may_drop_shares(members.is_some() && versions.are_current());
         if !versions.are_known() {
-            self.jobs.spawn(&self.peers, Job::AskVersions, Arc::clone(self).ask_for_versions());
+            self.jobs.spawn(&self.peers, RemovalJob::AskVersions, Arc::clone(self).ask_for_versions());
         }
     }
 
@@ -85,7 +85,7 @@ impl Runtime {
     }
 }
 
-impl Serve<VersionsRequest> for Runtime {
+impl Serve<VersionsRequest> for RemovalService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,

@@ -1,13 +1,12 @@
 //! Sweeps the spent shares that their writers have not dropped, because they have ended or no longer write the key.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::{Contents, SpentShares};
 use tokio::time::{Instant, sleep};
 
-use super::Runtime;
+use super::RemovalService;
 use crate::base::worker;
 use crate::replica::progress::ShareSweep;
 
@@ -23,9 +22,9 @@ const ELEMENTS_PER_STEP: usize = 256;
 /// Keys with the spent shares of their elements.
 type Listed = Vec<(Bytes, Vec<SpentShares>)>;
 
-impl Runtime {
-    pub(super) async fn spent_shares_loop(self: Arc<Self>) {
-        self.start_decided().await;
+impl RemovalService {
+    /// Never returns.
+    pub(crate) async fn sweep_spent_shares(&self) {
         let mut last_slot = 0;
         let mut pause = PAUSE;
         loop {

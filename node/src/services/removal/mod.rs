@@ -1,19 +1,29 @@
-//! Runs the rounds that remove tombstones, and keeps the watermarks' set of owners up to date.
+//! Runs the rounds that remove tombstones, and the sweeps of spent shares. [`progress`](crate::progress) decides what
+//! may go.
+
+mod member_versions;
+mod spent_shares;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Job, Runtime};
+use super::invalidation::InvalidationService;
+use super::progress::{PollReason, ProgressService};
+use super::sync::SyncService;
 use crate::base::worker;
-use crate::peers::actor_of;
+use crate::peers::{Jobs, Peers, actor_of};
+use crate::replica::Replica;
 use crate::replica::progress::{Members, Round};
 use crate::report::events::Event;
 use crate::store::Pressure;
+use member_versions::MemberVersions;
+pub(crate) use member_versions::VersionsRequest;
 
 /// The time between two rounds: usually, when tombstones may soon need their room, and when they do.
 const TICK: Duration = Duration::from_millis(500);
@@ -28,26 +38,63 @@ const FORMER_PATIENCE: [Duration; 3] =
 /// Minimum time between two events about removal without the same members.
 const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
-impl Runtime {
-    pub(super) async fn collect_loop(self: Arc<Self>) {
-        self.start_decided().await;
+pub(crate) struct RemovalService {
+    peers: Arc<Peers>,
+    replica: Arc<Replica>,
+    invalidation: Arc<InvalidationService>,
+    progress: Arc<ProgressService>,
+    sync: Arc<SyncService>,
+    tombstones_limit: usize,
+    member_versions: Mutex<MemberVersions>,
+    jobs: Jobs<RemovalJob>,
+}
+
+/// Background work of which only one instance runs at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum RemovalJob {
+    CompareFormerSlots,
+    AskVersions,
+}
+
+impl RemovalService {
+    pub(super) fn new(
+        peers: &Arc<Peers>,
+        invalidation: Arc<InvalidationService>,
+        progress: Arc<ProgressService>,
+        sync: Arc<SyncService>,
+        tombstones_limit: usize,
+    ) -> Self {
+        Self {
+            peers: peers.clone(),
+            replica: peers.replica.clone(),
+            invalidation,
+            progress,
+            sync,
+            tombstones_limit,
+            member_versions: Mutex::default(),
+            jobs: Jobs::default(),
+        }
+    }
+
+    /// Never returns. `emit` receives the events about removals without some members.
+    pub(crate) async fn run_rounds(self: &Arc<Self>, has_seeds: bool, emit: impl Fn(Event)) {
         let (mut synced, mut reported) = (BTreeMap::new(), None);
         let (mut floor, mut pause) = (Hlc::ZERO, PRESSED_TICK);
         loop {
             let peers = self.peers.track_owners();
             let round = self.replica.begin_round(
-                &self.removal_members(&peers),
-                self.tuning.tombstones_limit,
+                &self.removal_members(&peers, has_seeds),
+                self.tombstones_limit,
                 Instant::now(),
             );
             self.track_member_versions();
-            self.services.removal.ask(&peers, round.is_waiting);
+            self.progress.poll(&peers, PollReason::Removal { is_waiting: round.is_waiting });
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);
             }
             self.compare_former_slots();
             let forced = self.finish_round(&round).await;
-            self.report_forced(forced, &mut reported);
+            self.report_forced(forced, &mut reported, &emit);
             // Rounds slow down while a member or a transfer holds the floor back.
             let is_stuck = std::mem::replace(&mut floor, round.floor) >= round.floor;
             pause = if is_stuck && round.pressure >= Pressure::High {
@@ -65,13 +112,10 @@ impl Runtime {
         }
     }
 
-    fn removal_members(&self, peers: &[Peer]) -> Members {
+    fn removal_members(&self, peers: &[Peer], has_seeds: bool) -> Members {
         Members {
-            connected: peers
-                .iter()
-                .map(|peer| (actor_of(peer), self.services.invalidation.acked_by(peer)))
-                .collect(),
-            has_seeds: !self.seeds.is_empty(),
+            connected: peers.iter().map(|peer| (actor_of(peer), self.invalidation.acked_by(peer))).collect(),
+            has_seeds,
         }
     }
 
@@ -86,7 +130,7 @@ impl Runtime {
             }
             worker::yield_between_steps().await;
         }
-        self.replica.store.evict_dead_beyond(self.tuning.tombstones_limit);
+        self.replica.store.evict_dead_beyond(self.tombstones_limit);
         self.replica.removals.ended.notify_waiters();
         forced
     }
@@ -108,11 +152,11 @@ impl Runtime {
             let is_ready = pressure >= Pressure::High || !replica.fanout.has_backlog(node);
             let is_needed =
                 has_kept || replica.progress().needs_repair(owner) || !replica.fanout.is_all_queued(node);
-            if self.services.sync.is_syncing(node) {
+            if self.sync.is_syncing(node) {
                 synced.entry(owner).and_modify(|at| *at = now);
             } else if is_needed && is_ready && !synced.contains_key(&owner) {
                 synced.insert(owner, now);
-                self.services.sync.request_sync(node);
+                self.sync.request_sync(node);
             }
         }
     }
@@ -122,15 +166,15 @@ impl Runtime {
         if !self.replica.store.has_former_slots() {
             return;
         }
-        let runtime = Arc::clone(self);
-        self.jobs.spawn(&self.peers, Job::CompareFormerSlots, async move {
-            let (replica, mut failures) = (&runtime.replica, 0);
+        let service = Arc::clone(self);
+        self.jobs.spawn(&self.peers, RemovalJob::CompareFormerSlots, async move {
+            let (replica, mut failures) = (&service.replica, 0);
             let hold = replica.hold_for_former_slots();
             while let Some(patience) = FORMER_PATIENCE.get(failures)
                 && let Some((owner, slots)) = replica.next_former_slots()
-                && let Some(link) = runtime.peers.by_name(&owner)
+                && let Some(link) = service.peers.by_name(&owner)
             {
-                match runtime.services.sync.compare_former(&link, &slots, *patience).await {
+                match service.sync.compare_former(&link, &slots, *patience).await {
                     true => replica.release_former_slots(|_| slots),
                     false => failures += 1,
                 }
@@ -140,7 +184,12 @@ impl Runtime {
         });
     }
 
-    fn report_forced(&self, records: u64, reported: &mut Option<(Instant, Vec<NodeId>)>) {
+    fn report_forced(
+        &self,
+        records: u64,
+        reported: &mut Option<(Instant, Vec<NodeId>)>,
+        emit: impl Fn(Event),
+    ) {
         if records == 0 {
             return;
         }
@@ -151,35 +200,10 @@ impl Runtime {
         {
             tracing::warn!(records, ?waiting_for, "removing tombstones without waiting for all members");
             *reported = Some((Instant::now(), waiting_for.clone()));
-            self.emit(Event::TombstonesForcedOut {
+            emit(Event::TombstonesForcedOut {
                 records: usize::try_from(records).unwrap_or(usize::MAX),
                 waiting_for,
             });
         }
-    }
-
-    /// Records that a member is reachable. It counts as an owner of the data that it receives.
-    pub(super) fn mark_owner_reachable(&self, node: &NodeId, replaces: Option<u64>) {
-        let clock = self.replica.clock.send_time();
-        let incarnation =
-            self.peers.view.lock().peers().find(|member| member.node == *node).map(|peer| peer.incarnation);
-        self.replica.store.set_alone(false);
-        self.replica.progress().handle_reachable(
-            node,
-            incarnation.map(ActorId::new),
-            replaces.map(ActorId::new),
-            clock,
-        );
-    }
-
-    /// Records that a member is unreachable. It still counts as an owner of its data.
-    pub(super) fn mark_owner_unreachable(&self, node: &NodeId) {
-        self.replica.progress().handle_unreachable(node);
-    }
-
-    /// Records that a member left gracefully.
-    pub(super) fn owner_left(&self, incarnation: u64) {
-        let clock = self.replica.clock.send_time();
-        self.replica.progress().handle_left(ActorId::new(incarnation), clock);
     }
 }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::ForwardingService;
 use crate::cluster::slot::{SLOTS, slot_of};
-use crate::services::reads::ReadService;
 
 /// The turns that have not ended.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) struct EarlierTurns(Vec<(CancellationToken, Instant)>);
 
 /// A turn, which ends when it is dropped.
 pub(super) struct Turn {
-    pub(super) service: Arc<ReadService>,
+    pub(super) service: Arc<ForwardingService>,
     pub(super) number: u64,
 }
 
@@ -83,7 +83,7 @@ impl EarlierTurns {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.service.forwarded.links.lock().turns.end(self.number);
+        self.service.links.lock().turns.end(self.number);
     }
 }
 
@@ -93,10 +93,10 @@ impl fmt::Debug for Turn {
     }
 }
 
-impl ReadService {
+impl ForwardingService {
     /// Waits for the turns on the slots of keys that were just fetched.
     pub(crate) async fn await_turns(&self, keys: &[Bytes]) {
-        let earlier = self.forwarded.links.lock().turns.on(keys.iter().map(|key| slot_of(key)));
+        let earlier = self.links.lock().turns.on(keys.iter().map(|key| slot_of(key)));
         earlier.wait().await;
     }
 }

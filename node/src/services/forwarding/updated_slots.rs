@@ -12,12 +12,13 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep};
 
+use super::ForwardingService;
+use super::HasMerged;
 use super::LAG_LIMIT;
 use super::links::{Affinity, Links};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve};
-use crate::services::reads::search::Search;
-use crate::services::reads::{ANSWER_TIMEOUT, HasMerged, RECHECK_INTERVAL, ReadService};
+use crate::services::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};
 
 /// Returns the connected owner that was sent the latest update of a slot.
 fn updated_owner(links: &Links, slot: u16, now: Instant) -> Option<(&NodeId, Affinity)> {
@@ -26,39 +27,36 @@ fn updated_owner(links: &Links, slot: u16, now: Instant) -> Option<(&NodeId, Aff
     Some((link.peer.node(), affinity))
 }
 
-impl ReadService {
-    /// Makes a search begin with the owners that have executed this node's updates of the keys' slots.
-    pub(in crate::services::reads) fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
-        let links = self.forwarded.links.lock();
+impl ForwardedUpdates for ForwardingService {
+    fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
+        let links = self.links.lock();
         if links.updates == 0 {
             return;
         }
         search.prefer(|key| {
             let (owner, _) = updated_owner(&links, slot_of(key), now)?;
-            (!self.paces.lock().is_penalized(owner, now)).then_some(owner)
+            (!self.reads.paces.lock().is_penalized(owner, now)).then_some(owner)
         });
     }
 
-    /// Returns a future that must complete before `source` is asked for these keys, if it may lack updates of them.
-    pub(in crate::services::reads) fn await_updates_at(
-        &self,
-        source: &NodeId,
-        keys: &[Bytes],
-    ) -> Option<BoxFuture<'_, ()>> {
-        let (now, links) = (Instant::now(), self.forwarded.links.lock());
+    fn await_updates_at(self: Arc<Self>, source: &NodeId, keys: &[Bytes]) -> Option<BoxFuture<'static, ()>> {
+        let (now, links) = (Instant::now(), self.links.lock());
         let elsewhere = keys.iter().filter(|_| links.updates > 0).filter_map(|key| {
             let slot = slot_of(key);
             let (owner, affinity) = updated_owner(&links, slot, now)?;
             (owner != source && affinity.written > Hlc::ZERO).then_some((slot, affinity))
         });
         let updated: BTreeMap<u16, Affinity> = elsewhere.collect();
+        drop(links);
         if updated.is_empty() {
-            None
-        } else {
-            Some(Box::pin(self.await_confirmation(source.clone(), updated)))
+            return None;
         }
+        let source = source.clone();
+        Some(Box::pin(async move { self.await_confirmation(source, updated).await }))
     }
+}
 
+impl ForwardingService {
     async fn await_confirmation(&self, source: NodeId, mut updated: BTreeMap<u16, Affinity>) {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         while let Some(peer) = self.peers.by_name(&source) {
@@ -67,7 +65,7 @@ impl ReadService {
                 return;
             }
             if Instant::now() >= deadline {
-                let mut links = self.forwarded.links.lock();
+                let mut links = self.links.lock();
                 return updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
             }
             let request =
@@ -81,12 +79,12 @@ impl ReadService {
 
     /// Returns whether an incarnation still owns a slot, and is not suspected to have failed.
     fn may_answer(&self, incarnation: u64, slot: u16) -> bool {
-        self.peers.by_incarnation(incarnation).is_some_and(|owner| !self.is_suspect(&owner))
+        self.peers.by_incarnation(incarnation).is_some_and(|owner| !self.reads.is_suspect(&owner))
             && self.replica.cluster.lock().owns(incarnation, slot)
     }
 }
 
-impl Serve<HasMerged> for ReadService {
+impl Serve<HasMerged> for ForwardingService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,

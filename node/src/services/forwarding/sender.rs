@@ -10,18 +10,20 @@ use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::ForwardingService;
 use super::links::Link;
 use super::queue::{Batch, BatchResult, OwnerQueue};
+use super::{Forward, ForwardUpdates};
 use crate::peers::{PeerError, Probe, Rpc};
-use crate::services::reads::batch::gather;
-use crate::services::reads::{ANSWER_TIMEOUT, Forward, ForwardUpdates, ReadService};
+use crate::services::reads::ANSWER_TIMEOUT;
+use crate::services::reads::gather;
 
 /// The pause before each probe of an owner that has failed.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The sending side of a link. Dropping it removes the link, which gives the unsent batches back to their clients.
 pub(super) struct Sender {
-    pub(super) service: Arc<ReadService>,
+    pub(super) service: Arc<ForwardingService>,
     pub(super) peer: Peer,
     pub(super) wake: Arc<Notify>,
 }
@@ -33,7 +35,7 @@ impl Sender {
 
     /// Calls `with` with the queue, unless the link is gone.
     fn with_queue<R>(&self, with: impl FnOnce(&mut OwnerQueue) -> R) -> Option<R> {
-        let mut links = self.service.forwarded.links.lock();
+        let mut links = self.service.links.lock();
         links.all.iter_mut().find(|link| self.serves(link)).map(|link| with(&mut link.queue))
     }
 
@@ -63,7 +65,7 @@ impl Sender {
     /// Sends a batch and resolves it. After a failure, keeps the owner suspended until it answers a probe.
     async fn deliver(&self, mut batch: Batch, probe: Option<Duration>, taken_at: Instant) {
         let (result, owner) = (self.exchange(&mut batch, probe).await, self.peer.node());
-        let (now, paces) = (Instant::now(), &self.service.paces);
+        let (now, paces) = (Instant::now(), &self.service.reads.paces);
         match &result {
             Ok(_) => paces.lock().answered(owner, now - batch.opened_at),
             Err(_) => paces.lock().missed(owner, now),
@@ -111,6 +113,6 @@ impl Sender {
 
 impl Drop for Sender {
     fn drop(&mut self) {
-        self.service.forwarded.links.lock().all.retain(|link| !self.serves(link));
+        self.service.links.lock().all.retain(|link| !self.serves(link));
     }
 }

@@ -12,7 +12,7 @@ use rumour_crdt::Hlc;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::services::reads::ForwardReply;
+use crate::services::forwarding::ForwardReply;
 
 /// Maximum number of commands in a batch. An owner executes no more.
 pub(crate) const COMMANDS_LIMIT: usize = 1024;
@@ -247,7 +247,7 @@ impl OwnerQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::reads::messages::Outcome;
+    use crate::services::forwarding::messages::Outcome;
 
     const MS: Duration = Duration::from_millis(1);
 

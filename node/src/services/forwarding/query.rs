@@ -9,9 +9,10 @@ use rumour_crdt::Stamp;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::{QueryRequest, ReadService};
+use super::ForwardingService;
+use super::QueryRequest;
 use crate::peers::PeerError;
-use crate::services::reads::search::Search;
+use crate::services::reads::Search;
 
 /// How long owners may take to answer. After that, the key itself is fetched.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,7 +27,7 @@ pub(crate) struct Query {
     pub(crate) command: Bytes,
 }
 
-impl ReadService {
+impl ForwardingService {
     /// Sends queries to the owners of their keys, which this node does not hold. Returns `None` for each
     /// query that no owner answered.
     pub(crate) fn forward_large<'a>(
@@ -41,7 +42,7 @@ impl ReadService {
                 about.entry(query.key.clone()).or_default().push(at);
             }
             let is_connected = |owner: &NodeId| self.peers.by_name(owner).is_some();
-            let search = self.search(about.keys().cloned().collect()).restrict_to_owners(is_connected);
+            let search = self.reads.search(about.keys().cloned().collect()).restrict_to_owners(is_connected);
             let mut answers = vec![None; queries.len()];
             let ask = async |owner: NodeId, keys: Vec<Bytes>| -> Answered {
                 let asked = keys.iter().flat_map(|key| &about[key]);
@@ -53,7 +54,9 @@ impl ReadService {
                 (owner, keys, replies.ok())
             };
             let take = |(owner, keys, replies): Answered, search: &mut Search| {
-                let Some(replies) = replies else { return self.record_no_answer(&owner, &keys, search) };
+                let Some(replies) = replies else {
+                    return self.reads.record_no_answer(&owner, &keys, search);
+                };
                 let mut replies = replies.into_iter();
                 for key in keys {
                     let replies: Vec<Option<Bytes>> = replies.by_ref().take(about[&key].len()).collect();
@@ -65,7 +68,7 @@ impl ReadService {
                 }
             };
             // If no owner answered, the caller fetches the key, which shows whether it exists.
-            self.run_search(search, deadline, ask, take).await;
+            self.reads.run_search(search, deadline, ask, take).await;
             answers
         })
     }
@@ -86,7 +89,7 @@ impl ReadService {
         let asked_at = Instant::now();
         let patience = deadline.saturating_duration_since(asked_at);
         let reply = self.peers.call_traced(&peer, request, keys, patience).await?;
-        self.paces.lock().answered(owner, asked_at.elapsed());
+        self.reads.paces.lock().answered(owner, asked_at.elapsed());
         if reply.replies.len() != asked {
             return Err(PeerError::Protocol("the reply does not match the request"));
         }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rumour_crdt::ActorId;
-use rumour_transport::Peer;
+use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep};
 
-use super::{Job, Runtime};
+use super::{EvictionJob, EvictionService};
 use crate::peers::actor_of;
+use crate::services::progress::PollReason;
 use crate::services::sync::Thoroughness;
 
 /// The time between two rounds of confirmations and hints.
@@ -31,8 +33,16 @@ struct Watched {
     synced: Option<Instant>,
 }
 
-impl Runtime {
-    pub(super) async fn eviction_loop(self: Arc<Self>) {
+/// The operations of the running node that the task needs.
+pub(crate) trait EvictionHost {
+    fn start_session(&self, peer: NodeId, thoroughness: Thoroughness);
+
+    /// Fetches evicted keys from the disk or from the other owners.
+    fn recall(&self, keys: Vec<Bytes>) -> impl Future<Output = ()> + Send + 'static;
+}
+
+impl EvictionService {
+    pub(crate) async fn run(self: Arc<Self>, host: impl EvictionHost) {
         let (store, mut sessions) = (&self.replica.store, BTreeMap::new());
         for round in 0_usize.. {
             let is_needed = store.has_evicted_keys() || store.is_eviction_enabled();
@@ -41,7 +51,7 @@ impl Runtime {
                 continue;
             }
             let peers = self.peers.track_owners();
-            self.services.eviction.send_hints(&peers);
+            self.send_hints(&peers);
             if !store.has_evicted_keys() {
                 continue;
             }
@@ -49,14 +59,14 @@ impl Runtime {
             store.keep_within_limit();
             let awaited = store.review_evictions(self.replica.clock.send_time(), None);
             if round.is_multiple_of(peers.len().div_ceil(WRITERS_PER_TICK).max(1)) {
-                self.services.eviction.ask_for_confirmations(&peers, &awaited);
+                self.progress.poll(&peers, PollReason::Eviction { awaited: &awaited });
             }
             if store.take_missing_unevictable() {
                 self.replica.request_repairs();
             }
             self.send_debts(&peers);
-            self.start_due_sessions(&peers, &mut sessions);
-            self.recall_missed();
+            self.start_due_sessions(&host, &peers, &mut sessions);
+            self.recall_missed(&host);
         }
     }
 
@@ -65,14 +75,19 @@ impl Runtime {
     fn send_debts(&self, peers: &[Peer]) {
         let is_due = |peer: &&Peer| self.replica.progress().must_send_debts(actor_of(peer));
         for peer in peers.iter().filter(is_due) {
-            let (sync, link) = (Arc::clone(&self.services.sync), peer.clone());
-            let job = Job::SendDebts(actor_of(peer));
+            let (sync, link) = (Arc::clone(&self.sync), peer.clone());
+            let job = EvictionJob::SendDebts(actor_of(peer));
             self.jobs.spawn(&self.peers, job, async move { sync.send_debts(&link).await });
         }
     }
 
     /// Starts sync sessions to settle debts with owners that have returned and to repair owners that need it.
-    fn start_due_sessions(self: &Arc<Self>, peers: &[Peer], watched: &mut BTreeMap<ActorId, Watched>) {
+    fn start_due_sessions(
+        &self,
+        host: &impl EvictionHost,
+        peers: &[Peer],
+        watched: &mut BTreeMap<ActorId, Watched>,
+    ) {
         watched.retain(|owner, _| peers.iter().any(|peer| actor_of(peer) == *owner));
         let (now, now_ms) = (Instant::now(), self.replica.clock.send_time().millis());
         for peer in peers.iter().filter(|_| self.replica.phase.is_serving()) {
@@ -83,7 +98,7 @@ impl Runtime {
             if self.replica.confirmed_for(owner).millis().saturating_add(LAG_MS) >= now_ms {
                 watched.kept_up = now;
             }
-            let is_syncing = self.services.sync.is_syncing(peer.node());
+            let is_syncing = self.sync.is_syncing(peer.node());
             if is_syncing {
                 watched.synced = Some(now);
             }
@@ -97,23 +112,24 @@ impl Runtime {
                     false => continue,
                 };
             watched.synced = Some(now);
-            self.spawn_session(peer.node().clone(), care);
+            host.start_session(peer.node().clone(), care);
         }
     }
 
+    pub(crate) fn is_recalling(&self) -> bool {
+        self.jobs.is_running(EvictionJob::RecallMissed)
+    }
+
     /// Recalls keys that this node lacks and wants, and that keep changing on another owner.
-    fn recall_missed(self: &Arc<Self>) {
+    fn recall_missed(&self, host: &impl EvictionHost) {
         // A joining node may not serve its slots yet, so the keys wait.
         let is_joining = self.replica.cluster.lock().is_joining();
-        if is_joining || self.jobs.is_running(Job::RecallMissed) {
+        if is_joining || self.is_recalling() {
             return;
         }
         let keys = self.replica.store.take_missed();
         if !keys.is_empty() {
-            let engine = self.engine();
-            self.jobs.spawn(&self.peers, Job::RecallMissed, async move {
-                drop(engine.recall_existing(keys).await);
-            });
+            self.jobs.spawn(&self.peers, EvictionJob::RecallMissed, host.recall(keys));
         }
     }
 }

@@ -5,6 +5,9 @@
 
 mod commands;
 mod links;
+mod messages;
+#[cfg(feature = "redis")]
+mod query;
 mod queue;
 mod sender;
 mod turns;
@@ -23,12 +26,17 @@ use self::links::{Affinity, Links};
 use self::queue::{Health, Patience};
 use self::sender::Sender;
 use self::turns::{EarlierTurns, Turn};
-use super::{ReadService, Spread};
-use crate::peers::{PeerError, Rpc};
+use super::invalidation::InvalidationService;
+use super::reads::ReadService;
+use crate::peers::{PeerError, Peers, Rpc};
+use crate::replica::Replica;
 
 #[cfg(feature = "redis")]
-pub(crate) use self::queue::COMMANDS_LIMIT;
+pub(crate) use self::{messages::Outcome, query::Query, queue::COMMANDS_LIMIT};
 pub(crate) use commands::{Answer, ForwardedCommands};
+pub(crate) use messages::{
+    Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest, Spread,
+};
 
 /// How long an owner may take to reply, and an update to reach the other owners, besides three round trips.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
@@ -39,15 +47,36 @@ const _: () = assert!(UPDATE_WAIT_LIMIT.as_millis() < LAG_LIMIT.as_millis());
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of forwarding that all clients of a node share.
-#[derive(Default)]
-pub(super) struct Forwarded {
+pub(crate) struct ForwardingService {
+    peers: Arc<Peers>,
+    replica: Arc<Replica>,
+    invalidation: Arc<InvalidationService>,
+    /// Forwarding shares its latency estimates and its budget for hedged requests with the reads.
+    reads: Arc<ReadService>,
     /// Only `paces` may be locked under this lock.
     links: Mutex<Links>,
     /// Held while the owners are asked to spread their updates, so that callers share these requests.
     spreading: tokio::sync::Mutex<()>,
 }
 
-impl ReadService {
+impl ForwardingService {
+    pub(super) fn new(
+        peers: &Arc<Peers>,
+        invalidation: Arc<InvalidationService>,
+        reads: Arc<ReadService>,
+    ) -> Arc<Self> {
+        let service = Arc::new(Self {
+            peers: peers.clone(),
+            replica: peers.replica.clone(),
+            invalidation,
+            reads,
+            links: Mutex::default(),
+            spreading: tokio::sync::Mutex::default(),
+        });
+        service.reads.follow_updates(Arc::<Self>::downgrade(&service));
+        service
+    }
+
     /// Lets owners execute the commands, whose keys are foreign. Afterwards each has its
     /// [answer](ForwardedCommands::answer). With `takes_turn`, other clients see their effects only once they are
     /// [cleared](ForwardedCommands::clear).
@@ -71,23 +100,24 @@ impl ReadService {
         }
         // Without a turn of its own, it can also wait for later windows, whose batches may have overtaken its own.
         let slots = forwarded.commands.iter().map(|command| command.slot);
-        let earlier = earlier.unwrap_or_else(|| self.forwarded.links.lock().turns.on(slots));
+        let earlier = earlier.unwrap_or_else(|| self.links.lock().turns.on(slots));
         earlier.wait().await;
     }
 
     fn rank_owners(&self, now: Instant) {
         let mut peers = self.peers.met();
-        self.sort_by_preference(&mut peers, |peer| peer);
+        self.reads.sort_by_preference(&mut peers, |peer| peer);
         let owners = {
             let cluster = self.replica.cluster.lock();
             peers.sort_by_key(|peer| !cluster.is_caught_up(peer.info().incarnation));
             cluster.owners().cloned()
         };
-        let mut links = self.forwarded.links.lock();
+        let mut links = self.links.lock();
         links.rank(peers, owners, now);
         for link in &mut links.all {
             let silent = LAG_LIMIT + 3 * link.peer.rtt();
-            link.queue.patience = Patience { late: self.paces.lock().late_after(link.peer.node()), silent };
+            link.queue.patience =
+                Patience { late: self.reads.paces.lock().late_after(link.peer.node()), silent };
         }
     }
 
@@ -98,19 +128,19 @@ impl ReadService {
         now: Instant,
     ) {
         // An owner would decline a long reply, but asking it keeps the read in order with the updates.
-        let skips_large = !commands.iter().any(|command| command.is_update) && !self.large.lock().is_empty();
+        let skips_large = !commands.iter().any(|command| command.is_update) && self.reads.has_large_keys();
         let mut is_large = Vec::new();
         for command in commands.iter_mut() {
             let key = &bytes[command.key.clone()];
             command.has_copy = self.replica.fanout.may_have_unstored(key, command.slot)
                 || self.replica.store.version(key).is_some();
-            is_large.extend(skips_large.then(|| !command.has_copy && self.is_large(key)));
+            is_large.extend(skips_large.then(|| !command.has_copy && self.reads.is_large(key)));
         }
-        let mut links = self.forwarded.links.lock();
+        let mut links = self.links.lock();
         if links.needs_ranking(now) {
             drop(links);
             self.rank_owners(now);
-            links = self.forwarded.links.lock();
+            links = self.links.lock();
         }
         for at in (0..commands.len()).filter(|at| is_large.get(*at) != Some(&true)) {
             let (slot, is_update) = (commands[at].slot, commands[at].is_update);
@@ -173,7 +203,7 @@ impl ReadService {
         (resp3, takes_turn): (bool, bool),
         now: Instant,
     ) -> Option<EarlierTurns> {
-        let (mut links, mut new_senders) = (self.forwarded.links.lock(), Vec::new());
+        let (mut links, mut new_senders) = (self.links.lock(), Vec::new());
         for (index, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.count > 0) {
             let Some(link) = links.to(part.incarnation) else { continue };
             let batch = link.queue.open(resp3, part.count, now);
@@ -198,7 +228,7 @@ impl ReadService {
         for (peer, wake) in new_senders {
             self.peers.spawn(Sender { service: self.clone(), peer, wake }.run());
         }
-        let mut paces = self.paces.lock();
+        let mut paces = self.reads.paces.lock();
         parts.iter().for_each(|_| paces.asks());
         earlier
     }
@@ -213,7 +243,7 @@ impl ReadService {
         let trips = if self.replica.store.invalidations().has_any() { 2 } else { 1 };
         let mut late_at = asked_at + trips * part.patience.late;
         while timeout_at(late_at, result.wait()).await.is_err() {
-            if self.paces.lock().try_hedge([&part.owner], Instant::now()) {
+            if self.reads.paces.lock().try_hedge([&part.owner], Instant::now()) {
                 part.result = None;
                 return;
             }
@@ -223,7 +253,7 @@ impl ReadService {
 
     /// Records which owners have executed updates.
     fn note_updates(&self, forwarded: &ForwardedCommands) {
-        let (now, mut links) = (Instant::now(), self.forwarded.links.lock());
+        let (now, mut links) = (Instant::now(), self.links.lock());
         for (at, command) in forwarded.commands.iter().enumerate().filter(|(_, command)| command.is_update) {
             match (forwarded.answer(at), command.part) {
                 (Some(Answer::Lost), _) => self.replica.counters.unconfirmed.add(1),
@@ -243,7 +273,7 @@ impl ReadService {
     /// Waits until the owners that respond have replicated the updates that they have executed for this node.
     pub(crate) async fn await_spread(&self) {
         let (wanted, spread) = {
-            let links = self.forwarded.links.lock();
+            let links = self.links.lock();
             (links.updates, links.spread)
         };
         if spread < wanted {
@@ -252,9 +282,9 @@ impl ReadService {
     }
 
     async fn request_spread(&self, wanted: u64) {
-        let _turn = self.forwarded.spreading.lock().await;
+        let _turn = self.spreading.lock().await;
         let (owners, updates) = {
-            let (now, links) = (Instant::now(), self.forwarded.links.lock());
+            let (now, links) = (Instant::now(), self.links.lock());
             if links.spread >= wanted {
                 return;
             }
@@ -266,17 +296,17 @@ impl ReadService {
             )
         };
         join_all(owners.iter().map(|(peer, lag)| Spread.send(peer, SPREAD_TIMEOUT + *lag))).await;
-        self.forwarded.links.lock().spread = updates;
+        self.links.lock().spread = updates;
     }
 
     /// Waits up to `patience` for the replies to the forwarded commands, before connections close. If the incarnation
     /// of a `stopping` owner is given, waits only for that owner, and sends it nothing more.
     pub(crate) async fn drain_forwarded(&self, stopping: Option<u64>, patience: Duration) {
         if let Some(incarnation) = stopping {
-            self.forwarded.links.lock().to(incarnation).into_iter().for_each(|link| link.queue.suspend());
+            self.links.lock().to(incarnation).into_iter().for_each(|link| link.queue.suspend());
         }
         let is_awaited = || {
-            let links = self.forwarded.links.lock();
+            let links = self.links.lock();
             links
                 .all
                 .iter()
@@ -289,7 +319,7 @@ impl ReadService {
     }
 
     /// Sends an owner the invalidations that it lacks, because it would return invalidated data otherwise.
-    pub(super) async fn prepare_to_forward(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
+    async fn prepare_to_forward(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
         match self.invalidation.bring_up_to_date(owner, deadline).await {
             true => Ok(()),
             false => Err(PeerError::Protocol("the owner has not acknowledged all invalidations")),
@@ -297,8 +327,8 @@ impl ReadService {
     }
 
     /// Gives the unsent commands for a disconnected peer back to their clients.
-    pub(super) fn drop_link(&self, peer: &NodeId) {
-        self.forwarded.links.lock().all.retain(|link| link.peer.node() != peer);
+    pub(crate) fn handle_disconnected(&self, peer: &NodeId) {
+        self.links.lock().all.retain(|link| link.peer.node() != peer);
     }
 }
 
