@@ -6,10 +6,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, WriteRecord};
+use rumour_crdt::{Entry, Stamp, WriteRecord};
 
 use super::coherence::horizon::Cause;
-use super::layout::record::{Record, Rewrite};
+use super::layout::record::Record;
 use super::layout::shard::Shard;
 use super::layout::slots::Slot;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
@@ -124,20 +124,12 @@ impl Store {
         !self.held.contains(usize::from(slot))
     }
 
-    /// Calls `write` with a draft of a key in `slot`, under the shard's lock, and does not store the result. Does nothing
-    /// unless the key is foreign, has no copy, and no request needs one.
-    pub(crate) fn draft_foreign(
-        &self,
-        (key, value): (&[u8], &[u8]),
-        slot: u16,
-        write: &mut Rewrite<'_, [u8]>,
-    ) {
+    /// Calls `mint` under the shard's lock if a key is foreign, has no copy here, and no request needs one.
+    pub(crate) fn mint_unstored(&self, key: &[u8], slot: u16, mint: impl FnOnce() -> Stamp) -> Option<Stamp> {
         let (slot, hash) = (usize::from(slot), self.digest_key.key_hash(key));
         let shard = self.shard(slot);
         let is_needed = self.held.contains(slot) || self.is_former(slot) || self.pins.contains(hash);
-        if !is_needed && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none() {
-            Record::draft_only(value, write);
-        }
+        (!is_needed && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()).then(mint)
     }
 
     /// Reports a write that was not stored to the observer, as a copy that is released at once.

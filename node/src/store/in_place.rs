@@ -1,20 +1,64 @@
-//! The fast path of writes and merges, which changes a record through a [`Draft`](rumour_crdt::Draft) instead of an [`Entry`].
+//! The fast path of writes and merges, which changes a record through a [`Draft`] instead of an [`Entry`].
 //!
 //! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
 //! this path changes nothing, and the caller falls back to them.
 
-use rumour_crdt::{ActorId, Entry, Merged, SoleWriter, Stamp, Tags, WriteRecord};
+use rumour_crdt::{ActorId, Draft, Entry, Merged, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
-use super::layout::record::{Rewrite, Shortcut, VALUE_BYTES_LIMIT};
+use super::layout::record::{SmallRecord, VALUE_BYTES_LIMIT};
 use super::layout::shard::{Shard, Target};
 use super::{SLOTS_PER_SHARD, Store};
 use crate::base::database::database_of;
 
+/// A change of one key in place. The store tries its shortcut first, and otherwise a draft.
+pub(crate) trait InPlaceChange {
+    /// The data that a draft may borrow.
+    type Input: ?Sized;
+
+    /// Returns the key's new version if the shortcut has made the change.
+    fn try_shortcut(&mut self, record: SmallRecord<'_>, input: &Self::Input) -> Option<u64>;
+
+    /// Returns whether the draft covers the change.
+    fn try_draft<'d>(&mut self, draft: &mut Draft<'d>, input: &'d Self::Input) -> bool;
+}
+
+/// The merge of a record that its writer has replicated.
+struct RecordMerge<'a> {
+    store: &'a Store,
+    slot: usize,
+    now_ms: u64,
+    /// The result, if a draft has made the merge.
+    merged: Option<Merged>,
+}
+
+impl<'a> InPlaceChange for RecordMerge<'a> {
+    type Input = WriteRecord<'a>;
+
+    #[inline]
+    fn try_shortcut(&mut self, held: SmallRecord<'_>, record: &WriteRecord<'a>) -> Option<u64> {
+        if !record.is_delta() {
+            return None;
+        }
+        let has_merged = |write| self.store.progress.has_merged(self.slot, write);
+        held.advance(|key, out| key.merge(record, self.now_ms, &has_merged, out))
+    }
+
+    #[inline]
+    fn try_draft<'d>(&mut self, draft: &mut Draft<'d>, record: &'d WriteRecord<'a>) -> bool {
+        // The merge may have to wait for a running script, which must not see the key expire.
+        if draft.header().expires_at_ms().is_some() && self.store.standstill.is_active() {
+            return false;
+        }
+        let has_merged = |write| self.store.progress.has_merged(self.slot, write);
+        self.merged = draft.merge(record, (self.now_ms, self.store.contributed_until()), &has_merged);
+        self.merged.is_some()
+    }
+}
+
 impl Store {
-    /// Calls `write` with a draft of the key and with `value`, under the shard's lock. `write` returns whether the
-    /// draft covers its change. A write that `is_blind` does not need the state of an evicted key. A `shortcut`
-    /// is tried first.
+    /// Makes a local write under the shard's lock, with `value` as its input. A write that `is_blind` does not need
+    /// the state of an evicted key.
     ///
     /// Returns the key's slot if the draft was stored or has not changed. Otherwise nothing has changed. As after
     /// [`modify`](Self::modify), [`keep_within_limit`](Self::keep_within_limit) must follow.
@@ -23,8 +67,7 @@ impl Store {
         (key, value): (&[u8], &[u8]),
         is_blind: bool,
         now_ms: u64,
-        shortcut: Option<Shortcut<'_>>,
-        write: &mut Rewrite<'_, [u8]>,
+        write: &mut impl InPlaceChange<Input = [u8]>,
     ) -> Option<u16> {
         let (slot, hash) = self.locate(key);
         let (at, mut shard) = ((slot, hash, key), self.lock(slot / SLOTS_PER_SHARD));
@@ -32,7 +75,7 @@ impl Store {
             return None;
         }
         let before = self.observed(&shard, at);
-        if !self.rewrite_as(&mut shard, at, (self.actor, now_ms), shortcut, value, write) {
+        if !self.rewrite_as(&mut shard, at, (self.actor, now_ms), value, write) {
             return None;
         }
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
@@ -55,21 +98,9 @@ impl Store {
         {
             return None;
         }
-        let (before, mut merged) = (self.observed(&shard, at), None);
-        let has_merged = |write| self.progress.has_merged(slot, write);
-        let writer = record.newest().actor;
-        let mut advance =
-            |key: &SoleWriter<'_>, out: &mut Vec<u8>| key.merge(&record, now_ms, &has_merged, out);
-        let shortcut = record.is_delta().then_some(Shortcut::Advance(&mut advance));
-        let is_stored =
-            self.rewrite_as(&mut shard, at, (writer, now_ms), shortcut, &record, &mut |draft, record| {
-                // The merge may have to wait for a running script, which must not see the key expire.
-                if draft.header().expires_at_ms().is_none() || !self.standstill.is_active() {
-                    merged = draft.merge(record, (now_ms, self.contributed_until()), &has_merged);
-                }
-                merged.is_some()
-            });
-        if !is_stored {
+        let before = self.observed(&shard, at);
+        let mut merge = RecordMerge { store: self, slot, now_ms, merged: None };
+        if !self.rewrite_as(&mut shard, at, (record.newest().actor, now_ms), &record, &mut merge) {
             return None;
         }
         if let Some(observer) = &self.observer
@@ -80,17 +111,16 @@ impl Store {
         drop(shard);
         self.keep_within_limit();
         // The shortcut has no conflicts, and always changes the key.
-        Some(merged.unwrap_or_else(|| Merged { changed: true, ..Merged::default() }))
+        Some(merge.merged.unwrap_or_else(|| Merged { changed: true, ..Merged::default() }))
     }
 
-    fn rewrite_as<I: ?Sized>(
+    fn rewrite_as<C: InPlaceChange>(
         &self,
         shard: &mut Shard,
         (slot, hash, key): Located<'_>,
         (writer, now_ms): (ActorId, u64),
-        shortcut: Option<Shortcut<'_>>,
-        input: &I,
-        change: &mut Rewrite<'_, I>,
+        input: &C::Input,
+        change: &mut C,
     ) -> bool {
         let (target, by) = (Target { slot: slot % SLOTS_PER_SHARD, hash, key }, (writer, self.floor_time()));
         let rewritten = shard.rewrite(&self.digest_key, target, now_ms, |record, version, actors| {
@@ -100,11 +130,21 @@ impl Store {
             {
                 return None;
             }
-            let advanced = shortcut.and_then(|shortcut| record.advance(actors, shortcut));
-            advanced.or_else(|| record.rewrite((key, version), by, actors, input, change))
+            let advanced = record.as_small(actors).and_then(|small| change.try_shortcut(small, input));
+            advanced.or_else(|| {
+                record.rewrite((key, version), by, actors, input, &mut |draft, input| {
+                    change.try_draft(draft, input)
+                })
+            })
         });
         rewritten.unwrap_or_else(|| {
-            shard.slot_mut(&self.digest_key, target.slot).create((hash, key), by, now_ms, input, change)
+            shard.slot_mut(&self.digest_key, target.slot).create(
+                (hash, key),
+                by,
+                now_ms,
+                input,
+                &mut |draft, input| change.try_draft(draft, input),
+            )
         })
     }
 

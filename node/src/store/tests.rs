@@ -67,6 +67,33 @@ pub(super) fn get(store: &Store, key: &[u8], now_ms: u64) -> Option<Bytes> {
     store.with_entry(key, now_ms, |entry| entry.live_value(now_ms)).flatten()
 }
 
+struct WithoutShortcut<'a, 'w>(&'a mut Rewrite<'w, [u8]>);
+
+impl InPlaceChange for WithoutShortcut<'_, '_> {
+    type Input = [u8];
+
+    fn try_shortcut(&mut self, _: SmallRecord<'_>, _: &[u8]) -> Option<u64> {
+        None
+    }
+
+    fn try_draft<'d>(&mut self, draft: &mut rumour_crdt::Draft<'d>, value: &'d [u8]) -> bool {
+        self.0(draft, value)
+    }
+}
+
+impl Store {
+    pub(crate) fn rewrite_by_draft(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        is_blind: bool,
+        now_ms: u64,
+        write: &mut Rewrite<'_, [u8]>,
+    ) -> Option<u16> {
+        self.rewrite((key, value), is_blind, now_ms, &mut WithoutShortcut(write))
+    }
+}
+
 #[test]
 fn expired_key_stays_expired_when_the_clock_jumps_back() {
     let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
@@ -246,7 +273,7 @@ proptest! {
             let by = usize::from(number % 3 == 2);
             set(&slow, &mut slow_minters[by]);
             let mut mint = |above| minters[by].mint(now_ms, Some(above));
-            let mut overwrite = || quick.rewrite((&key, &value), true, now_ms, None, &mut |draft, value| {
+            let mut overwrite = || quick.rewrite_by_draft(&key, &value, true, now_ms, &mut |draft, value| {
                 draft.replace((Some(value), expires_at_ms), quick.actor(), &mut mint)
             });
             match by == 0 && overwrite().is_some() {

@@ -8,6 +8,7 @@ use rumour_crdt::{Entry, Stamp};
 use tokio::time::{Instant, timeout_at};
 
 use crate::caching::loads::Lifetime;
+use crate::engine::write::Written;
 use crate::engine::{Access, Engine, PinGuard, check_value};
 use crate::error::CacheError;
 use crate::replica::outbox::Change;
@@ -204,20 +205,18 @@ impl Engine {
                 });
             }
         });
-        self.changed(key, Some(Change::Whole));
-        drop(changing);
-        store.keep_within_limit();
+        self.finish_write(key, Written::Change(Some(Change::Whole)), changing);
     }
 
     /// Writes a key's journal entry, unless the journal has a later one.
     pub(in crate::engine) fn write_journal(&self, key: &[u8], entry: &Entry) {
         let (key, store) = (journal::key_for(key), &self.inner.store);
-        let _changing = store.changing(&key);
+        let changing = store.changing(&key);
         store.modify(&key, self.now_ms(), |present, _| match present {
             Some(present) => _ = present.merge(entry),
             None => *present = Some(entry.clone()),
         });
-        self.replicate(&key, Some(Change::Whole));
+        self.finish_write(&key, Written::Silent(Some(Change::Whole)), changing);
     }
 
     /// Notifies the owners that the source has applied the write in `entry`, and that no other write changes

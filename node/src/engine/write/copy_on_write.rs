@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::Entry;
 
+use super::Written;
 use crate::engine::{Engine, View, Writer};
 use crate::error::CacheError;
 use crate::progress::LongWrite;
@@ -127,11 +128,9 @@ impl Engine {
             is_same && is_above
         });
         if is_current {
-            self.changed(key, change);
+            self.finish_write(key, Written::Change(change), changing);
             self.inner.keep_until_logged(Box::new(pending));
         }
-        drop(changing);
-        store.keep_within_limit();
         is_current
     }
 }

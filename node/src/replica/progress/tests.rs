@@ -9,6 +9,7 @@ use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members};
 use crate::cluster::slot::slot_of;
 use crate::engine::testing::{engine_at, engines};
+use crate::progress::DeliveryRequest;
 use crate::progress::evidence::DirectAccess;
 use crate::services::replication::testing::carry;
 

@@ -130,6 +130,12 @@ impl Store {
         Changing { in_shard, _open: self.open_writes.begin() }
     }
 
+    /// Like [`changing`](Self::changing), for a write that stores nothing, so that there is nothing to spare.
+    #[inline]
+    pub(crate) fn changing_unstored(&self) -> Changing<'_> {
+        Changing { in_shard: None, _open: self.open_writes.begin() }
+    }
+
     /// Returns whether it matters which keys have unqueued changes: keys are evicted or released, or commands routed.
     #[inline]
     pub(crate) fn counts_changes(&self) -> bool {

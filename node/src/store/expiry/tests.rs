@@ -48,7 +48,7 @@ fn expiry_that_changes_in_place_is_followed() {
     let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
     for (key, before_ms, after_ms) in [("shortened", HOUR_MS, 2000), ("renewed", 2000, HOUR_MS)] {
         put(&store, &mut minter, key, before_ms);
-        let changed = store.rewrite((key.as_bytes(), b"w"), true, 1000, None, &mut |draft, value| {
+        let changed = store.rewrite_by_draft(key.as_bytes(), b"w", true, 1000, &mut |draft, value| {
             draft.replace((Some(value), Some(after_ms)), store.actor(), &mut |old| {
                 minter.mint(1000, Some(old))
             })

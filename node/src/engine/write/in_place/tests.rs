@@ -141,7 +141,7 @@ fn long_field_value_is_shared_with_its_writer_and_readers() {
 fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec<u8>> {
     let (clock, mut out, mut bytes) = (&writer.clock, Vec::new(), None);
     let mut mint = |above| clock.mint(Some(above));
-    writer.store.rewrite((key, b"7"), false, NOW_MS, None, &mut |draft, value| {
+    writer.store.rewrite_by_draft(key, b"7", false, NOW_MS, &mut |draft, value| {
         draft.start_recording();
         match choice {
             0..20 if kind == Kind::String => {

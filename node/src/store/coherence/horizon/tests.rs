@@ -215,7 +215,7 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
     let debtor = after_eviction();
     [300, 2_300].into_iter().for_each(|ms| _ = debtor.review_evictions(at(ms), None));
     let handover = {
-        let peers = &mut *debtor.peers();
+        let peers = &mut *debtor.progress().owners();
         assert!(!peers.debts.owes(WRITER));
         peers.debts.handovers(OTHER, false, &peers.confirmations).remove(0)
     };

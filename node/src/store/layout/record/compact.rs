@@ -51,15 +51,6 @@ thread_local! {
 #[derive(Clone)]
 pub(in crate::store) struct Compact(Box<[u8]>);
 
-/// A value that is to replace one of the same writer.
-#[derive(Clone, Copy)]
-pub(crate) struct Overwrite<'a> {
-    pub(crate) value: &'a [u8],
-    pub(crate) expires_at_ms: Option<u64>,
-    /// Receives the stamp of the stored value. Returns a later stamp of the same actor, or `None` to decline.
-    pub(crate) mint: &'a dyn Fn(Stamp) -> Option<Stamp>,
-}
-
 /// The decoded fields of a record.
 struct Parts<'a> {
     time: Hlc,
@@ -105,11 +96,12 @@ impl Compact {
     #[inline]
     pub(super) fn overwrite(
         &mut self,
-        new: Overwrite<'_>,
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+        mint: impl FnOnce(Stamp) -> Option<Stamp>,
         actors: &Actors,
         out: &mut Vec<u8>,
     ) -> Option<Stamp> {
-        let Overwrite { value, expires_at_ms, mint } = new;
         if self.0[0] & !EXPIRES != VALUE || !fits_register(value, expires_at_ms) {
             return None;
         }

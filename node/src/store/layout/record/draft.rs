@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 
-use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, SoleWriter};
+use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, SoleWriter, Stamp};
 
-use super::compact::{Compact, Overwrite};
+use super::compact::Compact;
 use super::packed::Packed;
 use super::{Record, Whole};
 use crate::store::coherence::last_writes::LastWrites;
@@ -13,30 +13,50 @@ use crate::store::layout::actors::Actors;
 /// A change to a draft, which returns whether the draft covers it. It is passed the input that the draft may borrow.
 pub(crate) type Rewrite<'a, I> = dyn for<'d> FnMut(&mut Draft<'d>, &'d I) -> bool + 'a;
 
-/// A change of a small key with one writer, which needs no draft.
-pub(crate) enum Shortcut<'a> {
-    Advance(&'a mut Advance<'a>),
-    Overwrite(Overwrite<'a>),
+/// A compact record. If its key has had one writer, the most common changes have a shortcut that needs no draft.
+///
+/// Each method returns the new version, or changes nothing and returns `None`.
+pub(crate) struct SmallRecord<'a> {
+    compact: &'a mut Compact,
+    actors: &'a Actors,
 }
-
-/// A change of a packed key. It appends the new packed entry and returns its version, or returns `None` to leave the
-/// change to a draft.
-type Advance<'a> = dyn FnMut(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
 
 thread_local! {
     /// The memory of this thread's draft, and the buffer in which its record is built.
     static WORKSPACE: RefCell<(Scratch, Vec<u8>)> = RefCell::default();
 }
 
-impl Record {
-    /// Applies `shortcut` if this record has the form that it needs. Returns the new version if it was applied.
+impl SmallRecord<'_> {
+    /// Changes a counter or a collection. `advance` appends the new packed entry and returns its version.
     #[inline]
-    pub(in crate::store) fn advance(&mut self, actors: &Actors, shortcut: Shortcut<'_>) -> Option<u64> {
-        let Self::Compact(compact) = self else { return None };
-        WORKSPACE.with_borrow_mut(|(_, out)| match shortcut {
-            Shortcut::Advance(advance) => compact.advance(advance, actors, out),
-            Shortcut::Overwrite(new) => compact.overwrite(new, actors, out).map(Entry::version_written),
-        })
+    pub(crate) fn advance(
+        self,
+        advance: impl FnOnce(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64>,
+    ) -> Option<u64> {
+        WORKSPACE.with_borrow_mut(|(_, out)| self.compact.advance(advance, self.actors, out))
+    }
+
+    /// Replaces a value. `mint` receives its stamp, and returns a later stamp of the same actor.
+    #[inline]
+    pub(crate) fn overwrite(
+        self,
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+        mint: impl FnOnce(Stamp) -> Option<Stamp>,
+    ) -> Option<u64> {
+        let stamp = WORKSPACE
+            .with_borrow_mut(|(_, out)| self.compact.overwrite(value, expires_at_ms, mint, self.actors, out));
+        stamp.map(Entry::version_written)
+    }
+}
+
+impl Record {
+    #[inline]
+    pub(in crate::store) fn as_small<'a>(&'a mut self, actors: &'a Actors) -> Option<SmallRecord<'a>> {
+        match self {
+            Self::Compact(compact) => Some(SmallRecord { compact, actors }),
+            Self::Whole(_) => None,
+        }
     }
 
     /// Changes the record of `key`, whose version is `before`. `by` is the writer, with the time up to which all
@@ -78,11 +98,6 @@ impl Record {
         })
     }
 
-    /// Calls `change` with the draft of an absent key, and keeps nothing of it.
-    pub(in crate::store) fn draft_only(value: &[u8], change: &mut Rewrite<'_, [u8]>) {
-        WORKSPACE.with_borrow_mut(|(scratch, _)| change(&mut Draft::absent(scratch), value));
-    }
-
     /// Like [`rewrite`](Self::rewrite), for an absent key. Returns its record and version, if it was written.
     pub(in crate::store) fn create<I: ?Sized>(
         key: &[u8],
@@ -106,7 +121,12 @@ impl Record {
 
 impl Compact {
     #[inline]
-    fn advance(&mut self, advance: &mut Advance<'_>, actors: &Actors, out: &mut Vec<u8>) -> Option<u64> {
+    fn advance(
+        &mut self,
+        advance: impl FnOnce(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64>,
+        actors: &Actors,
+        out: &mut Vec<u8>,
+    ) -> Option<u64> {
         let packed = self.is_packed().then(|| self.packed()).filter(Packed::has_one_writer)?;
         let actor = |number: u16| actors.get(number);
         let key = SoleWriter::open(&packed.entry, packed.version, &actor)?;

@@ -14,9 +14,8 @@ use crate::base::database::database_of;
 use crate::store::coherence::last_writes::LastWrites;
 use crate::store::tag_index::BYTES_PER_TAG;
 use compact::Compact;
-pub(crate) use compact::Overwrite;
 pub(in crate::store) use compact::VALUE_BYTES_LIMIT;
-pub(crate) use draft::{Rewrite, Shortcut};
+pub(crate) use draft::{Rewrite, SmallRecord};
 pub(crate) use packed::LazyEntry;
 use packed::Packed;
 

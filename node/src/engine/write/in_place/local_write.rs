@@ -1,0 +1,160 @@
+//! Makes one local write in place, by a shortcut or through a draft, and encodes its record for the other owners.
+
+use rumour_crdt::{Draft, PayloadRef, SoleWriter, Stamp, WriteRecord};
+
+use super::RECORD;
+use crate::engine::Engine;
+use crate::engine::write::Written;
+use crate::replica::Replica;
+use crate::replica::outbox::Change;
+use crate::store::{InPlaceChange, Rewrite, SmallRecord};
+
+/// A write that needs no draft if the key is small and only this node has written it.
+#[derive(Clone, Copy)]
+pub(super) enum Shortcut<'a> {
+    Set { expires_at_ms: Option<u64> },
+    Add(i64),
+    Put { field: &'a [u8], value: &'a [u8] },
+}
+
+/// How a write was made in place.
+#[derive(Clone, Copy)]
+pub(super) enum Rewritten {
+    /// Holds the counter's total, or the number of new fields.
+    ByShortcut(i64),
+    ByDraft {
+        was_visible: bool,
+        has_changed: bool,
+    },
+}
+
+struct LocalWrite<'a, 'w> {
+    replica: &'a Replica,
+    now_ms: u64,
+    shortcut: Option<&'a Shortcut<'a>>,
+    write: &'a mut Rewrite<'w, [u8]>,
+    /// The buffer that becomes the `record`. A node without peers has none.
+    out: Option<&'a mut Vec<u8>>,
+    record: Option<WriteRecord<'a>>,
+    outcome: Rewritten,
+}
+
+impl Engine {
+    /// Changes a key as [`Store::rewrite`](crate::store::Store::rewrite) does, and finishes the write. `write` is
+    /// called unless the `shortcut` applies. Returns `None` if the change takes a [`Writer`](crate::engine::Writer).
+    pub(super) fn rewrite(
+        &self,
+        (key, value): (&[u8], &[u8]),
+        is_blind: bool,
+        now_ms: u64,
+        shortcut: Option<&Shortcut<'_>>,
+        write: &mut Rewrite<'_, [u8]>,
+    ) -> Option<Rewritten> {
+        let replica = &*self.inner;
+        let mut buffer = RECORD.take();
+        let changing = replica.store.changing(key);
+        let out = replica.fanout.has_peers().then_some(&mut buffer);
+        let mut local = LocalWrite {
+            replica,
+            now_ms,
+            shortcut,
+            write,
+            out,
+            record: None,
+            outcome: Rewritten::ByShortcut(0),
+        };
+        let slot = replica.store.rewrite((key, value), is_blind, now_ms, &mut local);
+
+        let outcome = local.outcome;
+        if let Some(slot) = slot {
+            self.looked(key, || !matches!(outcome, Rewritten::ByDraft { was_visible: false, .. }));
+            let written = match (local.record, outcome) {
+                (Some(record), _) => Written::Record { slot, record },
+                (None, Rewritten::ByDraft { has_changed: false, .. }) => Written::Change(None),
+                (None, _) => Written::Change(Some(Change::Whole)),
+            };
+            self.finish_write(key, written, changing);
+        }
+        RECORD.set(buffer);
+        slot.map(|_| outcome)
+    }
+}
+
+impl InPlaceChange for LocalWrite<'_, '_> {
+    type Input = [u8];
+
+    #[inline]
+    fn try_shortcut(&mut self, record: SmallRecord<'_>, value: &[u8]) -> Option<u64> {
+        match *self.shortcut? {
+            Shortcut::Set { expires_at_ms } => {
+                record.overwrite(value, expires_at_ms, |held| self.set(held, value, expires_at_ms))
+            }
+            Shortcut::Add(by) => record.advance(|held, packed| self.add(held, by, packed)),
+            Shortcut::Put { field, value } => {
+                record.advance(|held, packed| self.put(held, field, value, packed))
+            }
+        }
+    }
+
+    #[inline]
+    fn try_draft<'d>(&mut self, draft: &mut Draft<'d>, value: &'d [u8]) -> bool {
+        let was_visible = draft.is_visible();
+        if self.out.is_some() {
+            draft.start_recording();
+        }
+        let is_covered = (self.write)(draft, value);
+        self.outcome = Rewritten::ByDraft { was_visible, has_changed: draft.has_changed() };
+        self.record = self.out.take().and_then(|out| draft.record(out));
+        is_covered
+    }
+}
+
+impl LocalWrite<'_, '_> {
+    /// Returns the stamp of a value that replaces the one written at `held`.
+    #[inline]
+    fn set(&mut self, held: Stamp, value: &[u8], expires_at_ms: Option<u64>) -> Option<Stamp> {
+        if held.actor != self.replica.store.actor() {
+            return None;
+        }
+        let stamp = self.mint(held);
+        // The new dot replaces the whole version vector, so it must cover the old one.
+        if stamp.seq <= held.seq {
+            return None;
+        }
+        self.record = self.out.take().and_then(|out| WriteRecord::of_value(stamp, value, expires_at_ms, out));
+        Some(stamp)
+    }
+
+    #[inline]
+    fn add(&mut self, held: &SoleWriter<'_>, by: i64, packed: &mut Vec<u8>) -> Option<u64> {
+        let share = held.share().filter(|share| share.is_continued_by(self.replica.store.actor()))?;
+        let total = share.total().checked_add(by)?;
+        let stamp = self.mint(share.newest());
+        self.outcome = Rewritten::ByShortcut(total);
+        self.record = self.out.take().and_then(|out| share.record(stamp, total, out));
+        Some(share.advance(stamp, total, packed))
+    }
+
+    #[inline]
+    fn put(
+        &mut self,
+        held: &SoleWriter<'_>,
+        field: &[u8],
+        value: &[u8],
+        packed: &mut Vec<u8>,
+    ) -> Option<u64> {
+        let put = held.element(field, PayloadRef::Bytes(value))?;
+        if !put.is_continued_by(self.replica.store.actor()) {
+            return None;
+        }
+        let stamp = self.mint(put.newest());
+        self.outcome = Rewritten::ByShortcut(put.is_new().into());
+        self.record = self.out.take().and_then(|out| put.record(stamp, out));
+        Some(put.advance(stamp, packed))
+    }
+
+    #[inline]
+    fn mint(&self, above: Stamp) -> Stamp {
+        self.replica.clock.mint_at(self.now_ms, Some(above))
+    }
+}
