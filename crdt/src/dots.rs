@@ -36,7 +36,7 @@ struct Run {
 
 /// Returns the fingerprint of a set that ends with this run. `earlier` is that of the runs before it, or 0.
 #[inline]
-pub(crate) fn run_fingerprint(actor: ActorId, (first, last): (u64, u64), earlier: u64) -> u64 {
+pub(crate) fn run_fingerprint(actor: ActorId, first: u64, last: u64, earlier: u64) -> u64 {
     xxh3_64_with_seed([actor.get(), first, last].map(u64::to_le_bytes).as_flattened(), earlier)
 }
 
@@ -145,7 +145,7 @@ impl DotSet {
 
     /// Returns a fingerprint that is equal for equal sets.
     pub fn fingerprint(&self) -> u64 {
-        self.runs.iter().fold(0, |hash, run| run_fingerprint(run.actor, (run.first, run.last), hash))
+        self.runs.iter().fold(0, |hash, run| run_fingerprint(run.actor, run.first, run.last, hash))
     }
 
     /// Writes the [packed form](crate::PackedEntry).
@@ -195,7 +195,8 @@ impl DotSet {
             self.runs.insert(from, run);
             return true;
         }
-        let (head, tail) = (self.runs[from], self.runs[from + touching - 1]);
+        let head = self.runs[from];
+        let tail = self.runs[from + touching - 1];
         if touching == 1 && head.first <= first && head.last >= last {
             return false;
         }

@@ -19,7 +19,8 @@ pub fn write(mut number: u64, mut byte: impl FnMut(u8)) {
 /// Takes a number that [`put`] wrote from the front of `from`. Other bytes give an unspecified number.
 #[inline]
 pub fn take(from: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     while let Some((&byte, rest)) = from.split_first() {
         *from = rest;
         number |= u64::from(byte & 0x7f).wrapping_shl(shift);

@@ -186,7 +186,9 @@ pub fn requests(
     let budget = Arc::default();
     let mut others = BufferShare::of(&budget);
     others.take(if has_room { 0 } else { usize::MAX / 2 });
-    let (mut parser, mut buffer, mut requests) = (Parser::new(&budget), BytesMut::new(), Vec::new());
+    let mut parser = Parser::new(&budget);
+    let mut buffer = BytesMut::new();
+    let mut requests = Vec::new();
     for bytes in received {
         buffer.extend_from_slice(bytes);
         while let Some(request) = parser.next(&mut buffer, authenticated).transpose() {

@@ -103,7 +103,8 @@ impl CacheStore {
 
     /// Writes a marker that outlasts what a concurrent save stores: that save grants the session's lifetime anew.
     async fn write_marker(&self, id: &Id) -> std::result::Result<(), CacheError> {
-        let (engine, key) = (self.cache.engine(), self.key(id));
+        let engine = self.cache.engine();
+        let key = self.key(id);
         let key = key.as_bytes();
         let _kept = engine.prepare([key], Access::Read, engine.level(key, Access::Read)).await?;
         let lifetime_ms =

@@ -94,9 +94,10 @@ impl Search<'_> {
                     break;
                 }
                 let excerpt = Excerpt { faults: Some(rest.clone()), ..self.shortest.excerpt.clone() };
-                match self.breaks(self.shortest.nodes, excerpt, progress)? {
-                    true => faults = rest,
-                    false => from += size,
+                if self.breaks(self.shortest.nodes, excerpt, progress)? {
+                    faults = rest;
+                } else {
+                    from += size;
                 }
             }
             size = if size == 1 && faults.len() < before { 1 } else { size / 2 };

@@ -101,7 +101,8 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming, from: SocketAddr) -
         None => Failed::Gone,
     })?;
     let (tx, rx) = connection.accept_bi().await.map_err(|_| Failed::Gone)?;
-    let (mut tx, mut rx) = (FrameSender::new(tx), shared.hello_receiver(rx, &connection));
+    let mut tx = FrameSender::new(tx);
+    let mut rx = shared.hello_receiver(rx, &connection);
     let hello = match hear::<Hello>(&mut rx).await.map_err(|_| Failed::Gone)? {
         Ok(hello) => hello,
         Err(error) => return Err(refused(Reason::BadHello, format!("its greeting cannot be read: {error}"))),
@@ -141,7 +142,8 @@ async fn decide(
     connection: &Connection,
     hello: &Hello,
 ) -> Result<(), (Option<Reason>, Refusal)> {
-    let (own, newcomer) = (&shared.own, &hello.info);
+    let own = &shared.own;
+    let newcomer = &hello.info;
     if shared.tls.agreed_version(connection).is_none() {
         let text = format!(
             "{} runs rumour 0.3.0 or older, which cannot share a cluster with 0.5.0: upgrade every node to 0.4.0 first, one release at a time",

@@ -109,14 +109,16 @@ async fn greet(
     hello: &Hello,
 ) -> Result<Result<Reply, String>, StreamError> {
     let (tx, rx) = connection.open_bi().await?;
-    let (mut tx, mut rx) = (FrameSender::new(tx), shared.hello_receiver(rx, connection));
+    let mut tx = FrameSender::new(tx);
+    let mut rx = shared.hello_receiver(rx, connection);
     say(&mut tx, hello).await?;
     tx.finish();
     hear(&mut rx).await
 }
 
 fn welcomed(shared: &Arc<Shared>, greeted: Greeted, certified: &NodeId) -> Result<Peer, DialError> {
-    let (connection, info) = (greeted.connection.clone(), &greeted.info);
+    let connection = greeted.connection.clone();
+    let info = &greeted.info;
     if info.node != *certified {
         let error =
             DialError::NameMismatch { claimed: info.node.to_string(), certified: Some(certified.clone()) };

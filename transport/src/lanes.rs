@@ -66,7 +66,8 @@ impl Lanes {
         let (number, opened) = {
             let mut state = self.0.lock();
             state.last_number += 1;
-            let (number, is_new) = (state.last_number, !state.by_kind.contains_key(&kind));
+            let number = state.last_number;
+            let is_new = !state.by_kind.contains_key(&kind);
             let lane = state.by_kind.entry(kind).or_default();
             lane.unsent.insert(number, body);
             lane.waiting.insert(number, reply);

@@ -74,7 +74,8 @@ impl Shared {
         // The handshake may have started before a certificate renewal, whose check of all connections missed
         // this one.
         self.tls.check_trust(&peer);
-        let (shared, served) = (self.clone(), peer.clone());
+        let shared = self.clone();
+        let served = peer.clone();
         self.tasks.spawn(async move {
             serve(shared, served, handler).await;
             drop(held);

@@ -100,7 +100,8 @@ impl CountingSocket {
     fn filter(&self, buffer: &mut [u8], meta: &RecvMeta, now: Instant) -> usize {
         let filled = meta.len.min(buffer.len());
         let stride = if meta.stride == 0 { filled } else { meta.stride };
-        let (mut from, mut kept) = (0, 0);
+        let mut from = 0;
+        let mut kept = 0;
         let known = self.addresses.know(meta.addr, now);
         while from < filled {
             let to = filled.min(from + stride);

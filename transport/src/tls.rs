@@ -75,7 +75,8 @@ impl Tls {
     pub(crate) fn renew(&self, identity: &Identity) -> Result<(), IdentityError> {
         let renewed = Configs::new(identity, &self.protocols, &self.time)?;
         let mut configs = self.configs.write();
-        let (former, node) = (&configs.identity, identity.node());
+        let former = &configs.identity;
+        let node = identity.node();
         if former.node() != node {
             return Err(IdentityError::OtherName { node: former.node().clone(), named: Some(node.clone()) });
         }

@@ -258,11 +258,13 @@ impl Contents {
     /// changed. Of two types, the greater [`Kind`] stays. [`Entry::merge`](crate::Entry::merge) decides between types
     /// by time instead, which needs the epoch.
     pub fn merge(&mut self, other: &Self, mut lost: impl FnMut(Lost)) -> bool {
-        let (our_latest, later) = (self.latest, other.latest > self.latest);
+        let our_latest = self.latest;
+        let later = other.latest > self.latest;
         self.latest = self.latest.max(other.latest);
         if self.kind() != other.kind() {
             let wins = other.kind() > self.kind();
-            let (ours, theirs) = ((&*self, our_latest), (other, other.latest));
+            let ours = (&*self, our_latest);
+            let theirs = (other, other.latest);
             let ((losing, losing_stamp), (winning, winning_stamp)) =
                 if wins { (ours, theirs) } else { (theirs, ours) };
             if !losing.is_empty() {
@@ -275,7 +277,8 @@ impl Contents {
             }
             if wins {
                 let delta = self.is_delta();
-                (self.data, self.partial) = (other.data.clone(), other.partial);
+                self.data = other.data.clone();
+                self.partial = other.partial;
                 if !delta {
                     self.settle();
                 }
@@ -303,7 +306,8 @@ impl Contents {
 impl<P> Met<P> {
     fn map<Q>(self, change: impl Fn(P) -> Q) -> Met<Q> {
         let Self { name, losing, losing_value, winning, winning_value } = self;
-        let (losing_value, winning_value) = (change(losing_value), change(winning_value));
+        let losing_value = change(losing_value);
+        let winning_value = change(winning_value);
         Met { name, losing, losing_value, winning, winning_value }
     }
 }

@@ -147,7 +147,8 @@ impl ActorSum {
     }
 
     fn close(&mut self) {
-        (self.last, self.sum) = (CLOSED, Sum::default());
+        self.last = CLOSED;
+        self.sum = Sum::default();
         self.cleared = Some(Box::new(Cleared { last: CLOSED, sum: self.sum }));
     }
 
@@ -173,7 +174,8 @@ impl ActorSum {
     fn join(&mut self, other: &Self) -> bool {
         let later = (other.last, other.sum.order()) > (self.last, self.sum.order());
         if later {
-            (self.last, self.sum) = (other.last, other.sum);
+            self.last = other.last;
+            self.sum = other.sum;
         }
         let rank = |cleared: &Option<Box<Cleared>>| {
             cleared.as_ref().map(|cleared| (cleared.last, cleared.sum.order()))
@@ -411,7 +413,8 @@ fn decimal(a: f64, b: f64) -> String {
     const DIGITS: i32 = 15;
     /// Maximum number of digits after the decimal point.
     const PLACES: usize = 17;
-    let (sum, greater) = (a + b, a.abs().max(b.abs()));
+    let sum = a + b;
+    let greater = a.abs().max(b.abs());
     if !sum.is_finite() {
         return sum.to_string();
     }
@@ -422,15 +425,14 @@ fn decimal(a: f64, b: f64) -> String {
         rounded.parse::<f64>().is_ok_and(|rounded| (rounded - sum).abs() <= 2.0 * f64::EPSILON * greater);
     let shortest = sum.to_string();
     let places = shortest.split_once('.').map_or(0, |(_, places)| places.len());
-    let text = match meant {
-        true => rounded,
-        false if places <= PLACES => shortest,
-        false => format!("{sum:.PLACES$}"),
+    let text = if meant {
+        rounded
+    } else if places <= PLACES {
+        shortest
+    } else {
+        format!("{sum:.PLACES$}")
     };
-    let text = match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.'),
-        false => &text,
-    };
+    let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
     // Format negative zero as "0".
     text.strip_prefix('-').filter(|text| *text == "0").unwrap_or(text).to_owned()
 }

@@ -47,12 +47,14 @@ impl Counter {
     #[inline]
     pub(crate) fn refill(&mut self, from: &mut Unpacker<'_, '_>) {
         let count = from.count();
-        let (is_detailed, shares) = (count & DETAILED != 0, from.at_most(count >> 1));
+        let is_detailed = count & DETAILED != 0;
+        let shares = from.at_most(count >> 1);
         self.forget();
         self.shares.reserve_exact(shares);
         for _ in 0..shares {
             let Dot { actor, seq: last } = from.dot();
-            let (birth, born) = (last.wrapping_sub(from.number()), from.time());
+            let birth = last.wrapping_sub(from.number());
+            let born = from.time();
             let sum = Sum::unpack(is_detailed, from);
             let cleared = (is_detailed && from.count() > 0)
                 .then(|| Box::new(Cleared { last: from.seq(), sum: Sum::unpack(true, from) }));

@@ -140,8 +140,8 @@ impl Entry {
     /// Returns the epoch of the merged state, and the type that was written last.
     fn common_epoch(&self, other: &Self) -> (Stamp, Option<Kind>) {
         let rank = |side: &Self| (side.last_contribution(), side.stamp, side.contents().map(Contents::kind));
-        let ((earlier, _, earlier_kind), (later, _, kind)) =
-            (rank(self).min(rank(other)), rank(self).max(rank(other)));
+        let (earlier, _, earlier_kind) = rank(self).min(rank(other));
+        let (later, _, kind) = rank(self).max(rank(other));
         let high = if self.stamp < other.stamp { other } else { self };
         if earlier_kind != kind && high.stamp < earlier && earlier < later {
             return (earlier.just_after(), kind);

@@ -306,7 +306,8 @@ impl Entry {
         match earlier.expiry_register.as_deref().filter(|register| register.newest() > self.stamp) {
             None => {}
             Some(ExpiryRegister::LastWriter(_)) => {
-                (self.body, self.expires_at_ms) = (earlier.body.clone(), earlier.expires_at_ms);
+                self.body = earlier.body.clone();
+                self.expires_at_ms = earlier.expires_at_ms;
                 self.expiry_register.clone_from(&earlier.expiry_register);
             }
             Some(ExpiryRegister::Rivals(rivals)) => {

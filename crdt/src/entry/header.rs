@@ -203,7 +203,8 @@ impl<'a> Header<'a> {
             changed |= record_replaced_expiry(&mut self.seen, ours.min(theirs), ours.max(theirs));
         }
         if is_later {
-            (self.expiry_stamp, self.expires_at_ms) = (other.expiry_stamp, other.expires_at_ms);
+            self.expiry_stamp = other.expiry_stamp;
+            self.expires_at_ms = other.expires_at_ms;
         }
         changed
     }

@@ -74,7 +74,9 @@ impl Metadata {
 pub(super) fn pack(
     out: &mut Vec<u8>,
     intern: &mut dyn FnMut(ActorId) -> Option<u16>,
-    (flags, header, metadata): (u64, &Header<'_>, Metadata),
+    flags: u64,
+    header: &Header<'_>,
+    metadata: Metadata,
     base: Base,
     contents: impl FnOnce(&mut Packer<'_>) -> Option<()>,
 ) -> Option<()> {
@@ -116,7 +118,8 @@ impl Entry {
     }
 
     fn try_pack(&self, out: &mut Vec<u8>, intern: &mut dyn FnMut(ActorId) -> Option<u16>) -> Option<()> {
-        let (flag, contents) = (|flag, is_set| if is_set { flag } else { 0 }, self.contents());
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
+        let contents = self.contents();
         let flags = header::kind_flags(contents.map(Contents::kind))
             | flag(EXPIRED, matches!(self.body, Body::Expired))
             | flag(INVISIBLE, !self.is_visible())
@@ -124,7 +127,7 @@ impl Entry {
             | flag(ON_VALUE, contents.is_some_and(Contents::is_on_value));
         let metadata = contents.map(Metadata::of).unwrap_or_default();
         let base = contents.map_or_else(|| Base::new(self.stamp), Contents::base);
-        pack(out, intern, (flags, &self.bare_header(), metadata), base, |to| {
+        pack(out, intern, flags, &self.bare_header(), metadata, base, |to| {
             contents.map_or(Some(()), |contents| contents.pack(to))
         })
     }
@@ -232,12 +235,10 @@ impl<'a> PackedEntry<'a> {
         let base = Base::unpack(&mut rest, actor);
         let mut from = Unpacker { rest, base: &base };
         let header = Header::unpack(self.flags, self.expires_at_ms, &mut from);
-        let metadata = match self.has(HAS_METADATA) {
-            true => Metadata {
-                unbroken_since: from.number(),
-                doubted_since: (from.count() > 0).then(|| from.time()),
-            },
-            false => Metadata::default(),
+        let metadata = if self.has(HAS_METADATA) {
+            Metadata { unbroken_since: from.number(), doubted_since: (from.count() > 0).then(|| from.time()) }
+        } else {
+            Metadata::default()
         };
         read(header, metadata, &mut from)
     }

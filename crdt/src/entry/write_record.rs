@@ -209,7 +209,8 @@ impl<'a> Opened<'a> {
         let (flags, expires_at_ms) = header::unpack_flags(&mut bytes);
         let base = Base::decode(&mut bytes, writer);
         let mut from = Unpacker { rest: bytes, base: &base };
-        let (header, kind) = (Header::unpack(flags, expires_at_ms, &mut from), header::kind_of(flags));
+        let header = Header::unpack(flags, expires_at_ms, &mut from);
+        let kind = header::kind_of(flags);
         let latest = if kind.is_some() && flags & ONLY_EXPIRY == 0 { from.stamp() } else { Stamp::ZERO };
         Self { header, kind, latest, flags, rest: from.rest, base }
     }
@@ -252,7 +253,8 @@ impl<'a> Opened<'a> {
         if self.flags & !known != 0 {
             return Err("it has unknown flags");
         }
-        let (mut rest, mut checked) = (self.rest, self.header.check(self.kind));
+        let mut rest = self.rest;
+        let mut checked = self.header.check(self.kind);
         if let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) {
             checked = checked.and(match kind {
                 Kind::String => Counter::unpack(&mut from).check(),
@@ -265,14 +267,17 @@ impl<'a> Opened<'a> {
 }
 
 fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'static str> {
-    let (ranges, base, mut checked) = (from.rest, from.base, Ok(()));
+    let ranges = from.rest;
+    let base = from.base;
+    let mut checked = Ok(());
     read_ranges(from, |first, last| {
         if first.seq == 0 || last < first.seq {
             checked = Err("a range of dots is empty");
         }
     });
     // A position is not among the record's bytes, so the names are copied.
-    let (mut bytes, mut names) = (SmallVec::<[u8; 128]>::new(), SmallVec::<[(u64, Range<usize>); 4]>::new());
+    let mut bytes = SmallVec::<[u8; 128]>::new();
+    let mut names = SmallVec::<[(u64, Range<usize>); 4]>::new();
     read_elements(kind, from, |change| {
         // Merging an element twice would remove its later put if the record is repeated.
         let hash = xxh3_64(change.name);
@@ -286,7 +291,8 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
         bytes.extend_from_slice(change.name);
         checked = checked.and(change.counter.check());
         let Some((stamp, value)) = change.put else { return };
-        let (dot, mut is_seen) = (stamp.dot(), false);
+        let dot = stamp.dot();
+        let mut is_seen = false;
         read_ranges(&mut Unpacker { rest: ranges, base }, |first, last| {
             is_seen |= first.actor == dot.actor && (first.seq..=last).contains(&dot.seq);
         });
@@ -313,7 +319,8 @@ fn read_ranges(from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(Dot, u64)) {
 fn read_elements(kind: Kind, from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(&ElementChange<'_>)) {
     let mut counter = Counter::default();
     while from.rest.len() > 1 {
-        let (name, parts) = (from.bytes(), from.count());
+        let name = from.bytes();
+        let parts = from.count();
         let put = (parts & PUT != 0).then(|| (from.stamp(), PayloadRef::unpack(kind, from)));
         let position = (parts & (AT_HEAD | AT_TAIL) != 0).then(|| {
             let stamp = put.map_or_else(|| from.stamp(), |(stamp, _)| stamp);
@@ -401,9 +408,12 @@ impl Entry {
     fn try_encode(&self, out: &mut Vec<u8>) -> Option<()> {
         let header =
             self.header().filter(|header| header.value.is_none_or(|it| it.len() < RECORD_BYTES_LIMIT))?;
-        let (base, limit) = (Base::new(self.newest()), out.len() + RECORD_BYTES_LIMIT);
+        let base = Base::new(self.newest());
+        let limit = out.len() + RECORD_BYTES_LIMIT;
         let Some(contents) = self.contents() else { return write(out, &header, None, base, |_| None) };
-        let (kind, is_whole, latest) = (contents.kind(), !contents.is_delta(), contents.latest());
+        let kind = contents.kind();
+        let is_whole = !contents.is_delta();
+        let latest = contents.latest();
         if latest == Stamp::ZERO && (is_whole || *contents != Contents::delta(kind)) {
             return None;
         }

@@ -69,7 +69,8 @@ impl<'a> Compact<'a> {
     /// Starts reading what [`encode`] wrote.
     #[inline]
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        let (flags, mut rest) = (bytes[0], &bytes[1..]);
+        let flags = bytes[0];
+        let mut rest = &bytes[1..];
         let expires_at_ms = (flags & EXPIRY_TIME != 0).then(|| varint::take(&mut rest));
         Self { flags, expires_at_ms, rest }
     }
@@ -91,7 +92,8 @@ impl<'a> Compact<'a> {
     }
 
     pub(super) fn decode<P: Payload>(self, base: &Base) -> Field<P> {
-        let (mut from, mut field) = (Unpacker { rest: self.rest, base }, Field::default());
+        let mut from = Unpacker { rest: self.rest, base };
+        let mut field = Field::default();
         if self.flags & PUT != 0
             && let Some(value) = P::read_compact(&mut from.rest)
         {

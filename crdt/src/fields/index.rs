@@ -206,7 +206,8 @@ impl ScoreOrder {
     /// `rank` receives a bound, the rank of the member at that end of the set, and whether to count the members
     /// that equal the bound.
     fn ranks<B>(&self, min: Bound<B>, max: Bound<B>, rank: impl Fn(B, usize, bool) -> usize) -> Range<usize> {
-        let (len, last) = (self.members.len(), self.members.len().saturating_sub(1));
+        let len = self.members.len();
+        let last = self.members.len().saturating_sub(1);
         let start = match min {
             Bound::Unbounded => 0,
             Bound::Included(min) => rank(min, 0, false),

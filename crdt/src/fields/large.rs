@@ -110,9 +110,10 @@ impl<P: Payload> Large<P> {
         let spent_before = SpentIndex::keys(&field);
         let (result, stays) = change(name, &mut field);
         self.spent.replace(name, &spent_before, &SpentIndex::keys(&field));
-        match stays {
-            true => self.store(hash, name, field),
-            false => self.remove(hash, &name),
+        if stays {
+            self.store(hash, name, field);
+        } else {
+            self.remove(hash, &name);
         }
         result
     }
@@ -131,9 +132,10 @@ impl<P: Payload> Large<P> {
         let mut to = Packer { out: &mut self.scratch, base };
         let is_encoded = name.len() <= NAME_BYTES_LIMIT && compact::encode(&field, &mut to).is_some();
         self.base = to.base;
-        let contents = match is_encoded && self.scratch.len() <= TAIL_BYTES_LIMIT {
-            true => Contents::Packed(&self.scratch),
-            false => Contents::Whole(name.to_shared(), field),
+        let contents = if is_encoded && self.scratch.len() <= TAIL_BYTES_LIMIT {
+            Contents::Packed(&self.scratch)
+        } else {
+            Contents::Whole(name.to_shared(), field)
         };
         let before = self.len();
         self.tree.put(hash, &name, contents);

@@ -13,10 +13,11 @@ impl<P: Payload> Fields<P> {
         let mut changed = false;
         let seen = std::mem::take(&mut self.seen);
         for member in other.fields.members() {
-            let (name, theirs) = (member.name(), member.field());
+            let name = member.name();
+            let theirs = member.field();
             // Two states agree on most elements, whose chunks then need not be copied or changed.
             if other.delta || self.fields.member(&name).is_none_or(|ours| ours.field() != theirs) {
-                changed |= self.merge_element(&name, &theirs, (&seen, &other.seen), &mut meets);
+                changed |= self.merge_element(&name, &theirs, &seen, &other.seen, &mut meets);
             }
         }
         // Two states of a long list agree on most elements, which then need not be decoded.
@@ -26,7 +27,7 @@ impl<P: Payload> Fields<P> {
             (!is_same && !other.is_in_table(theirs.name)).then_some(theirs)
         });
         for theirs in differing.collect::<SmallVec<[_; 2]>>() {
-            changed |= self.merge_element(theirs.name, &field_of(theirs), (&seen, &other.seen), &mut meets);
+            changed |= self.merge_element(theirs.name, &field_of(theirs), &seen, &other.seen, &mut meets);
         }
         if !other.delta {
             changed |= self.drop_removed(other) | self.delta;
@@ -40,7 +41,8 @@ impl<P: Payload> Fields<P> {
         &mut self,
         name: &[u8],
         theirs: &Field<P>,
-        (seen, their_seen): (&DotSet, &DotSet),
+        seen: &DotSet,
+        their_seen: &DotSet,
         meets: &mut impl FnMut(Met<P>),
     ) -> bool {
         if theirs.is_empty() && !self.delta && !self.lists(name) {

@@ -376,14 +376,16 @@ impl<P: Payload> Fields<P> {
             sum: field.fingerprint(key_hash),
             heap: field.heap_bytes_with_values(),
         };
-        let (listed, is_position) = (self.fields.len(), self.is_position(name));
+        let listed = self.fields.len();
+        let is_position = self.is_position(name);
         let (result, before, after) = self.fields.edit(name, |key_hash, named, field| {
             let sequence = self.sequence.as_deref().filter(|_| is_position && field.is_empty());
             let plain = sequence.and_then(|sequence| sequence.get(name));
             if let Some(element) = plain {
                 *field = positions::field_of(element);
             }
-            let (mut before, end) = (derived(key_hash, field), field.expires_at_ms());
+            let mut before = derived(key_hash, field);
+            let end = field.expires_at_ms();
             if plain.is_some() {
                 before.heap = 0;
             }

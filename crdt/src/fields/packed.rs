@@ -131,7 +131,8 @@ impl<P> Field<P> {
         from: &mut Unpacker<'a, '_>,
         payload: impl Fn(&mut Unpacker<'a, '_>) -> P,
     ) -> Self {
-        let (shape, mut field) = (from.count(), Self::default());
+        let shape = from.count();
+        let mut field = Self::default();
         for _ in 0..shape >> 1 {
             field.puts.push(Put { stamp: from.stamp(), value: payload(from), expiry: None });
         }
@@ -203,7 +204,10 @@ impl Totals {
 
     #[inline]
     pub(super) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
-        let (visible, counted, heap, len) = (from.count(), from.count(), from.count(), from.count());
+        let visible = from.count();
+        let counted = from.count();
+        let heap = from.count();
+        let len = from.count();
         let spent = if counted > 0 { from.count() } else { 0 };
         Self { visible, counted, spent, heap, len, sum: from.word() }
     }

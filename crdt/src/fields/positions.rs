@@ -216,7 +216,8 @@ impl Fields<Bytes> {
             self.overwrite(name, Some(Put { stamp: origin.stamp, value, expiry: None }));
             return;
         };
-        let (old_dot, old) = (old.map(|old| old.stamp.dot()), old.map(fingerprint));
+        let old_dot = old.map(|old| old.stamp.dot());
+        let old = old.map(fingerprint);
         let added = self.seen.extend(origin.stamp.dot(), origin.unbroken_since);
         self.put_plain(place, old, element);
         if let Some(delta) = delta {
@@ -245,7 +246,8 @@ impl Fields<Bytes> {
                 self.clear(name, delta.as_deref_mut().unwrap_or(&mut Self::delta()));
                 continue;
             };
-            let (dot, fingerprint) = (element.stamp.dot(), fingerprint(element));
+            let dot = element.stamp.dot();
+            let fingerprint = fingerprint(element);
             self.remove_plain(place, fingerprint);
             if let Some(delta) = delta.as_deref_mut() {
                 delta.seen.insert(dot);

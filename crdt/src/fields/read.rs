@@ -35,10 +35,11 @@ impl<P: Payload> Fields<P> {
     /// than 2^52. An element that is present throughout is returned exactly once, even if the scan continues
     /// on another replica.
     pub fn scan(&self, cursor: u64, count: usize, now_ms: u64) -> (u64, Vec<Member<'_, P>>) {
-        match cursor == 0 && self.fields.len() <= count {
+        if cursor == 0 && self.fields.len() <= count {
             // Return a small collection in insertion order, which users expect.
-            true => (0, self.members(now_ms).collect()),
-            false => self.fields.walk(cursor, count.max(1), now_ms),
+            (0, self.members(now_ms).collect())
+        } else {
+            self.fields.walk(cursor, count.max(1), now_ms)
         }
     }
 

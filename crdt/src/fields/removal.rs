@@ -22,7 +22,8 @@ impl<P: Payload> Fields<P> {
         let mut kept = Self { delta: self.delta, has_positions: self.has_positions, ..Self::default() };
         kept.seen.clone_from(&self.seen);
         for member in self.fields.members() {
-            let (name, field) = (member.name(), member.field());
+            let name = member.name();
+            let field = member.field();
             let ended = field.puts.iter().filter(|put| put.stamp <= epoch);
             ended.for_each(|put| dropped(put.stamp.dot()));
             let puts = field.puts.iter().filter(|put| put.stamp > epoch).cloned().collect();
@@ -62,7 +63,8 @@ impl<P: Payload> Fields<P> {
             |start: Stamp| is_dead(start) && held.is_none_or(|held| !held.seen.covers_share(start.dot()));
         let mut changed: Vec<(FieldName, Option<Counter>)> = Vec::new();
         for member in self.fields.members() {
-            let (name, field) = (member.name(), member.field());
+            let name = member.name();
+            let field = member.field();
             let counter = field.counter().and_then(|counter| {
                 let held = held.and_then(|held| held.fields.member(&name)).map(Member::field);
                 counter.without(held.as_deref().and_then(Field::counter), reset, &is_share_gone)

@@ -43,7 +43,8 @@ fn search<'a>(elements: &'a [u8], base: &Base, name: &[u8]) -> Option<Found<'a>>
     let mut from = Unpacker { rest: elements, base };
     while !from.rest.is_empty() {
         let start = elements.len() - from.rest.len();
-        let (other, element) = (from.bytes(), from.bytes());
+        let other = from.bytes();
+        let element = from.bytes();
         // The names in a collection often share a prefix.
         if other.last() == name.last() && other == name {
             return Some(Found { before: &elements[..start], element, after: from.rest });
@@ -54,7 +55,8 @@ fn search<'a>(elements: &'a [u8], base: &Base, name: &[u8]) -> Option<Found<'a>>
 
 /// Splits packed elements before the last one.
 fn split_last<'a>(elements: &'a [u8], base: &Base) -> (&'a [u8], &'a [u8]) {
-    let (mut from, mut last) = (Unpacker { rest: elements, base }, elements);
+    let mut from = Unpacker { rest: elements, base };
+    let mut last = elements;
     while !from.rest.is_empty() {
         last = from.rest;
         let _name_and_element = (from.bytes(), from.bytes());
@@ -164,7 +166,8 @@ impl<'a> PackedFields<'a> {
         let [current, next] = &mut buffers.elements;
         let elements = self.unchanged.unwrap_or(current);
         let found = search(elements, &self.base, name);
-        let (element, name_hash) = (found.as_ref().map(|found| found.element), xxh3_64(name));
+        let element = found.as_ref().map(|found| found.element);
+        let name_hash = xxh3_64(name);
         let (head, tail) = found.map_or((elements, &[][..]), |found| (found.before, found.after));
         next.clear();
         next.extend_from_slice(head);
@@ -233,13 +236,17 @@ impl<'a> SolePut<'a> {
         kind: Kind,
         base: Stamp,
         contents: &'a [u8],
-        (name, value): (&'a [u8], PayloadRef<'a>),
+        name: &'a [u8],
+        value: PayloadRef<'a>,
     ) -> Option<Self> {
         // This base lacks the other actors, so a stamp of theirs consumes all bytes.
         let base = Base::new(base);
         let mut from = Unpacker { rest: contents, base: &base };
-        let (latest, runs, first) = (from.stamp(), from.count(), from.dot());
-        let (last, totals) = (first.seq.wrapping_add(from.number()), Totals::unpack(&mut from));
+        let latest = from.stamp();
+        let runs = from.count();
+        let first = from.dot();
+        let last = first.seq.wrapping_add(from.number());
+        let totals = Totals::unpack(&mut from);
         if runs != 1 || from.rest.is_empty() {
             return None;
         }
@@ -261,8 +268,11 @@ impl<'a> SolePut<'a> {
     /// Writes the contents after the write `stamp`. Returns their fingerprints before and after.
     #[inline]
     pub(crate) fn pack(&self, stamp: Stamp, to: &mut Packer<'_>) -> [u64; 2] {
-        let (name, first, new) = (self.name, self.first, (stamp, self.value));
-        let (mut totals, name_hash) = (self.totals, xxh3_64(name));
+        let name = self.name;
+        let first = self.first;
+        let new = (stamp, self.value);
+        let mut totals = self.totals;
+        let name_hash = xxh3_64(name);
         let before = self.old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
         totals.replace(before, Totals::of_put(name, name_hash, new));
         to.stamp(stamp);
@@ -274,6 +284,6 @@ impl<'a> SolePut<'a> {
         pack_sole_put(to, name, new);
         to.out.extend_from_slice(self.others[1]);
         [(self.totals.sum, self.last), (totals.sum, stamp.seq)]
-            .map(|(sum, last)| sum.wrapping_add(run_fingerprint(first.actor, (first.seq, last), 0)))
+            .map(|(sum, last)| sum.wrapping_add(run_fingerprint(first.actor, first.seq, last, 0)))
     }
 }

@@ -69,7 +69,8 @@ impl<P: Payload> Table<P> {
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = Member<'_, P>> {
-        let (mut places, mut large) = (0.., self.large().map(Large::members));
+        let mut places = 0..;
+        let mut large = self.large().map(Large::members);
         std::iter::from_fn(move || match &mut large {
             Some(members) => members.next(),
             None => self.at(places.next()?),
@@ -117,7 +118,8 @@ impl<P: Payload> Table<P> {
     /// Returns the next cursor and the elements that have not expired by `now_ms`, in hash order from cursor
     /// `from`. Returns at least `count` elements unless the scan is complete, in which case the cursor is 0.
     pub(super) fn walk(&self, from: u64, count: usize, now_ms: u64) -> (u64, Vec<Member<'_, P>>) {
-        let (mut found, mut last) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut last = None;
         let Some(from) = from.checked_mul(1 << POSITION_SHIFT) else { return (0, found) };
         let listed = self.members().take(self.small().map_or(0, Small::len));
         let mut listed: Vec<_> = listed.map(|member| (xxh3_64(&member.name()), member)).collect();
@@ -170,9 +172,10 @@ mod tests {
             let name = (number >> 8) % 20_000;
             let is_there = (number >> 4) % 60_000 > step;
             change(&mut table, name, is_there);
-            match is_there {
-                true => expected.insert(name.to_le_bytes().to_vec()),
-                false => expected.remove(&name.to_le_bytes()[..]),
+            if is_there {
+                expected.insert(name.to_le_bytes().to_vec())
+            } else {
+                expected.remove(&name.to_le_bytes()[..])
             };
             assert_eq!((table.len(), table.contains(&name.to_le_bytes())), (expected.len(), is_there));
             if step % 7_000 == 0 {

@@ -66,7 +66,8 @@ impl<'de, P: Payload> Visitor<'de> for FieldsVisitor<P> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Fields<P>, A::Error> {
-        let (Self(mut fields), missing) = (self, || A::Error::custom("a collection is incomplete"));
+        let Self(mut fields) = self;
+        let missing = || A::Error::custom("a collection is incomplete");
         fields.delta = parts.next_element()?.ok_or_else(missing)?;
         fields.seen = parts.next_element()?.ok_or_else(missing)?;
         parts.next_element_seed(ElementsVisitor(&mut fields))?.ok_or_else(missing)?;

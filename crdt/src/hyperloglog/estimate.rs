@@ -12,7 +12,8 @@ pub(super) const VALUES: usize = 64;
 
 /// Estimates the number of distinct elements from the number of registers that hold each value.
 pub(super) fn cardinality(histogram: &[u32; VALUES]) -> u64 {
-    let (registers, longest) = (REGISTERS as f64, RUN_BITS as usize);
+    let registers = REGISTERS as f64;
+    let longest = RUN_BITS as usize;
     let share = |value: usize| f64::from(histogram[value]) / registers;
     let saturated = registers * tau(1.0 - share(longest + 1));
     let sum =
@@ -26,14 +27,17 @@ fn sigma(share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
     }
-    let (mut sum, mut power, mut weight) = (share, share, 1.0);
+    let mut sum = share;
+    let mut power = share;
+    let mut weight = 1.0;
     loop {
         power *= power;
         let next = sum + power * weight;
         if next == sum {
             return sum;
         }
-        (sum, weight) = (next, weight * 2.0);
+        sum = next;
+        weight *= 2.0;
     }
 }
 
@@ -42,13 +46,16 @@ fn tau(share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
     }
-    let (mut sum, mut root, mut weight) = (1.0 - share, share, 0.5);
+    let mut sum = 1.0 - share;
+    let mut root = share;
+    let mut weight = 0.5;
     loop {
         root = root.sqrt();
         let next = sum - (1.0 - root) * (1.0 - root) * weight;
         if next == sum {
             return sum / 3.0;
         }
-        (sum, weight) = (next, weight / 2.0);
+        sum = next;
+        weight /= 2.0;
     }
 }

@@ -58,7 +58,9 @@ impl Registers {
     }
 
     fn from_sparse(body: &[u8]) -> Option<Self> {
-        let (mut registers, mut start, mut bytes) = (Self::default(), 0, body.iter().copied());
+        let mut registers = Self::default();
+        let mut start = 0;
+        let mut bytes = body.iter().copied();
         while let Some(byte) = bytes.next() {
             // The highest two bits select a short run of zeros, a long run of zeros or a run of another value.
             let (value, further) = match byte >> 6 {

@@ -75,7 +75,8 @@ impl<'a> BitReader<'a> {
             number = number << 1 | u64::from(first >> (7 - self.read) & 1);
             self.read += 1;
             if self.read == 8 {
-                (self.bytes, self.read) = (&self.bytes[1..], 0);
+                self.bytes = &self.bytes[1..];
+                self.read = 0;
             }
         }
         Ok(number)
@@ -96,7 +97,8 @@ impl<'a> BitReader<'a> {
                 return Err(Malformed("contains a set that is too large"));
             }
             members.extend((next..end).filter(|_| inside));
-            (next, inside) = (end, !inside);
+            next = end;
+            inside = !inside;
         }
         Ok(members)
     }

@@ -45,7 +45,8 @@ impl Sample {
             let untouched = |level| libm::exp(-keys * share(level) / BUCKETS as f64);
             (0..LEVELS).map(|level| BUCKETS as f64 * (1.0 - untouched(level))).sum()
         };
-        let (mut fewer, mut more) = (0.0, (BUCKETS << (LEVELS + 2)) as f64);
+        let mut fewer = 0.0;
+        let mut more = (BUCKETS << (LEVELS + 2)) as f64;
         for _ in 0..32 {
             let middle = (fewer + more) / 2.0;
             if expected(middle) < differing {

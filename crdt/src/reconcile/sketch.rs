@@ -87,7 +87,8 @@ impl Sketch {
 
     /// Returns the indices of the sums that a key is added to, given its salted hash.
     fn places(&self, group: usize, key: u64) -> impl Iterator<Item = usize> + Clone + use<> {
-        let (first, third) = (self.groups, (self.sums.len() - self.groups) / SHARES);
+        let first = self.groups;
+        let third = (self.sums.len() - self.groups) / SHARES;
         let mut chance = key;
         let shares = (0..SHARES).map(move |share| {
             let product = u128::from(chance) * third as u128;

@@ -95,7 +95,8 @@ impl Chunk {
     /// Inserts an element. The chunk must be empty or [have room](Self::has_room). `is_push` says that the element goes to
     /// an end of a queue.
     pub(super) fn insert(&mut self, within: usize, element: Element<'_>, is_push: bool) {
-        let (offset, bytes) = (self.records.len(), record_bytes(element));
+        let offset = self.records.len();
+        let bytes = record_bytes(element);
         if self.records.capacity() - offset < bytes {
             // More pushes are likely to follow at an end. Elsewhere, spare room would mostly stay unused.
             let spare = if is_push { offset } else { 0 };
@@ -123,7 +124,8 @@ impl Chunk {
     }
 
     pub(super) fn remove(&mut self, within: usize) {
-        let (offset, bytes) = (usize::from(self.offsets[within]), record_bytes(self.at(within)));
+        let offset = usize::from(self.offsets[within]);
+        let bytes = record_bytes(self.at(within));
         self.offsets.remove(within);
         if offset + bytes == self.records.len() {
             self.records.truncate(offset);

@@ -27,9 +27,10 @@ impl<'a> Iterator for ElementRange<'a> {
         }
         let Place { chunk, within } = self.places.start;
         let shared = &self.sequence.chunks[chunk];
-        self.places.start = match within + 1 < shared.len {
-            true => Place { chunk, within: within + 1 },
-            false => Place { chunk: chunk + 1, within: 0 },
+        self.places.start = if within + 1 < shared.len {
+            Place { chunk, within: within + 1 }
+        } else {
+            Place { chunk: chunk + 1, within: 0 }
         };
         Some(shared.chunk.at(within))
     }

@@ -68,7 +68,8 @@ fn is_below(mut one: &[u8], mut other: &[u8]) -> bool {
         if ours != theirs {
             return u64::from_be_bytes(*ours) < u64::from_be_bytes(*theirs);
         }
-        (one, other) = (our_rest, their_rest);
+        one = our_rest;
+        other = their_rest;
     }
     let differing = one.iter().zip(other).find(|(ours, theirs)| ours != theirs);
     differing.map_or(one.len() < other.len(), |(ours, theirs)| ours < theirs)
@@ -123,10 +124,12 @@ impl Sequence {
         } else if ends_before(last) {
             return self.end();
         }
-        let chunk = match is_before(last.chunk.name(0)) {
-            true => self.chunks.len() - 1,
-            false if !ends_before(first) => 0,
-            false => self.chunks.partition_point(ends_before),
+        let chunk = if is_before(last.chunk.name(0)) {
+            self.chunks.len() - 1
+        } else if !ends_before(first) {
+            0
+        } else {
+            self.chunks.partition_point(ends_before)
         };
         Place { chunk, within: self.chunk(chunk).partition_point(is_before) }
     }
@@ -229,7 +232,8 @@ impl Sequence {
             self.insert_chunk(at, Chunk::of([element].into_iter()));
         } else {
             let old = self.remove_chunk(at);
-            let (before, after) = (old.elements(0..within), old.elements(within..old.len()));
+            let before = old.elements(0..within);
+            let after = old.elements(within..old.len());
             if old.live_bytes() + bytes <= CHUNK_BYTES_LIMIT {
                 self.insert_chunk(at, Chunk::of(before.chain([element]).chain(after)));
             } else {
@@ -245,7 +249,8 @@ impl Sequence {
     /// Removes the element at `place`.
     pub(crate) fn remove(&mut self, Place { chunk: at, within }: Place) {
         let name = self.chunk(at).name(within);
-        let (is_of_group, is_entry) = (is_of_group(name), is_entry(name));
+        let is_of_group = is_of_group(name);
+        let is_entry = is_entry(name);
         self.group_len -= usize::from(is_of_group);
         self.entry_len -= usize::from(is_entry);
         let is_inner = at > 0 && at + 1 < self.chunks.len();

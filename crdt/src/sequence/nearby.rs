@@ -32,7 +32,8 @@ impl Sequence {
     /// Returns `None` unless the place is in the chunk of `hint`.
     fn place_near(&self, hint: Place, is_before: impl Fn(&[u8]) -> bool + Copy) -> Option<Place> {
         let shared = self.chunks.get(hint.chunk)?;
-        let (chunk, first) = (&shared.chunk, hint.within.min(shared.len).saturating_sub(1));
+        let chunk = &shared.chunk;
+        let first = hint.within.min(shared.len).saturating_sub(1);
         let follows_previous = || hint.chunk == 0 || is_before(self.chunks[hint.chunk - 1].last_name());
         let follows = if first == 0 { follows_previous() } else { is_before(chunk.name(first - 1)) };
         let end = if follows { shared.len.min(first + WINDOW) } else { first };

@@ -82,7 +82,8 @@ impl Position {
     /// `None` if it is neither.
     pub(crate) fn end_of(name: &[u8]) -> Option<(bool, Hlc, ActorId)> {
         let (time, actor) = name.strip_prefix(&[PREFIX])?.split_first_chunk::<8>()?;
-        let (time, actor) = (u64::from_be_bytes(*time), u64::from_be_bytes(actor.try_into().ok()?));
+        let time = u64::from_be_bytes(*time);
+        let actor = u64::from_be_bytes(actor.try_into().ok()?);
         Some((time < ZERO, Hlc::from_bits(time.abs_diff(ZERO)), ActorId::new(actor)))
     }
 

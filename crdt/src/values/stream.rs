@@ -62,7 +62,8 @@ impl<'a> Stream<'a> {
 
     /// Iterates over the entries with these IDs.
     pub fn range(self, ids: RangeInclusive<StreamId>) -> ElementRange<'a> {
-        let (first, last) = (ids.start().name(ActorId::new(0)), ids.end().name(ActorId::new(u64::MAX)));
+        let first = ids.start().name(ActorId::new(0));
+        let last = ids.end().name(ActorId::new(u64::MAX));
         let sequence = self.fields.sequence();
         sequence.between(sequence.place(|name| *name < first[..])..sequence.place(|name| *name <= last[..]))
     }

@@ -48,8 +48,10 @@ async fn main() -> anyhow::Result<()> {
     let _second = builder("second").seed(first.addr().to_string()).start().await?;
 
     // This node has one thread. Blocking it stops the renewals too, as a long pause of the process would.
-    let (slow, slow_url) = (builder("slow").seed(first.addr().to_string()), url.clone());
-    let ((has_paused, paused), (resume, resumed)) = (tokio::sync::oneshot::channel(), mpsc::channel::<()>());
+    let slow = builder("slow").seed(first.addr().to_string());
+    let slow_url = url.clone();
+    let (has_paused, paused) = tokio::sync::oneshot::channel();
+    let (resume, resumed) = mpsc::channel::<()>();
     let slow = std::thread::spawn(move || {
         let pause = || {
             println!("the first holder has read the balance, and is paused");

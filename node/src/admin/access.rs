@@ -36,7 +36,8 @@ impl AdminTokens {
         let given = authorization
             .and_then(|text| text.split_once(' '))
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let (given, tokens) = (given.map(|(_, token)| SecretDigest::of(token.trim())), self.0.load());
+        let given = given.map(|(_, token)| SecretDigest::of(token.trim()));
+        let tokens = self.0.load();
         let right = tokens.iter().filter(|(token, _)| Some(*token) == given).map(|(_, right)| *right).max();
         right.unwrap_or(if tokens.is_empty() && !needs_token { Right::Change } else { Right::None })
     }

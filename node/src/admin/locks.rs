@@ -28,7 +28,8 @@ pub(super) async fn list(
     Extension(right): Extension<Right>,
 ) -> Json<LockReport> {
     let listed = engine.list_locks().await;
-    let (error, mut list) = (listed.as_ref().err().map(ToString::to_string), listed.unwrap_or_default());
+    let error = listed.as_ref().err().map(ToString::to_string);
+    let mut list = listed.unwrap_or_default();
     // Names are users' data, like keys.
     list.locks
         .iter_mut()

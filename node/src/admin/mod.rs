@@ -165,7 +165,8 @@ impl AdminDoor {
             monitoring().with_state(engine)
         } else {
             tracing::info!(addr = %local_addr, "serving the admin port");
-            let (tokens, history) = (access.tokens.clone(), Arc::default());
+            let tokens = access.tokens.clone();
+            let history = Arc::default();
             engine.extend_status(door::status_reporter(
                 "admin",
                 local_addr,

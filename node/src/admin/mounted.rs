@@ -63,7 +63,8 @@ impl AdminRoutes {
     /// Returns the router. Call it within a `tokio` runtime: a task samples the figures for the page's charts until
     /// the router is dropped.
     pub fn into_router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
-        let (Self { engine, access }, history) = (self, Arc::default());
+        let Self { engine, access } = self;
+        let history = Arc::default();
         count_refusals(&engine, access.refused.clone());
         let sampling = tokio::spawn(overview::sample_loop(engine.clone(), Arc::clone(&history)));
         routes(engine, None, history)

@@ -4,7 +4,8 @@
 
 /// Returns whether all of `text` matches `pattern`. `ignore_case` applies to ASCII letters only.
 pub(crate) fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
-    let (mut p, mut t) = (0, 0);
+    let mut p = 0;
+    let mut t = 0;
     // The backtracking point: the pattern position after the last star, and a text position that advances on
     // each retry.
     let mut star: Option<(usize, usize)> = None;
@@ -24,7 +25,8 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
             (Some(_), None) => {
                 let Some((after, from)) = &mut star else { return false };
                 *from += 1;
-                (p, t) = (*after, *from);
+                p = *after;
+                t = *from;
             }
         }
     }

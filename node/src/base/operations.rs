@@ -84,13 +84,15 @@ impl Durations {
     /// samples.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Option<Duration> {
-        let (mut rank, mut lower) = (share * self.count() as f64, 0.0);
+        let mut rank = share * self.count() as f64;
+        let mut lower = 0.0;
         for (at, count) in self.buckets.iter().map(|count| *count as f64).enumerate() {
             let upper = BUCKET_BOUNDS_US.get(at).map_or(lower, |upper| *upper as f64);
             if count > 0.0 && rank <= count {
                 return Duration::try_from_secs_f64((lower + (upper - lower) * rank / count) / 1e6).ok();
             }
-            (rank, lower) = (rank - count, upper);
+            rank = rank - count;
+            lower = upper;
         }
         None
     }

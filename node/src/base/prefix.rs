@@ -7,7 +7,8 @@ const PATTERNS: [&str; 10] = ["*", ".*", ".+", "?", "[", "{}", "${", "%s", "%d",
 
 /// Returns a warning that names the likely prefix, if `prefix` looks like a mistake. `owner` names its setting.
 pub(crate) fn warning(owner: &str, prefix: &str) -> Option<String> {
-    let (mut likely, mut problems) = (prefix.to_owned(), Vec::new());
+    let mut likely = prefix.to_owned();
+    let mut problems = Vec::new();
     let mut correct = |correction: fn(&str) -> String, problem: &str| {
         let corrected = correction(&likely);
         problems.extend((corrected != likely).then(|| problem.to_owned()));
@@ -20,9 +21,10 @@ pub(crate) fn warning(owner: &str, prefix: &str) -> Option<String> {
     if problems.is_empty() {
         return None;
     }
-    let advice = match likely.is_empty() {
-        true => "write only the text with which the keys begin".to_owned(),
-        false => format!("did you mean {likely:?}?"),
+    let advice = if likely.is_empty() {
+        "write only the text with which the keys begin".to_owned()
+    } else {
+        format!("did you mean {likely:?}?")
     };
     Some(format!(
         "the prefix {prefix:?} of {owner} has {}, and is matched literally: {advice}",
@@ -49,7 +51,8 @@ fn retyped(text: &str) -> String {
 }
 
 fn before_pattern(text: &str) -> String {
-    let (is_anchored, text) = (text.starts_with('^'), text.strip_prefix('^').unwrap_or(text));
+    let is_anchored = text.starts_with('^');
+    let text = text.strip_prefix('^').unwrap_or(text);
     let text = text.strip_suffix(['%', '$']).unwrap_or(text);
     // After a path, a question mark begins a query.
     let patterns = PATTERNS.iter().filter(|pattern| **pattern != "?" || !text.contains('/'));

@@ -187,7 +187,8 @@ impl Tracer {
             span_id: span_id.max(1),
             is_sampled: true,
         };
-        let (parent_id, peer) = (parent.map(|parent| parent.span_id), peer.cloned());
+        let parent_id = parent.map(|parent| parent.span_id);
+        let peer = peer.cloned();
         let span = Span { name, kind, context, parent_id, peer, took: Duration::ZERO, error: None };
         OpenSpan { span, began: Instant::now(), sink: Arc::clone(&self.sink), is_open: Arc::default() }
     }
@@ -202,7 +203,8 @@ impl Tracer {
         let span = self.begin(name, parent.map_or(SpanKind::Server, |_| SpanKind::Internal), parent, None);
         let mut followed = self.followed.lock();
         for key in keys.take(PER_OPERATION_LIMIT.min(FOLLOWED_LIMIT - followed.len())) {
-            let (is_open, sent_to) = (Arc::downgrade(&span.is_open), writes.then(Vec::new));
+            let is_open = Arc::downgrade(&span.is_open);
+            let sent_to = writes.then(Vec::new);
             followed.insert(
                 Bytes::copy_from_slice(key),
                 Followed { operation: span.context(), since: span.began, is_open, sent_to },
@@ -250,7 +252,8 @@ impl Tracer {
         keys: impl Iterator<Item = &'a Bytes>,
         mut is_meant: impl FnMut(&mut Followed) -> bool,
     ) -> Vec<TraceParent> {
-        let (mut followed, mut operations) = (self.followed.lock(), Vec::new());
+        let mut followed = self.followed.lock();
+        let mut operations = Vec::new();
         for key in keys {
             if let Some(one) = followed.get_mut(key)
                 && is_meant(one)

@@ -181,10 +181,8 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
                 let goes_unread = level == Consistency::One
                     || basis.tags.is_empty() && entries.iter().all(|(key, _)| own.goes_unread(key));
                 let keys = entries.iter().map(|(key, _)| &key[..]);
-                let _kept = match goes_unread {
-                    true => None,
-                    false => Some(own.prepare(keys, Access::Read, level).await?),
-                };
+                let _kept =
+                    if goes_unread { None } else { Some(own.prepare(keys, Access::Read, level).await?) };
                 for (key, value) in &entries {
                     own.set_with_dependencies(key, value.clone(), options, &basis)?;
                 }

@@ -174,7 +174,8 @@ impl<'a> List<'a> {
     /// See [`List`].
     pub async fn trim(&self, kept: impl RangeBounds<usize>) -> Result<usize, CacheError> {
         // The size limit keeps a list far shorter than `u32::MAX`.
-        let (kept, narrow) = (half_open(&kept), |index: usize| u32::try_from(index).unwrap_or(u32::MAX));
+        let kept = half_open(&kept);
+        let narrow = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
         self.count(ListChange::Trim(narrow(kept.start)..narrow(kept.end))).await
     }
 
@@ -219,7 +220,8 @@ impl<'a> List<'a> {
 
     /// Repeats a change until it returns an element. The timeout ends only the waits between the attempts.
     async fn take(&self, change: ListChange, timeout: Duration) -> Result<Option<Bytes>, CacheError> {
-        let (engine, deadline) = (self.engine, Instant::now().checked_add(timeout));
+        let engine = self.engine;
+        let deadline = Instant::now().checked_add(timeout);
         let (end, destination) = match &change {
             ListChange::MoveTo(destination) => (End::Head, Some(destination.clone())),
             ListChange::PopBack => (End::Tail, None),

@@ -79,7 +79,9 @@ impl Loaded {
 
 impl<V: Into<Bytes>> From<Option<V>> for Loaded {
     fn from(value: Option<V>) -> Self {
-        let (lifetime, tags, parents) = (Lifetime::AsUsual, Ok(Vec::new()), Vec::new());
+        let lifetime = Lifetime::AsUsual;
+        let tags = Ok(Vec::new());
+        let parents = Vec::new();
         Self { value: value.map(Into::into), lifetime, tags, parents, stale_ms: None, ends_by_ms: None }
     }
 }
@@ -247,7 +249,8 @@ impl Cache {
     }
 
     async fn share_load<'a>(&'a self, key: &'a Bytes) -> Result<Step<'a>, CacheError> {
-        let (engine, found) = (&self.engine, self.get(key).await?);
+        let engine = &self.engine;
+        let found = self.get(key).await?;
         Ok(match engine.await_turn(key, found.is_some()).await? {
             Wanted::Loads(turn) => Step::Load(Load { engine, key, turn: Some(turn), found }),
             Wanted::Ended(outcome) if outcome.is_unstorable() => Step::Load(self.unshared_load(key)),

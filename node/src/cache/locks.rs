@@ -116,7 +116,8 @@ impl LockRequest {
     }
 
     async fn acquire(self) -> Result<Guard, LockError> {
-        let (began, mut guard) = (Instant::now(), Guard { claims: Vec::new(), tokens: Vec::new() });
+        let began = Instant::now();
+        let mut guard = Guard { claims: Vec::new(), tokens: Vec::new() };
         let (is_shared, info) = match self.kind {
             Kind::Exclusive => (false, None),
             Kind::Shared => (true, None),

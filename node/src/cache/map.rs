@@ -54,11 +54,12 @@ impl<'a> Map<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn put(&self, field: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<bool, CacheError> {
-        let (field, value) = (field.as_ref(), value.into());
+        let field = field.as_ref();
+        let value = value.into();
         check_name(field.len())?;
         check_value(value.len())?;
         await_room(self.engine).await?;
-        let put = |engine: &Engine| engine.put_field(&self.key, (field, &value), Some(&value));
+        let put = |engine: &Engine| engine.put_field(&self.key, field, &value, Some(&value));
         change(self.engine, &self.key, Access::Write, put).await
     }
 

@@ -67,7 +67,9 @@ impl Cache {
         channel: impl Into<Bytes>,
         payload: impl Into<Bytes>,
     ) -> Result<usize, CacheError> {
-        let (channel, payload, service) = (channel.into(), payload.into(), self.engine.pubsub());
+        let channel = channel.into();
+        let payload = payload.into();
+        let service = self.engine.pubsub();
         check_name(channel.len())?;
         check_value(payload.len())?;
         self.engine.check_serving()?;
@@ -119,8 +121,10 @@ impl Cache {
 
 impl Subscription {
     fn new(engine: &Engine) -> Self {
-        let (inbox, loss) = (Arc::<Inbox>::default(), Arc::<OnceLock<Loss>>::default());
-        let (woken, recorded) = (inbox.clone(), loss.clone());
+        let inbox = Arc::<Inbox>::default();
+        let loss = Arc::<OnceLock<Loss>>::default();
+        let woken = inbox.clone();
+        let recorded = loss.clone();
         let subscriber = engine.pubsub().subscribers.add(inbox.clone(), move |loss| {
             recorded.get_or_init(|| loss);
             woken.arrive();
@@ -142,7 +146,8 @@ impl Subscription {
             self.subscriber.take(0, |delivery| next = Some(delivery));
             match (next, self.loss.get()) {
                 (Some(Delivery { pattern, message }), _) => {
-                    let (channel, payload) = (message.channel.clone(), message.payload.clone());
+                    let channel = message.channel.clone();
+                    let payload = message.payload.clone();
                     return Ok(Message { channel, pattern, payload });
                 }
                 (None, Some(Loss::TooSlow)) => return Err(SubscriptionError::TooSlow),

@@ -74,7 +74,8 @@ impl Register {
     }
 
     async fn commit(&self, version: u64, write: Write) -> Result<Option<u64>, LockError> {
-        let (expected, writes) = (vec![(self.key.clone(), version)], vec![(self.key.clone(), write)]);
+        let expected = vec![(self.key.clone(), version)];
+        let writes = vec![(self.key.clone(), write)];
         let commit = Commit { expected, writes, quarantine_ms: 0 };
         Ok(self.engine.locks().commit(commit, Instant::now() + PATIENCE).await?.map(|(version, _)| version))
     }

@@ -29,7 +29,9 @@ pub struct SetRequest<'a> {
 
 impl<'a> SetRequest<'a> {
     pub(super) fn new(engine: &'a Engine, key: Bytes, value: Bytes) -> Self {
-        let (condition, tags, parents) = (Condition::Always, Ok(Vec::new()), Vec::new());
+        let condition = Condition::Always;
+        let tags = Ok(Vec::new());
+        let parents = Vec::new();
         Self { engine, key, value, ttl: None, condition, level: None, tags, parents }
     }
 

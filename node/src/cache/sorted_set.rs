@@ -126,7 +126,8 @@ impl<'a> SortedSet<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_score(&self, scores: RangeInclusive<f64>) -> Result<Vec<(Bytes, f64)>, CacheError> {
         let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            let (min, max) = (Bound::Included(*scores.start()), Bound::Included(*scores.end()));
+            let min = Bound::Included(*scores.start());
+            let max = Bound::Included(*scores.end());
             let order =
                 view.sorted().into_iter().flat_map(|members| members.index().members_by_score(min, max));
             order.map(owned).collect()

@@ -70,7 +70,8 @@ impl Cache {
         E: Display + Send + 'a,
     {
         let loads = keys.into_iter().map(move |key| -> Load<'a> {
-            let (key, load): (Bytes, _) = (key.into(), load.clone());
+            let key: Bytes = key.into();
+            let load = load.clone();
             Box::pin(self.get_with(key.clone(), move || load(key)))
         });
         WarmRequest { loads: Box::new(loads), concurrency: 16, progress: Box::new(|_| ()) }

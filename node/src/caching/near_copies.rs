@@ -48,8 +48,17 @@ struct NearCopy {
 
 impl NearCopies {
     pub(crate) fn new(bytes_limit: usize) -> Self {
-        let ((copies, by_use, dropped, heard), fetched) = (Default::default(), vec![0; FETCHED_LIMIT].into());
-        Self { copies, by_use, uses: 0, bytes: 0, bytes_limit, fetched, dropped, heard }
+        let fetched = vec![0; FETCHED_LIMIT].into();
+        Self {
+            copies: Default::default(),
+            by_use: Default::default(),
+            uses: 0,
+            bytes: 0,
+            bytes_limit,
+            fetched,
+            dropped: Default::default(),
+            heard: Default::default(),
+        }
     }
 
     pub(crate) fn get(&mut self, key: &Bytes, now: Instant) -> Option<Entry> {
@@ -59,7 +68,8 @@ impl NearCopies {
         self.uses += 1;
         let key = self.by_use.remove(&copy.number)?;
         self.by_use.insert(self.uses, key);
-        (copy.number, copy.used) = (self.uses, now);
+        copy.number = self.uses;
+        copy.used = now;
         Some(copy.entry.clone())
     }
 
@@ -96,7 +106,8 @@ impl NearCopies {
             Changed::Keys(keys) => keys.iter().for_each(|key| self.remove(key)),
             Changed::Everything => {
                 self.dropped.extend(std::mem::take(&mut self.copies).into_keys());
-                (self.by_use, self.bytes) = Default::default();
+                self.by_use = Default::default();
+                self.bytes = Default::default();
             }
         }
     }

@@ -87,7 +87,8 @@ impl StaleValues {
         }
         table.last += 1;
         table.bytes += bytes;
-        let (number, key) = (table.last, Bytes::copy_from_slice(key));
+        let number = table.last;
+        let key = Bytes::copy_from_slice(key);
         table.in_order.insert(number, key.clone());
         table.values.insert(key, (number, stale));
         self.has_any.store(true, SeqCst);

@@ -68,7 +68,8 @@ impl Subscriptions {
                 known.listening.change_for_peer(Arc::clone(&known.inbox), prefixes.iter().cloned().collect());
                 known.prefixes = prefixes;
             }
-            (known.number, known.polled) = (poll.number, now);
+            known.number = poll.number;
+            known.polled = now;
             return Arc::clone(&known.inbox);
         }
         let inbox = Arc::<Inbox>::default();

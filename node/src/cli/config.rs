@@ -36,7 +36,9 @@ fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
             .take()
             .map(|path| text_file::read_key(&path, "the snapshot key"))
             .transpose()?;
-        (args.snapshots, args.snapshot_every, args.snapshot_keep) = (None, None, None);
+        args.snapshots = None;
+        args.snapshot_every = None;
+        args.snapshot_keep = None;
         args.snapshot_keep_for = None;
     }
     args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;

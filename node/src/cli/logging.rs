@@ -28,8 +28,8 @@ pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     // Files and pipes get no colours.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let (subscriber, lines) =
-        (Registry::default().with(filter), fmt::layer().with_writer(|| output::Log).with_ansi(colours));
+    let subscriber = Registry::default().with(filter);
+    let lines = fmt::layer().with_writer(|| output::Log).with_ansi(colours);
     let started =
         if json { subscriber.with(lines.json()).try_init() } else { subscriber.with(lines).try_init() };
     started.map(|()| Arc::new(Log(handle))).map_err(Failure::failed)
@@ -45,12 +45,12 @@ pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
 /// Rejects a bare word that is not a level. It would be parsed as a module name, so a misspelt level would
 /// silence the log.
 pub(super) fn check(filter: &str) -> Result<(), String> {
-    match filter.contains(['=', ',']) || filter.starts_with("rumour") || filter.parse::<LevelFilter>().is_ok()
-    {
-        true => Ok(()),
-        false => Err(format!(
+    if filter.contains(['=', ',']) || filter.starts_with("rumour") || filter.parse::<LevelFilter>().is_ok() {
+        Ok(())
+    } else {
+        Err(format!(
             "{filter:?} logs nothing: give off, error, warn, info, debug or trace, or a filter such as info,rumour=debug"
-        )),
+        ))
     }
 }
 

@@ -115,10 +115,13 @@ pub(super) async fn trim_loop(engine: Engine) {
 
 #[expect(clippy::disallowed_methods, reason = "a process of its own: no time is simulated here")]
 async fn reclaim_loop(heap: &Arc<Heap>) {
-    let (engine, mut known, mut rests_until) = (&heap.engine, Excess::default(), Instant::now());
+    let engine = &heap.engine;
+    let mut known = Excess::default();
+    let mut rests_until = Instant::now();
     loop {
         // The measurement fails while the process has no file descriptor to spare.
-        let (before, memory) = (excess_of(engine).unwrap_or(known.left), engine.memory());
+        let before = excess_of(engine).unwrap_or(known.left);
+        let memory = engine.memory();
         let is_full = memory.max_bytes > 0 && memory.used_bytes + before > memory.max_bytes;
         known.is(before);
         let began = Instant::now();
@@ -142,7 +145,8 @@ impl Heap {
     fn renew_allowance(&self) -> bool {
         let mut ceiling = self.ceiling.lock();
         let allowance = ceiling.as_mut().and_then(|ceiling| {
-            let (now, keys) = (Instant::now(), self.engine.len().max(1) as u64);
+            let now = Instant::now();
+            let keys = self.engine.len().max(1) as u64;
             ceiling.handle_size(self.engine.memory().used_bytes / keys, now);
             Some(ceiling.allowance(resident_bytes()?, now))
         });
@@ -152,14 +156,16 @@ impl Heap {
 
     /// Trims the heap, and compacts the entries for as long as that is needed and helps.
     fn reclaim(&self) {
-        let (mut progress, mut can_compact) = (Progress::default(), true);
+        let mut progress = Progress::default();
+        let mut can_compact = true;
         loop {
             trim();
             let (Some(resident), used) = (resident_bytes(), self.engine.memory().used_bytes) else { return };
             if let Some(ceiling) = self.ceiling.lock().as_mut() {
                 ceiling.handle_round(resident, can_compact, Instant::now());
             }
-            let (is_held, is_worth_it) = (!self.renew_allowance(), progress.is_worth_a_round(resident, used));
+            let is_held = !self.renew_allowance();
+            let is_worth_it = progress.is_worth_a_round(resident, used);
             if !can_compact || !is_held && !is_worth_it {
                 return;
             }

@@ -70,9 +70,10 @@ pub(super) fn slots(args: &QueryArgs) -> Result<(), Failure> {
         };
         let (slots, list) = by_owners.entry((&range.owners, here)).or_default();
         *slots += usize::from(range.last - range.first) + 1;
-        *list += &match range.first == range.last {
-            true => format!("{} ", range.first),
-            false => format!("{}-{} ", range.first, range.last),
+        *list += &if range.first == range.last {
+            format!("{} ", range.first)
+        } else {
+            format!("{}-{} ", range.first, range.last)
         };
     }
     say!("{:<6} {:<10} {:<30} which (--json lists all)", "slots", "held here", "owners")?;

@@ -213,7 +213,8 @@ impl Connection {
     ) -> Result<(), Failure> {
         let mut requests = requests.peekable();
         while requests.peek().is_some() {
-            let (mut tags, mut window) = (Vec::new(), Vec::new());
+            let mut tags = Vec::new();
+            let mut window = Vec::new();
             while let Some((tag, request)) = requests.next_if(|_| window.len() < WINDOW_BYTES) {
                 tags.push(tag);
                 window.extend_from_slice(&request);

@@ -99,9 +99,10 @@ impl Reloader<'_> {
         fixed.extend((args.sources != self.at_start.args.sources).then_some("sources"));
         problems
             .extend((!fixed.is_empty()).then(|| format!("changing {} requires a restart", fixed.join(", "))));
-        match problems.is_empty() {
-            true => tracing::info!("the settings were reloaded"),
-            false => tracing::warn!("the settings were reloaded, but {}", problems.join("; ")),
+        if problems.is_empty() {
+            tracing::info!("the settings were reloaded")
+        } else {
+            tracing::warn!("the settings were reloaded, but {}", problems.join("; "))
         }
     }
 }

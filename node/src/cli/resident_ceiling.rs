@@ -43,8 +43,8 @@ impl Ceiling {
         // quarter. A slow round can look fruitless, because writers stop waiting for it.
         let room = (limit_bytes / 32 * 5 + 6 * MB).max(16 * MB);
         let full_bytes = limit_bytes.saturating_add(idle_bytes.max(IDLE_BYTES_MIN));
-        let (bytes, steady_bytes) =
-            (full_bytes.saturating_add(room), full_bytes.saturating_add(STEADY_ROOM_BYTES));
+        let bytes = full_bytes.saturating_add(room);
+        let steady_bytes = full_bytes.saturating_add(STEADY_ROOM_BYTES);
         let ceiling = Self {
             limit_bytes,
             target_bytes: bytes,
@@ -92,7 +92,9 @@ impl Ceiling {
         };
         self.held = Some((lowest, fruitless));
         if !can_compact || fruitless >= FRUITLESS_ROUNDS_LIMIT {
-            (self.bytes, self.raised, self.held) = (self.above(resident), Some(now), None);
+            self.bytes = self.above(resident);
+            self.raised = Some(now);
+            self.held = None;
         }
     }
 

@@ -32,7 +32,8 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
     let mut watched = WatchedFiles::default();
     let mut doors = ClientPorts::of(args, &mut watched, DEFAULT_PORTS)?;
     doors.redis.iter_mut().for_each(|redis| redis.limits = files::client_limits(args));
-    let (node, files) = (builder(args)?, CredentialFiles::of(args)?);
+    let node = builder(args)?;
+    let files = CredentialFiles::of(args)?;
     let credentials = files.read()?;
     let node = match otlp::start(args, name(args)?)? {
         Some((exporter, share)) => node.traces(exporter, share),
@@ -71,7 +72,8 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
             signals::notify_ready();
             return if args.stay_after_leave { shutdown_signal().await } else { Ok(()) };
         }
-        let ((shutdown, mut shutdowns), hangups) = (tokio::sync::mpsc::channel(1), Hangups::new()?);
+        let (shutdown, mut shutdowns) = tokio::sync::mpsc::channel(1);
+        let hangups = Hangups::new()?;
         let mut server =
             Server::launch(node, doors, |door: RedisDoor| door.stopping(shutdown).logging(log.clone()))
                 .await
@@ -80,7 +82,8 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
         warn_about_settings(args);
         warn_about_open_files(args);
         args.replicas.into_iter().for_each(|replicas| server.compare_replicas(replicas));
-        let (mut watched, node): (WatchedFiles<'_>, _) = (watched, &server.node);
+        let mut watched: WatchedFiles<'_> = watched;
+        let node = &server.node;
         watched.watch(
             files.what(),
             credentials,
@@ -88,7 +91,8 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
             |found| node.renew(found).map_err(|error| error.to_string()),
         );
         let reloader = Reloader { given, at_start: &settings, server: &server, log: &log };
-        let (mut failed, mut how) = (None, Shutdown::AsConfigured);
+        let mut failed = None;
+        let mut how = Shutdown::AsConfigured;
         let leaves = tokio::select! {
             told = shutdown_signal() => told.map(|()| false)?,
             Some(said) = shutdowns.recv() => {
@@ -102,31 +106,28 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
                 false
             }
         };
-        let left = match leaves {
-            true => {
-                // Create the file first, because the machine may go down while the node leaves.
-                if let Some(file) = &args.left_file
-                    && let Err(error) = File::create(file).and_then(|file| file.sync_all())
-                {
-                    tracing::error!(
-                        file = %file.display(),
-                        %error,
-                        "cannot record that the node is leaving: do not start it again"
-                    );
-                }
-                // The first signal only speeds up leaving. The second aborts it.
-                let impatient = async {
-                    shutdown_signal().await?;
-                    shutdown_signal().await
-                };
-                in_time(server.leave(args.stay_after_leave), impatient).await?
+        let left = if leaves {
+            // Create the file first, because the machine may go down while the node leaves.
+            if let Some(file) = &args.left_file
+                && let Err(error) = File::create(file).and_then(|file| file.sync_all())
+            {
+                tracing::error!(
+                    file = %file.display(),
+                    %error,
+                    "cannot record that the node is leaving: do not start it again"
+                );
             }
-            false => {
-                if failed.is_none() {
-                    tracing::info!("stopping; a second signal stops at once");
-                }
-                in_time(server.stop(how), shutdown_signal()).await?
+            // The first signal only speeds up leaving. The second aborts it.
+            let impatient = async {
+                shutdown_signal().await?;
+                shutdown_signal().await
+            };
+            in_time(server.leave(args.stay_after_leave), impatient).await?
+        } else {
+            if failed.is_none() {
+                tracing::info!("stopping; a second signal stops at once");
             }
+            in_time(server.stop(how), shutdown_signal()).await?
         };
         match (failed, left) {
             (Some(error), _) => Err(Failure::failed(error)),

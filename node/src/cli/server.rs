@@ -46,7 +46,8 @@ impl Server {
         let leave = LeaveDesk::default();
         let stop = CancellationToken::new();
         let mut doors = ports.serve(&node.engine(), &stop, Some(&leave));
-        let (engine, stopped) = (node.engine(), stop.clone());
+        let engine = node.engine();
+        let stopped = stop.clone();
         doors.spawn(async move {
             stopped.run_until_cancelled(malloc_trim::trim_loop(engine)).await;
         });
@@ -56,7 +57,8 @@ impl Server {
     /// Logs a warning if the cluster's replica count differs from `given`. The node that founded the cluster
     /// chose the count.
     pub(super) fn compare_replicas(&mut self, given: Replicas) {
-        let (engine, stop) = (self.node.engine(), self.stop.clone());
+        let engine = self.node.engine();
+        let stop = self.stop.clone();
         let compare = async move {
             let mut events = engine.events();
             loop {

@@ -53,12 +53,13 @@ fn open(written: &Written) -> Result<Option<Archive>, Failure> {
     let args = written.complete()?.args;
     if args.snapshots.is_none() {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
-        return match ["RUMOUR_ADMIN_URL", "RUMOUR_ADMIN"].into_iter().any(is_set) {
-            true => Ok(None),
-            false => Err(Failure::usage(
+        return if ["RUMOUR_ADMIN_URL", "RUMOUR_ADMIN"].into_iter().any(is_set) {
+            Ok(None)
+        } else {
+            Err(Failure::usage(
                 "no snapshot location: pass --admin HOST:PORT to ask a node, --snapshots FOLDER, --snapshots \
                  s3://bucket/prefix, or --config FILE",
-            )),
+            ))
         };
     }
     // A node would create a missing folder, but this command must not.
@@ -128,10 +129,12 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
             "{withheld_writes} queued writes were not sent to their sources again; if all their owners were lost, restore the latest snapshot with --replay-writes"
         ));
     }
-    match restored.founded {
-        _ if args.ask.json => print_json(&restored),
-        true => say!("the cluster was founded from snapshot {number}, with {written} keys"),
-        false => say!("{written} keys written from snapshot {number}, {skipped} left unchanged"),
+    if args.ask.json {
+        print_json(&restored)
+    } else if restored.founded {
+        say!("the cluster was founded from snapshot {number}, with {written} keys")
+    } else {
+        say!("{written} keys written from snapshot {number}, {skipped} left unchanged")
     }
 }
 

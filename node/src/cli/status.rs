@@ -46,7 +46,8 @@ pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
 
 pub(super) fn describe_snapshot(snapshot: &SnapshotInfo) -> String {
     let SnapshotInfo { number, keys, took_ms, .. } = snapshot;
-    let (at, size) = (time_text(snapshot.began_ms), ByteSize(snapshot.bytes).display().si());
+    let at = time_text(snapshot.began_ms);
+    let size = ByteSize(snapshot.bytes).display().si();
     format!("snapshot {number} of {at}: {keys} keys, {size}, taken in {took_ms} ms")
 }
 

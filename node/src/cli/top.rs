@@ -29,12 +29,16 @@ pub(super) fn top(args: &QueryArgs) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() {
         return say!("{}", screen(&overview, usize::MAX));
     }
-    let (mut shown, mut trouble) = (overview, String::new());
+    let mut shown = overview;
+    let mut trouble = String::new();
     loop {
         say!("{CLEAR}{trouble}{}", screen(&shown, MEMBERS_SHOWN))?;
         std::thread::sleep(REFRESH);
         match client.get("overview") {
-            Ok(overview) => (shown, trouble) = (overview, String::new()),
+            Ok(overview) => {
+                shown = overview;
+                trouble = String::new();
+            }
             Err(why) => trouble = format!("WHAT FOLLOWS IS OLD: {}\n\n", why.into_text()),
         }
     }

@@ -39,9 +39,10 @@ impl Attendance {
                 self.absent.pop_first();
             }
             self.absent.insert(node.clone());
-            changes.push(match record.voters.iter().any(|voter| voter.node == *node) {
-                true => Change::Unreachable(node.clone()),
-                false => Change::Retired(node.clone()),
+            changes.push(if record.voters.iter().any(|voter| voter.node == *node) {
+                Change::Unreachable(node.clone())
+            } else {
+                Change::Retired(node.clone())
             });
         }
         self.present = present;

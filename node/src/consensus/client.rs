@@ -117,10 +117,12 @@ impl Client {
         if self.queue.len() >= QUEUE_LIMIT {
             return None;
         }
-        let (ticket, (reply, outcome)) = (self.next_number(), oneshot::channel());
+        let ticket = self.next_number();
+        let (reply, outcome) = oneshot::channel();
         let operation = make(ticket);
         if let Operation::Acquire(_, acquire) = &operation {
-            let (lease_ms, changed) = (acquire.lease_ms, Arc::default());
+            let lease_ms = acquire.lease_ms;
+            let changed = Arc::default();
             let claim = Claim {
                 lease_ms,
                 confirmed: None,
@@ -146,7 +148,8 @@ impl Client {
         if self.cancel(number) {
             return None;
         }
-        let (ticket, (reply, outcome)) = (self.next_number(), oneshot::channel());
+        let ticket = self.next_number();
+        let (reply, outcome) = oneshot::channel();
         self.queue.insert(ticket, Pending { operation: Operation::Release(number), reply: Some(reply) });
         Some(outcome)
     }
@@ -211,7 +214,8 @@ impl Client {
 
     /// Takes the due renewals and the oldest operations. Leases count from `now`.
     pub(crate) fn take_batch(&mut self, now: Moment) -> Option<InFlight> {
-        let (mut pending, mut bytes) = (Vec::new(), 0);
+        let mut pending = Vec::new();
+        let mut bytes = 0;
         while pending.len() < BATCH_OPERATIONS_LIMIT
             && let Some(&(_, number)) = self.renewals.first().filter(|(due_ms, _)| *due_ms <= now.steady_ms)
         {

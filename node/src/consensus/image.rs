@@ -20,7 +20,8 @@ pub(crate) struct Image {
 
 impl Image {
     pub(super) fn encode(items: impl Iterator<Item = impl Serialize>) -> io::Result<Self> {
-        let (mut parts, mut part) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut part = Vec::new();
         for item in items {
             codec::encode_onto(&mut part, &item).map_err(io::Error::other)?;
             if part.len() >= PART_BYTES {

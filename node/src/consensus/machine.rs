@@ -62,9 +62,10 @@ impl Machine {
     }
 
     pub(crate) fn from_image(image: Image, now_ms: u64) -> io::Result<Self> {
-        Ok(match image.is_partial {
-            true => Self { state: None, parts: image.parts },
-            false => Self { state: Some(State::from_image(&image, now_ms)?), parts: Vec::new() },
+        Ok(if image.is_partial {
+            Self { state: None, parts: image.parts }
+        } else {
+            Self { state: Some(State::from_image(&image, now_ms)?), parts: Vec::new() }
         })
     }
 }

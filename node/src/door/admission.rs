@@ -93,7 +93,7 @@ impl ConnectionPermit {
         if !self.admission.has_rate.load(Relaxed) {
             return None;
         }
-        self.admission.ledger.lock().spend(self.address, (requests, is_unauthenticated), Instant::now())
+        self.admission.ledger.lock().spend(self.address, requests, is_unauthenticated, Instant::now())
     }
 }
 
@@ -152,7 +152,8 @@ impl Ledger {
     fn spend(
         &mut self,
         address: IpAddr,
-        (requests, is_unauthenticated): (u64, bool),
+        requests: u64,
+        is_unauthenticated: bool,
         now: Instant,
     ) -> Option<Instant> {
         let spend = |used: &mut Use, rate: Option<NonZeroU32>| {
@@ -192,15 +193,15 @@ mod tests {
         let (mut ledger, now) =
             (Ledger { limits, all: Use::default(), by_address: BTreeMap::new() }, Instant::now());
         assert!(ledger.admit(address(1)) && ledger.admit(address(2)));
-        assert_eq!(ledger.spend(address(1), (100, false), now), None);
-        assert_eq!(ledger.spend(address(1), (200, false), now), Some(now + Duration::from_secs(2)));
-        assert_eq!(ledger.spend(address(2), (1, false), now), None);
+        assert_eq!(ledger.spend(address(1), 100, false, now), None);
+        assert_eq!(ledger.spend(address(1), 200, false, now), Some(now + Duration::from_secs(2)));
+        assert_eq!(ledger.spend(address(2), 1, false, now), None);
         ledger.leave(address(1));
         assert!(ledger.admit(address(1)));
-        assert_eq!(ledger.spend(address(1), (0, false), now), Some(now + Duration::from_secs(2)));
+        assert_eq!(ledger.spend(address(1), 0, false, now), Some(now + Duration::from_secs(2)));
         for last in 3..=255 {
             assert!(ledger.admit(address(last)));
-            ledger.spend(address(last), (1_000, false), now);
+            ledger.spend(address(last), 1_000, false, now);
             ledger.leave(address(last));
         }
         assert!(ledger.by_address.len() <= 21);

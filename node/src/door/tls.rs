@@ -125,7 +125,9 @@ impl DoorTls {
 
     /// Performs the handshake, and logs the cause if it fails.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let (port, client, mut has_sent) = (stream.local_addr()?.port(), stream.peer_addr()?, false);
+        let port = stream.local_addr()?.port();
+        let client = stream.peer_addr()?;
+        let mut has_sent = false;
         let handshake = async {
             has_sent = stream.peek(&mut [0]).await? > 0;
             let acceptor = TlsAcceptor::from(Arc::clone(&self.0.loaded.load().config));

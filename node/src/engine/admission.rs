@@ -141,9 +141,10 @@ impl Engine {
         if cluster.awaits_members() {
             let nodes = cluster.unreachable_members();
             let is_stalled = !nodes.is_empty() && (established.is_ok() || cluster.is_blocked_by_failure());
-            return match is_stalled {
-                true => Err(NotReady::MembersDown { nodes }),
-                false => established.and(Err(NotReady::CatchingUp)),
+            return if is_stalled {
+                Err(NotReady::MembersDown { nodes })
+            } else {
+                established.and(Err(NotReady::CatchingUp))
             };
         }
         drop(cluster);
@@ -177,7 +178,8 @@ impl Engine {
     /// no majority renews this node's lease.
     #[cfg(feature = "redis")]
     pub(crate) fn quorum_obstacle(&self) -> Option<String> {
-        let (steady_ms, cluster) = (self.inner.clock.steady_ms(), self.inner.cluster.lock());
+        let steady_ms = self.inner.clock.steady_ms();
+        let cluster = self.inner.cluster.lock();
         if cluster.configuration().is_some() && !cluster.has_lease(steady_ms) {
             return Some("this node has not reached a majority of the members for a minute".to_owned());
         }
@@ -264,7 +266,8 @@ impl Engine {
     /// Returns statistics on debts, purges and repairs.
     #[must_use]
     pub fn eviction(&self) -> EvictionStatus {
-        let (store, counters) = (&self.inner.store, &self.inner.counters);
+        let store = &self.inner.store;
+        let counters = &self.inner.counters;
         EvictionStatus {
             debts: store.progress().creditors() as u64,
             purges: counters.purges.get(),

@@ -54,7 +54,8 @@ impl Engine {
     pub(crate) fn is_consumer_idle(&self, key: &[u8], group: &[u8], consumer: &[u8]) -> bool {
         /// How much the idle time of a consumer that keeps blocking may be overstated.
         const SEEN_AGE_MS_MAX: u64 = 5_000;
-        let (now_ms, consumer) = (self.now_ms(), crate::groups::ConsumerId::of(consumer));
+        let now_ms = self.now_ms();
+        let consumer = crate::groups::ConsumerId::of(consumer);
         let seen_ms = |entry: &rumour_crdt::Entry| {
             let (group, _) = crate::groups::Group::open(rumour_crdt::Stream::of(entry.values()?)?, group)?;
             group.consumer(consumer).map(|consumer| consumer.seen_ms)

@@ -36,9 +36,11 @@ use crate::store::{MemoryLimit, Store};
 impl Engine {
     /// Returns an engine whose services reach no peer.
     pub(crate) fn offline(replica: Arc<Replica>) -> Self {
-        let (node, incarnation) = (replica.node.clone(), replica.incarnation);
+        let node = replica.node.clone();
+        let incarnation = replica.incarnation;
         let me = PeerInfo { node, incarnation, started_ms: 0, addr: ([127, 0, 0, 1], 0).into() };
-        let (tuning, rng) = (Tuning::default(), SmallRng::seed_from_u64(incarnation));
+        let tuning = Tuning::default();
+        let rng = SmallRng::seed_from_u64(incarnation);
         let peers = Peers::new((me, Weak::new()), replica, tuning.suspicion, rng, None);
         Self::new(Services::new(Arc::new(peers), mpsc::channel(1).0, &tuning), None)
     }
@@ -47,7 +49,7 @@ impl Engine {
 #[cfg(fuzzing)]
 impl Replica {
     pub(crate) fn offline(name: NodeId, wall: Arc<dyn WallClock>) -> Arc<Self> {
-        offline_replica((name, 1), wall, OfflineSettings::default())
+        offline_replica(name, 1, wall, OfflineSettings::default())
     }
 }
 
@@ -70,7 +72,8 @@ impl Default for OfflineSettings<'_> {
 
 /// Returns a replica that owns every key and has no peers.
 pub(super) fn offline_replica(
-    (name, actor): (NodeId, u64),
+    name: NodeId,
+    actor: u64,
     wall: Arc<dyn WallClock>,
     OfflineSettings { namespaces, limit, whole_entry_bytes }: OfflineSettings<'_>,
 ) -> Arc<Replica> {
@@ -84,7 +87,9 @@ pub(super) fn offline_replica(
         zone: String::new(),
     };
     let rebalance_after = Tuning::default().rebalance_after;
-    let (founding, replicas, trial) = (Founding::Others, Replicas::All, std::time::Duration::ZERO);
+    let founding = Founding::Others;
+    let replicas = Replicas::All;
+    let trial = std::time::Duration::ZERO;
     let settings = ClusterConfigSettings {
         founding,
         replicas,

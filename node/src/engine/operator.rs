@@ -49,8 +49,8 @@ impl Engine {
     pub(crate) fn place_of(&self, node: &NodeId) -> Place {
         let now_ms = self.inner.clock.wall_ms();
         let cluster = self.inner.cluster.lock();
-        let (owners, is_kept) =
-            (cluster.owners().cloned(), cluster.maintenance.until_ms(node, now_ms).is_some());
+        let owners = cluster.owners().cloned();
+        let is_kept = cluster.maintenance.until_ms(node, now_ms).is_some();
         let incarnation = cluster.configuration().and_then(|known| known.incarnation_of(node));
         let is_filled = incarnation.is_some_and(|incarnation| cluster.is_caught_up(incarnation));
         drop(cluster);

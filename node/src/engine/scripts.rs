@@ -42,7 +42,8 @@ impl Engine {
     pub(crate) fn adopt_undeclared(&self, key: &[u8], intent: Intent) -> Result<PinGuard, CacheError> {
         let mut pinned = PinGuard::none();
         if self.lacks(key, Access::Read) {
-            let (engine, key) = (self.clone(), Bytes::copy_from_slice(key));
+            let engine = self.clone();
+            let key = Bytes::copy_from_slice(key);
             let recall = async move { engine.recall([&key[..]], Access::Read).await };
             pinned = worker::block_on(recall).map_err(|recall| {
                 self.spawn(async move { drop(recall.await) });
@@ -63,7 +64,8 @@ impl Engine {
         let keys = vec![Bytes::copy_from_slice(key)];
         let mut pinned = PinGuard::new(&self.inner, keys.clone());
         let recall = async {
-            let (reads, keys) = (Arc::clone(&self.services().reads), keys.clone());
+            let reads = Arc::clone(&self.services().reads);
+            let keys = keys.clone();
             let (sender, fetched) = oneshot::channel();
             // A merge that would expire the key waits for the end of the script, so it must not run on this thread.
             self.spawn(async move { _ = sender.send(reads.fetch(keys, Wanted::Latest, intent).await) });

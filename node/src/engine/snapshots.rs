@@ -40,10 +40,14 @@ impl Engine {
             return Ok(false);
         }
         self.check_memory()?;
-        self.change(key, |key, lacks| match overwrites {
-            false if lacks => Err(CacheError::Evicted),
-            false if key.kind().is_some() => Ok(false),
-            _ => copy.put(key).map(|()| true),
+        self.change(key, |key, lacks| {
+            if !overwrites && lacks {
+                Err(CacheError::Evicted)
+            } else if !overwrites && key.kind().is_some() {
+                Ok(false)
+            } else {
+                copy.put(key).map(|()| true)
+            }
         })?
     }
 }

@@ -117,7 +117,8 @@ impl Engine {
         let keys = Vec::from_iter(
             request.keys.iter().chain(request.watched.keys()).collect::<BTreeSet<_>>().into_iter().cloned(),
         );
-        let (deadline, mut stripes) = (Instant::now() + PATIENCE, Vec::new());
+        let deadline = Instant::now() + PATIENCE;
+        let mut stripes = Vec::new();
         if request.may_write && !request.is_blind {
             for stripe in BTreeSet::from_iter(keys.iter().map(|key| usize::from(bucket_of(key)) % STRIPES)) {
                 stripes.push(
@@ -133,11 +134,10 @@ impl Engine {
         let mut first_conflict = None;
         loop {
             let began = Instant::now();
-            let states = match request.is_blind {
-                true => Vec::new(),
-                false => {
-                    self.locks().read_keys(keys.clone(), deadline.max(began + CONFLICT_PATIENCE / 2)).await?
-                }
+            let states = if request.is_blind {
+                Vec::new()
+            } else {
+                self.locks().read_keys(keys.clone(), deadline.max(began + CONFLICT_PATIENCE / 2)).await?
             };
             let states = BTreeMap::from_iter(keys.iter().zip(states));
             if request
@@ -174,13 +174,15 @@ impl Engine {
         run: impl FnOnce(&Engine) -> R,
     ) -> Result<(R, Vec<(Bytes, Write)>), StrongError> {
         // A script may hold the scratch engine for seconds.
-        let (mut kept, now_ms) = (worker::lock(&state.scratch), self.inner.clock.now_ms());
+        let mut kept = worker::lock(&state.scratch);
+        let now_ms = self.inner.clock.now_ms();
         // An engine refuses writes after its clock has gone back. After an error it may still hold keys.
         let reusable =
             kept.take().filter(|it| it.tombstone_bytes < SCRATCH_BYTES_LIMIT && it.clock.now_ms() <= now_ms);
         let mut scratch = reusable.unwrap_or_else(|| self.new_scratch(now_ms));
         scratch.clock.0.store(now_ms, Relaxed);
-        let (engine, mut loaded) = (&scratch.engine, Vec::new());
+        let engine = &scratch.engine;
+        let mut loaded = Vec::new();
         for key in &request.keys {
             if let Some(KeyState { value: Some(value), ttl_ms, .. }) = states.get(key) {
                 engine.set(key, value.clone(), SetOptions::default())?;
@@ -188,7 +190,8 @@ impl Engine {
             }
             loaded.push((key, engine.version(key)?, engine.expiry(key)));
         }
-        let (result, mut writes) = (run(engine), Vec::new());
+        let result = run(engine);
+        let mut writes = Vec::new();
         for (key, version, expiry_before) in loaded {
             let is_changed = request.is_blind || version.has_passed_to(engine.version(key)?);
             match (engine.get(key), engine.expiry(key)) {
@@ -219,7 +222,7 @@ impl Engine {
         namespaces.retain(|one| one.strong);
         let settings = OfflineSettings { namespaces: &namespaces, ..OfflineSettings::default() };
         let replica =
-            offline_replica((self.inner.node.clone(), self.inner.incarnation), clock.clone(), settings);
+            offline_replica(self.inner.node.clone(), self.inner.incarnation, clock.clone(), settings);
         Scratch { engine: Self::offline(replica), clock, tombstone_bytes: 0 }
     }
 }

@@ -75,7 +75,7 @@ pub(crate) fn engine_with(actor: u64, now_ms: u64, whole_entry_bytes: usize) -> 
 }
 
 fn engine_of(actor: u64, now_ms: u64, settings: OfflineSettings<'_>) -> Arc<Replica> {
-    offline_replica((name(actor), actor), Arc::new(At::new(now_ms)), settings)
+    offline_replica(name(actor), actor, Arc::new(At::new(now_ms)), settings)
 }
 
 /// The origin of an entry that arrived by replication, with no eviction since it was sent.

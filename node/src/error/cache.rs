@@ -262,9 +262,10 @@ pub enum CacheError {
 impl CacheError {
     /// Returns the error for a key that does not hold the `wanted` type.
     pub(crate) fn wrong_type(wanted: ValueType) -> Self {
-        match ValueType::from(wanted.kind()) == wanted {
-            true => Self::WrongType { wanted: wanted.kind() },
-            false => Self::WrongValueType { wanted },
+        if ValueType::from(wanted.kind()) == wanted {
+            Self::WrongType { wanted: wanted.kind() }
+        } else {
+            Self::WrongValueType { wanted }
         }
     }
 

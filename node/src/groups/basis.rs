@@ -34,19 +34,19 @@ struct Author {
     runs: SmallVec<[(u64, u64); 1]>,
 }
 
-fn is_within(mut runs: impl Iterator<Item = (u64, u64)>, (first, last): (u64, u64)) -> bool {
+fn is_within(mut runs: impl Iterator<Item = (u64, u64)>, first: u64, last: u64) -> bool {
     first > last || runs.any(|run| run.0 <= first && last <= run.1)
 }
 
 impl Author {
     /// Returns whether these writes are in the runs, or are older than all runs that there was room for.
-    fn has(&self, (first, last): (u64, u64)) -> bool {
+    fn has(&self, first: u64, last: u64) -> bool {
         let listed_since = if self.runs.len() == RUNS_LIMIT { self.runs[0].0 } else { 0 };
-        is_within(self.runs.iter().copied(), (first.max(listed_since), last))
+        is_within(self.runs.iter().copied(), first.max(listed_since), last)
     }
 
     fn is_seen_until(&self, seen: &DotSet, until: u64) -> bool {
-        self.runs.iter().all(|&(first, last)| is_within(seen.runs_of(self.actor), (first, last.min(until))))
+        self.runs.iter().all(|&(first, last)| is_within(seen.runs_of(self.actor), first, last.min(until)))
     }
 }
 
@@ -67,7 +67,7 @@ impl Basis {
     /// Returns whether the cursor's author had a write.
     pub(super) fn knows(&self, write: Stamp) -> bool {
         match self.authors.iter().find(|author| author.actor == write.actor) {
-            Some(author) => author.has((write.seq, write.seq)),
+            Some(author) => author.has(write.seq, write.seq),
             None => write.time <= self.forgotten,
         }
     }
@@ -96,7 +96,7 @@ impl Basis {
     pub(super) fn has_missed_writes(&self, seen: &DotSet) -> bool {
         self.authors.iter().any(|author| {
             let latest = author.runs.last().map_or(0, |(_, last)| *last);
-            seen.runs_of(author.actor).any(|(first, last)| !author.has((first, last.min(latest))))
+            seen.runs_of(author.actor).any(|(first, last)| !author.has(first, last.min(latest)))
         })
     }
 
@@ -137,12 +137,14 @@ impl Basis {
             }
             author
         };
-        let (term, forgotten) = (varint::take(from), Hlc::from_bits(varint::take(from)));
+        let term = varint::take(from);
+        let forgotten = Hlc::from_bits(varint::take(from));
         let term = Dot { actor: put.actor, seq: if term == 0 { put.seq } else { term } };
         let mut basis = Self { authors: SmallVec::new(), forgotten, term: Some(term) };
         basis.authors.push(take_author(put.actor, put.time, from));
         for _ in 0..varint::take(from).min(AUTHORS_LIMIT as u64) {
-            let (actor, time) = (ActorId::new(varint::take(from)), Hlc::from_bits(varint::take(from)));
+            let actor = ActorId::new(varint::take(from));
+            let time = Hlc::from_bits(varint::take(from));
             basis.authors.push(take_author(actor, time, from));
         }
         basis

@@ -23,7 +23,8 @@ pub(crate) struct Position {
 impl Position {
     /// Returns the position of an entry. The stream has seen all entries that it stands for.
     pub(crate) fn of(stream: Stream<'_>, entry: Element<'_>) -> Self {
-        let (writer, Stamp { actor, seq, .. }) = (StreamId::writer_of(entry), entry.stamp);
+        let writer = StreamId::writer_of(entry);
+        let Stamp { actor, seq, .. } = entry.stamp;
         let run = stream.seen().runs_of(actor).find(|(_, last)| seq <= *last);
         // The entries of a copy arrive together, with the stamp of the node that made it.
         let (since, until) =
@@ -84,7 +85,8 @@ impl Cursor {
     /// Makes all entries after `start` undelivered, and no others.
     #[cfg(feature = "redis")]
     pub(crate) fn move_to(&mut self, start: StreamId, entries_read: Option<u64>) {
-        let (generation, basis) = (self.generation.saturating_add(1), std::mem::take(&mut self.basis));
+        let generation = self.generation.saturating_add(1);
+        let basis = std::mem::take(&mut self.basis);
         *self = Self { generation, basis, has_changed: true, ..Self::new(start, entries_read) };
     }
 
@@ -96,7 +98,10 @@ impl Cursor {
     #[cfg(feature = "redis")]
     pub(crate) fn skip_to(&mut self, id: StreamId) {
         if id > self.last_id {
-            (self.last_id, self.start, self.resume, self.has_changed) = (id, id, id, true);
+            self.last_id = id;
+            self.start = id;
+            self.resume = id;
+            self.has_changed = true;
         }
     }
 
@@ -114,7 +119,8 @@ impl Cursor {
     /// Records the delivery of the first undelivered entry.
     #[cfg(feature = "redis")]
     pub(crate) fn advance(&mut self, position: Position) {
-        (self.resume, self.last_id) = (position.id, self.last_id.max(position.id));
+        self.resume = position.id;
+        self.last_id = self.last_id.max(position.id);
         self.add_position(position);
         self.has_changed = true;
     }
@@ -149,7 +155,8 @@ impl Cursor {
     }
 
     fn has_delivered(&self, entry: Element<'_>) -> bool {
-        let (writer, Stamp { actor, seq, .. }) = (StreamId::writer_of(entry), entry.stamp);
+        let writer = StreamId::writer_of(entry);
+        let Stamp { actor, seq, .. } = entry.stamp;
         let (since, until) = if actor == writer { (seq, seq) } else { (u64::MAX, 0) };
         self.positions
             .iter()

@@ -99,7 +99,8 @@ impl<'a> Group<'a> {
 
     /// Iterates over the pending entries from an ID on.
     pub(crate) fn pending(&self, from: StreamId) -> impl DoubleEndedIterator<Item = Pending> {
-        let (prefix, from) = (self.names.prefix(Part::Delivery), self.names.of_entry(Part::Delivery, from));
+        let prefix = self.names.prefix(Part::Delivery);
+        let from = self.names.of_entry(Part::Delivery, from);
         self.stream.group_elements(&prefix, &from).filter_map(|delivery| self.resolve(delivery))
     }
 

@@ -86,8 +86,10 @@ impl Names {
 
     #[inline]
     fn extend(self, part: Part, words: &[u64]) -> Name {
-        let (mut name, mut len) = ([0; INLINE_BYTES], 10);
-        (name[0], name[1]) = (Stream::GROUP_PREFIX, part as u8);
+        let mut name = [0; INLINE_BYTES];
+        let mut len = 10;
+        name[0] = Stream::GROUP_PREFIX;
+        name[1] = part as u8;
         name[2..len].copy_from_slice(&self.0.to_be_bytes());
         for word in words {
             name[len..len + 8].copy_from_slice(&word.to_be_bytes());

@@ -61,9 +61,12 @@ impl<'a> Group<'a> {
         if self.has_rivals() {
             self.pending(StreamId::MIN).for_each(|pending| *counts.entry(pending.consumer).or_default() += 1);
         }
-        let count = |id: ConsumerId| match self.has_rivals() {
-            true => counts.get(&id).copied().unwrap_or(0),
-            false => self.assignments(id, StreamId::MIN).count(),
+        let count = |id: ConsumerId| {
+            if self.has_rivals() {
+                counts.get(&id).copied().unwrap_or(0)
+            } else {
+                self.assignments(id, StreamId::MIN).count()
+            }
         };
         self.consumers().into_iter().map(|consumer| (consumer, count(consumer.id()))).collect()
     }

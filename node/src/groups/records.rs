@@ -39,7 +39,8 @@ impl<'a> Consumer<'a> {
     }
 
     pub(super) fn decode(mut encoded: &'a [u8]) -> Self {
-        let (seen_ms, active_ms) = (varint::take(&mut encoded), varint::take(&mut encoded).checked_sub(1));
+        let seen_ms = varint::take(&mut encoded);
+        let active_ms = varint::take(&mut encoded).checked_sub(1);
         Self { name: encoded, seen_ms, active_ms }
     }
 }

@@ -140,7 +140,8 @@ where
 fn describe<B>(decision: Decision, response: &mut Response<B>) {
     let seconds = |time: Duration| time.as_secs() + u64::from(time.subsec_nanos() > 0);
     let inner = |name| response.headers().get(name)?.to_str().ok()?.parse::<u64>().ok();
-    let (remaining, reset) = (decision.remaining, seconds(decision.reset_after));
+    let remaining = decision.remaining;
+    let reset = seconds(decision.reset_after);
     let is_inner_tighter = inner(REMAINING).is_some_and(|left| {
         response.status() == StatusCode::TOO_MANY_REQUESTS
             || left < remaining

@@ -54,8 +54,10 @@ impl Peers {
         observer: Option<Arc<dyn Observer>>,
     ) -> Self {
         let view = RankedMutex::new(MembershipView::new(me.clone(), suspicion));
-        let (started, stop) = (Instant::now(), CancellationToken::new());
-        let (rng, process) = (RankedMutex::new(rng), Process::current());
+        let started = Instant::now();
+        let stop = CancellationToken::new();
+        let rng = RankedMutex::new(rng);
+        let process = Process::current();
         Self { me, replica, transport, view, rng, observer, started, stop, process }
     }
 

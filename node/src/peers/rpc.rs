@@ -83,7 +83,7 @@ pub(crate) trait Rpc: Serialize {
         async move {
             let body = body?;
             let sent = body.len();
-            let reply = request(peer, (Self::KIND, Self::STREAMED), body, timeout).await?;
+            let reply = request(peer, Self::KIND, Self::STREAMED, body, timeout).await?;
             Ok((Self::decode_reply(&reply)?, sent + reply.len()))
         }
     }
@@ -178,13 +178,15 @@ fn encode_for<R: Rpc + ?Sized>(request: &R, peer: &Peer) -> Result<Bytes, PeerEr
 
 async fn request(
     peer: &Peer,
-    (kind, is_streamed): (u8, bool),
+    kind: u8,
+    is_streamed: bool,
     body: Bytes,
     timeout: Duration,
 ) -> Result<Bytes, RequestError> {
-    match is_streamed {
-        true => peer.request_streamed(kind, body, timeout).await,
-        false => peer.request(kind, body, timeout).await,
+    if is_streamed {
+        peer.request_streamed(kind, body, timeout).await
+    } else {
+        peer.request(kind, body, timeout).await
     }
 }
 
@@ -207,7 +209,7 @@ impl Peers {
             Some(parents) => (TRACED, codec::encode(&Traced { parents, kind: R::KIND, body })?),
             None => (R::KIND, body),
         };
-        let reply = self::request(peer, (kind, R::STREAMED), body, timeout).await;
+        let reply = self::request(peer, kind, R::STREAMED, body, timeout).await;
         spans.end(reply.as_ref().err().map(ToString::to_string).as_deref());
         R::decode_reply(&reply?)
     }
@@ -229,7 +231,8 @@ impl<'a> Incoming<'a> {
     pub(crate) fn new(
         peers: &'a Peers,
         from: &'a PeerInfo,
-        (kind, body): (u8, Bytes),
+        kind: u8,
+        body: Bytes,
         has_data: bool,
     ) -> Result<Self, RequestRefused> {
         let incoming = Self { peers, from, kind, body, parents: None, has_data };

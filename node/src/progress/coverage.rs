@@ -45,10 +45,20 @@ struct Sighting {
 
 impl Default for Coverage {
     fn default() -> Self {
-        let (holds, mut held_from_start) = (SlotSet::all(), SlotRuns::default());
+        let holds = SlotSet::all();
+        let mut held_from_start = SlotRuns::default();
         held_from_start.start(&holds, 0);
-        let (lineage, changes, changed, held, sighted, earlier_agreement, offered) = Default::default();
-        Self { lineage, holds, changes, changed, held_from_start, held, sighted, earlier_agreement, offered }
+        Self {
+            lineage: Default::default(),
+            holds,
+            changes: Default::default(),
+            changed: Default::default(),
+            held_from_start,
+            held: Default::default(),
+            sighted: Default::default(),
+            earlier_agreement: Default::default(),
+            offered: Default::default(),
+        }
     }
 }
 
@@ -63,7 +73,9 @@ impl Coverage {
     pub(crate) fn follow(&mut self, lineage: Option<Lineage>, holds: &SlotSet, clock: Hlc) -> bool {
         let is_same_cluster = std::mem::replace(&mut self.lineage, lineage) == lineage;
         if !is_same_cluster || self.holds != *holds {
-            (self.holds, self.changes, self.changed) = (holds.clone(), self.changes + 1, clock);
+            self.holds = holds.clone();
+            self.changes = self.changes + 1;
+            self.changed = clock;
             self.held.values_mut().chain([&mut self.held_from_start]).for_each(|runs| _ = runs.retain(holds));
             self.offered.clear();
         }
@@ -124,10 +136,12 @@ impl Coverage {
         let mut dots = DotSet::default();
         if agreed > self.changed {
             self.sighted.retain(|writer, [oldest, latest]| {
-                let until = match has_ended(*writer) {
-                    true => agreed,
-                    false if is_later => earlier,
-                    false => Hlc::ZERO,
+                let until = if has_ended(*writer) {
+                    agreed
+                } else if is_later {
+                    earlier
+                } else {
+                    Hlc::ZERO
                 };
                 let Some(covered) = [*latest, *oldest].into_iter().find(|one| one.at < until) else {
                     return true;

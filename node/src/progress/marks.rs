@@ -25,7 +25,9 @@ impl Marks {
     /// the oldest running transfer, and is called after the open writes were checked, because they begin transfers.
     pub(crate) fn settle(
         &mut self,
-        (now, clock, minted): (Instant, Hlc, u64),
+        now: Instant,
+        clock: Hlc,
+        minted: u64,
         writes: &OpenWrites,
         oldest_transfer: impl Fn() -> Option<Instant>,
     ) -> Mark {
@@ -56,7 +58,7 @@ mod tests {
         let (mut marks, writes, start) = (Marks::default(), OpenWrites::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         let mut settle = |seq: u64, transfer: Option<u64>| {
-            marks.settle((at(seq), Hlc::from_parts(seq, 0), seq), &writes, || transfer.map(at)).seq
+            marks.settle(at(seq), Hlc::from_parts(seq, 0), seq, &writes, || transfer.map(at)).seq
         };
         assert_eq!(settle(1, None), 1);
         let open = writes.begin();

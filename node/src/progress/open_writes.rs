@@ -64,7 +64,8 @@ impl OpenWrites {
     #[inline]
     pub(crate) fn begin(&self) -> OpenWrite<'_> {
         // Read these before raising the count: once it is above zero, writes of other threads on this stripe rely on them.
-        let (number, time) = (self.latest.number.load(Acquire), self.latest.time.load(Acquire));
+        let number = self.latest.number.load(Acquire);
+        let time = self.latest.time.load(Acquire);
         let stripe = self.own_stripe();
         if stripe.count.fetch_add(1, SeqCst) == 0 {
             stripe.after.number.store(number, Release);

@@ -141,7 +141,8 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn aux(&mut self) -> Result<(), Error> {
-        let (name, value) = (self.input.string(AUX_BYTES_LIMIT)?, self.input.string(AUX_BYTES_LIMIT)?);
+        let name = self.input.string(AUX_BYTES_LIMIT)?;
+        let value = self.input.string(AUX_BYTES_LIMIT)?;
         let server = match name.as_slice() {
             b"valkey-ver" => "Valkey",
             b"redis-ver" if self.about.server.is_none() => "Redis",

@@ -79,8 +79,8 @@ pub(super) fn read(
     input: &mut Input<impl BufRead>,
     version: u8,
 ) -> Result<Result<Vec<StreamGroup>, Unsupported>, Error> {
-    let (mut reader, mut groups) =
-        (Reader { input, version, room: Ok(PAYLOAD_BYTES_LIMIT) }, Vec::<StreamGroup>::new());
+    let mut reader = Reader { input, version, room: Ok(PAYLOAD_BYTES_LIMIT) };
+    let mut groups = Vec::<StreamGroup>::new();
     for _ in 0..reader.input.length()? {
         let group = reader.group()?;
         groups.extend(reader.room.is_ok().then_some(group));
@@ -99,9 +99,12 @@ fn are_distinct<'a>(mut names: impl Iterator<Item = &'a Vec<u8>>) -> bool {
 impl<R: BufRead> Reader<'_, R> {
     /// Charges one item. Returns whether it may be kept.
     fn keeps(&mut self, name_bytes: usize) -> bool {
-        self.room = self.room.and_then(|room| match name_bytes > NAME_BYTES_LIMIT {
-            true => Err(Unsupported::NameTooLong),
-            false => room.checked_sub(GROUP_ITEM_BYTES + name_bytes).ok_or(Unsupported::CollectionTooLarge),
+        self.room = self.room.and_then(|room| {
+            if name_bytes > NAME_BYTES_LIMIT {
+                Err(Unsupported::NameTooLong)
+            } else {
+                room.checked_sub(GROUP_ITEM_BYTES + name_bytes).ok_or(Unsupported::CollectionTooLarge)
+            }
         });
         self.room.is_ok()
     }
@@ -125,7 +128,8 @@ impl<R: BufRead> Reader<'_, R> {
         let entries_read = if self.version >= 2 { self.input.length()? } else { u64::MAX };
         let mut unowned = BTreeMap::new();
         for _ in 0..self.input.length()? {
-            let (id, delivered_ms) = (self.raw_id()?, self.input.time_ms()?.unwrap_or(0));
+            let id = self.raw_id()?;
+            let delivered_ms = self.input.time_ms()?.unwrap_or(0);
             let pending = PendingEntry { id, delivered_ms, deliveries: self.input.length()? };
             if self.keeps(0) && unowned.insert(id, pending).is_some() {
                 return Err(MALFORMED);
@@ -133,7 +137,8 @@ impl<R: BufRead> Reader<'_, R> {
         }
         let mut consumers = Vec::<StreamConsumer>::new();
         for _ in 0..self.input.length()? {
-            let (name, seen_ms) = (self.name()?, self.input.time_ms()?.unwrap_or(0));
+            let name = self.name()?;
+            let seen_ms = self.input.time_ms()?.unwrap_or(0);
             let active_ms = if self.version >= 3 { self.input.time_ms()? } else { Some(seen_ms) };
             let consumer = StreamConsumer { name, seen_ms, active_ms, pending: self.take(&mut unowned)? };
             consumers.extend(self.room.is_ok().then_some(consumer));

@@ -148,7 +148,8 @@ impl<R: BufRead> Input<R> {
         let mut text = Vec::new();
         while self.offset < end && text.len() <= bytes_limit {
             let step = self.byte()?;
-            let (high, low) = (step >> 5, step & 0x1F);
+            let high = step >> 5;
+            let low = step & 0x1F;
             if high == 0 {
                 self.pass(u64::from(low) + 1, |piece| text.extend_from_slice(piece))?;
                 continue;

@@ -188,7 +188,9 @@ fn redis_expiring_hash(input: &mut Input<impl BufRead>) -> Read {
 fn packed_expiring_hash(input: &mut Input<impl BufRead>) -> Read {
     let _earliest = input.time_ms()?;
     packed(input, Kind::Hash, Packing::Listpack, |items| {
-        let (name, value, at_ms) = (items.item()?, items.item()?, items.number()?);
+        let name = items.item()?;
+        let value = items.item()?;
+        let at_ms = items.number()?;
         Ok(Element { name, value, expires_at_ms: (at_ms != 0).then_some(at_ms) })
     })
 }

@@ -72,7 +72,8 @@ impl<'a> Items<'a> {
     }
 
     pub(super) fn skip_rest(&mut self) {
-        (self.rest, self.left) = (&[], None);
+        self.rest = &[];
+        self.left = None;
     }
 
     /// Skips an item of a listpack. If its trailing length is [padded](super::padding), returns the distance of the

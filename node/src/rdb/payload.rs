@@ -51,7 +51,9 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Value, PayloadError> {
 pub(crate) fn decode_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
     let (body, _) = open(payload)?;
     // Sources may be compressed, so the payload's size does not bound theirs.
-    let (mut input, mut sources, mut room) = (Input::new(body), Vec::new(), super::file::LIBRARY_BYTES_LIMIT);
+    let mut input = Input::new(body);
+    let mut sources = Vec::new();
+    let mut room = super::file::LIBRARY_BYTES_LIMIT;
     while input.offset() < body.len() as u64 {
         if !matches!(input.byte(), Ok(super::file::FUNCTION_LIBRARY)) {
             return Err(PayloadError::Malformed);
@@ -169,9 +171,10 @@ pub fn stream<'a>(
     history: StreamHistory,
     groups: &[StreamGroup],
 ) -> Vec<u8> {
-    let (code, version) = match groups.iter().any(StreamGroup::needs_active_times) {
-        true => (layout::STREAM_WITH_ACTIVE_TIMES, ACTIVE_TIME_VERSION),
-        false => (layout::STREAM, STREAM_VERSION),
+    let (code, version) = if groups.iter().any(StreamGroup::needs_active_times) {
+        (layout::STREAM_WITH_ACTIVE_TIMES, ACTIVE_TIME_VERSION)
+    } else {
+        (layout::STREAM, STREAM_VERSION)
     };
     let mut out = Output::new(code);
     super::stream::write(&mut out, entries, history);

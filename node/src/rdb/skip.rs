@@ -11,7 +11,8 @@ pub(super) fn array(input: &mut Input<impl BufRead>) -> Result<(), Error> {
     let has_cursor = input.length()? != 0;
     input.skip_lengths(has_cursor.into())?;
     for _ in 0..count {
-        let (_index, tag) = (input.length()?, input.length()?);
+        let _index = input.length()?;
+        let tag = input.length()?;
         match tag {
             0 | 3 => input.skip_string()?,
             // An integer or a float.

@@ -39,7 +39,8 @@ pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Read {
         let base = StreamId { ms: (base >> 64) as u64, seq: base as u64 };
         entries.read_packed(input, Packing::Listpack, |items, entries| read_block(items, base, entries))?;
     }
-    let (length, last_id) = (input.length()?, read_id(input)?);
+    let length = input.length()?;
+    let last_id = read_id(input)?;
     let mut history = StreamHistory { last_id, max_deleted_id: StreamId::MIN, entries_added: length };
     if version >= 2 {
         let _first_id = read_id(input)?;
@@ -61,10 +62,12 @@ pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Read {
         && entries.is_sorted_by(|earlier, later| earlier.id < later.id)
         && entries.iter().all(|entry| StreamId::MIN < entry.id && entry.id <= last_id);
     let stream = Stream { entries, history, groups };
-    match is_consistent {
-        true if stream.bytes() > PAYLOAD_BYTES_LIMIT => Ok(Err(Unsupported::CollectionTooLarge)),
-        true => Ok(Ok(Value::Stream(stream))),
-        false => Err(MALFORMED),
+    if !is_consistent {
+        Err(MALFORMED)
+    } else if stream.bytes() > PAYLOAD_BYTES_LIMIT {
+        Ok(Err(Unsupported::CollectionTooLarge))
+    } else {
+        Ok(Ok(Value::Stream(stream)))
     }
 }
 
@@ -119,10 +122,12 @@ pub(super) fn write<'a>(
     entries: impl Iterator<Item = (StreamId, Vec<&'a [u8]>)>,
     history: StreamHistory,
 ) {
-    let (mut entries, mut blocks) = (entries.peekable(), Vec::new());
+    let mut entries = entries.peekable();
+    let mut blocks = Vec::new();
     let mut length = 0;
     while entries.peek().is_some() {
-        let (mut block, mut bytes) = (Vec::new(), 0);
+        let mut block = Vec::new();
+        let mut bytes = 0;
         while block.len() < BLOCK_ENTRIES
             && bytes < BLOCK_BYTES
             && let Some(entry) = entries.next()
@@ -149,13 +154,15 @@ pub(super) fn write<'a>(
 
 /// Packs one or more entries. The first provides the base ID and the shared names.
 fn pack_block(entries: &[(StreamId, Vec<&[u8]>)]) -> Vec<u8> {
-    let (base, shared_names) = (entries[0].0, entries[0].1.iter().step_by(2));
+    let base = entries[0].0;
+    let shared_names = entries[0].1.iter().step_by(2);
     let mut pack = Listpack::default();
     pack.integers(&[entries.len() as i64, 0, shared_names.len() as i64]);
     shared_names.clone().for_each(|name| pack.string(name));
     pack.integers(&[0]);
     for (id, strings) in entries {
-        let (ms, seq) = (id.ms.wrapping_sub(base.ms) as i64, id.seq.wrapping_sub(base.seq) as i64);
+        let ms = id.ms.wrapping_sub(base.ms) as i64;
+        let seq = id.seq.wrapping_sub(base.seq) as i64;
         let items_before = pack.len();
         if strings.iter().step_by(2).eq(shared_names.clone()) {
             pack.integers(&[SHARED_NAMES, ms, seq]);

@@ -119,7 +119,8 @@ impl<F: Read + Write + Seek> Writer<F> {
         self.file.write_all(header(self.version).as_bytes())?;
         let mut file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
         file.rewind()?;
-        let (mut written, mut digest) = (BufReader::with_capacity(BUFFER_BYTES, file), CRC.digest());
+        let mut written = BufReader::with_capacity(BUFFER_BYTES, file);
+        let mut digest = CRC.digest();
         while let piece @ [_, ..] = written.fill_buf()? {
             digest.update(piece);
             let bytes = piece.len();

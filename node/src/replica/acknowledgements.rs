@@ -69,7 +69,8 @@ impl Replica {
 
     /// Returns the tally of the awaited slot that is furthest from `level`, if any is awaited.
     pub(crate) fn tally_write(&self, level: Consistency, tracker: &AckTracker) -> Option<Tally> {
-        let (steady_ms, cluster) = (self.clock.steady_ms(), self.cluster.lock());
+        let steady_ms = self.clock.steady_ms();
+        let cluster = self.cluster.lock();
         let held = tracker.holders(&cluster);
         let tallies =
             held.iter().map(|(slot, holders)| cluster.tally_write(level, *slot, holders, steady_ms));
@@ -91,7 +92,9 @@ impl Replica {
             // Every key was read before it was written.
             return true;
         }
-        let (level, steady_ms, cluster) = (tracker.level(), self.clock.steady_ms(), self.cluster.lock());
+        let level = tracker.level();
+        let steady_ms = self.clock.steady_ms();
+        let cluster = self.cluster.lock();
         // At the time of the write, this node's clock was ahead of everything that it held.
         let held = tracker.unread().is_some_and(|then| then.caught_up == cluster.progress().caught_up);
         let told = |(slot, holders)| cluster.tally_read(level, slot, &holders, held, steady_ms).is_reached();

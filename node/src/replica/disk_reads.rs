@@ -99,7 +99,10 @@ impl Replica {
         positions: &[Position],
         (bytes_limit, time_limit): Limit,
     ) -> (Pinned<'_>, usize) {
-        let (mut pinned, began, mut read, mut bytes) = (Pinned::new(&self.store), Instant::now(), 0, 0);
+        let mut pinned = Pinned::new(&self.store);
+        let began = Instant::now();
+        let mut read = 0;
+        let mut bytes = 0;
         while read < positions.len() && bytes < bytes_limit && began.elapsed() < time_limit {
             // Start with small batches, because the entries may be large.
             let next = &positions[read..positions.len().min(read + (read + 1).min(CONCURRENT_READS))];

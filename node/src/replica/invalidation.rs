@@ -56,7 +56,8 @@ impl Replica {
     /// Starts a sweep of the store. Returns the number of the last invalidation to sweep, and a guard that
     /// holds back the agreed watermark until the sweep is done. Returns `None` if there is nothing to sweep.
     pub(crate) fn begin_sweep(&self) -> Option<(u64, Option<Transfer>)> {
-        let (mut unswept, invalidations) = (self.unswept.lock(), self.store.invalidations());
+        let mut unswept = self.unswept.lock();
+        let invalidations = self.store.invalidations();
         invalidations.pending().map(|number| (number, unswept.take()))
     }
 

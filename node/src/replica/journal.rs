@@ -66,7 +66,8 @@ impl Replica {
     pub(crate) fn on_journal_change(&self, key: &[u8]) {
         let Some(source) = self.written_source_of(key) else { return };
         let entry = {
-            let (mut dirty, entry) = (source.dirty.lock(), self.journal_of(key));
+            let mut dirty = source.dirty.lock();
+            let entry = self.journal_of(key);
             match entry.as_ref().and_then(journal::unwritten) {
                 Some(value) => dirty.insert(key, value.map_or(0, |value| value.len()), Instant::now()),
                 None => dirty.remove(key),

@@ -48,7 +48,8 @@ impl Replica {
         let stale_ms = u64::try_from(stale_for.as_millis()).unwrap_or(u64::MAX);
         let until_ms =
             ended_ms.saturating_add(entry.tags().stale_ms().map_or(stale_ms, |own| own.min(stale_ms)));
-        let (stamp, tags) = (entry.stamp(), entry.tags().clone());
+        let stamp = entry.stamp();
+        let tags = entry.tags().clone();
         self.stale.keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
     }
 
@@ -120,7 +121,8 @@ impl Replica {
 
     fn try_acquire_lease(&self, key: &Bytes, loader: u64, known: Known, now: Instant) -> Turn {
         self.granted.ask(key, loader, known, now, || {
-            let (now_ms, flushed) = (self.clock.now_ms(), self.store.floor(key));
+            let now_ms = self.clock.now_ms();
+            let flushed = self.store.floor(key);
             let shown = self.store.peek(key, now_ms, |entry| {
                 // The entry is about to be flushed, or the requester knows a later write or is refreshing
                 // this one.
@@ -158,7 +160,8 @@ impl Replica {
         key: &[u8],
         now: Instant,
     ) -> Result<Option<(Stamp, Transfer)>, Duration> {
-        let (after, now_ms) = (self.newest(key), self.clock.now_ms());
+        let after = self.newest(key);
+        let now_ms = self.clock.now_ms();
         let _open = self.store.open_writes().begin();
         let stamp = self.stamp_for_load(after)?;
         Ok((stamp > after).then(|| (stamp, self.keep_tombstones_since(stamp, now_ms, now))))
@@ -257,7 +260,8 @@ impl Replica {
             Some(ms) => Some(now_ms.saturating_add(ms)),
             None => self.namespaces.now().key_rules(key).ends_at_ms(now_ms, stamp),
         };
-        let (ends_at_ms, tags) = (basis.end(ends_at_ms), basis.tags);
+        let ends_at_ms = basis.end(ends_at_ms);
+        let tags = basis.tags;
         let changing = self.store.changing(key);
         // The requester found no value on any owner, so the remains of an earlier value do not matter.
         let is_evicted = self.store.may_have_evicted_after(key, stamp.time);

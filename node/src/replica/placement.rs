@@ -79,7 +79,8 @@ impl Replica {
         };
         {
             let mut departing = self.departing.lock();
-            (departing.undrained, departing.is_rerouting) = (undrained, true);
+            departing.undrained = undrained;
+            departing.is_rerouting = true;
         }
         self.progress().set_partial_ownership(routes.is_some());
         if self.fanout.route(&self.node, routes) {
@@ -363,9 +364,10 @@ impl Replica {
         // Each copy is dropped once the owners have it.
         let is_kept = |key: &Bytes| self.store.is_pinned(key) || self.store.is_former(slot_of(key).into());
         for key in foreign_copies.iter().filter(|key| !is_kept(key)) {
-            match self.fanout.holds(key) {
-                true => self.drop_if_kept_for_absent(key, Consistency::Quorum),
-                false => had_room &= self.offer(key),
+            if self.fanout.holds(key) {
+                self.drop_if_kept_for_absent(key, Consistency::Quorum)
+            } else {
+                had_room &= self.offer(key);
             }
         }
         self.departing.lock().next = next.unwrap_or(0);

@@ -147,7 +147,7 @@ impl Replica {
         let ended = self.ended_before_delete(key, || is_delete(&entry));
         let applied = self.merge(key, entry, due_ms, brought);
         let is_silent = is_fetched || ended.is_some_and(|ended| self.has_stayed_absent(key, ended));
-        self.report_applied(key, &applied, brought, (newest, is_silent));
+        self.report_applied(key, &applied, brought, newest, is_silent);
         applied
     }
 
@@ -170,7 +170,7 @@ impl Replica {
         let ended = self.ended_before_delete(key, || !record.is_delta() && is_delete(&record.to_entry()));
         let applied = Applied::Merged(self.store.apply_record(key, record, due_ms)?);
         let is_silent = is_fetched || ended.is_some_and(|ended| self.has_stayed_absent(key, ended));
-        self.report_applied(key, &applied, brought, (newest, is_silent));
+        self.report_applied(key, &applied, brought, newest, is_silent);
         if let Applied::Merged(merged) = applied { Some(merged) } else { None }
     }
 
@@ -206,7 +206,8 @@ impl Replica {
         key: &[u8],
         applied: &Applied,
         brought: Delivery,
-        (newest, is_silent): (Option<Stamp>, bool),
+        newest: Option<Stamp>,
+        is_silent: bool,
     ) {
         // Update the stale values even if the merge changed nothing, as happens for a delete that is older
         // than a soft invalidation.

@@ -66,7 +66,8 @@ impl StatusSource {
 
     /// Assembles the status. `fill_in` adds what only the node's tasks know.
     pub(crate) fn read(&self, replica: &Replica, fill_in: impl FnOnce(&mut Status)) -> Status {
-        let (counters, now_ms) = (&replica.counters, replica.clock.wall_ms());
+        let counters = &replica.counters;
+        let now_ms = replica.clock.wall_ms();
         let membership = replica.cluster.lock().membership_status(now_ms);
         let mut status = Status {
             node: replica.node.clone(),
@@ -152,7 +153,8 @@ impl StatusSource {
 fn configuration(replica: &Replica) -> Option<ConfigurationStatus> {
     let cluster = replica.cluster.lock();
     let configuration = cluster.configuration()?;
-    let (epoch, members) = (configuration.epoch(), configuration.members().iter());
+    let epoch = configuration.epoch();
+    let members = configuration.members().iter();
     Some(ConfigurationStatus {
         number: epoch.number,
         generation: epoch.generation,
@@ -165,7 +167,8 @@ fn configuration(replica: &Replica) -> Option<ConfigurationStatus> {
 }
 
 fn collection(replica: &Replica) -> CollectionStatus {
-    let (counters, (agreed, waiting_for)) = (&replica.counters, replica.removal_status());
+    let counters = &replica.counters;
+    let (agreed, waiting_for) = replica.removal_status();
     let forced_ms = replica.progress().forced_until().millis();
     CollectionStatus {
         agreed_ms: agreed.millis(),

@@ -152,7 +152,8 @@ impl Replica {
     /// Returns the flush watermark for messages that do not wait for the log. It leaves out a flush inside a unit until
     /// some peer has that unit.
     pub(crate) fn shared_flush(&self) -> Stamp {
-        let (flushed, withheld) = (self.store.flushed(), *self.units.flush.lock());
+        let flushed = self.store.flushed();
+        let withheld = *self.units.flush.lock();
         let withheld = withheld.filter(|(_, own)| flushed <= *own && !self.fanout.has_delivered_flush(*own));
         withheld.map_or(flushed, |(before, _)| before)
     }

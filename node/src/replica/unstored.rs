@@ -148,9 +148,10 @@ mod tests {
             let nodes = cluster();
             let [mut first, _] = set(&nodes);
             first.carry();
-            match restarts {
-                true => nodes[0].restart_queue(&nodes[2].node),
-                false => nodes[0].forget_peer(&nodes[2].node),
+            if restarts {
+                nodes[0].restart_queue(&nodes[2].node)
+            } else {
+                nodes[0].forget_peer(&nodes[2].node)
             }
             assert_eq!(values(&nodes), [true, true, false]);
         }

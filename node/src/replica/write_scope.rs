@@ -259,8 +259,8 @@ impl Replica {
         SCOPE.with(|scope| {
             let is_usable =
                 |scope: &Scope| scope.buffering == Buffering::Off || scope.replica == self.address();
-            let (mut own, mut temporary) =
-                (scope.try_borrow_mut().ok().filter(|scope| is_usable(scope)), None);
+            let mut own = scope.try_borrow_mut().ok().filter(|scope| is_usable(scope));
+            let mut temporary = None;
             run(own.as_deref_mut().unwrap_or_else(|| temporary.insert(Scope::default())))
         })
     }

@@ -123,7 +123,8 @@ impl ConflictLog {
 /// writer held the key and could have seen the old value.
 pub(crate) fn overwriter(merged: &Merged, now_ms: u64) -> Option<ActorId> {
     let [Conflict { element: None, losing, winning }] = &merged.described[..] else { return None };
-    let (old_ms, new_ms) = (losing.stamp.time.millis(), winning.stamp.time.millis());
+    let old_ms = losing.stamp.time.millis();
+    let new_ms = winning.stamp.time.millis();
     let has_spread =
         new_ms.saturating_sub(old_ms) > PROPAGATION_MS && now_ms.saturating_sub(new_ms) <= PROPAGATION_MS;
     // Only plain sets can be blind. A write that depends on the current value fetches the key first.

@@ -34,7 +34,8 @@ impl Runtime {
     pub(super) async fn clock_loop(self: Arc<Self>) {
         let mut tick = interval(CLOCK_CHECK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut until_round, mut turn) = (JUDGEMENTS_PER_ROUND, 0);
+        let mut until_round = JUDGEMENTS_PER_ROUND;
+        let mut turn = 0;
         loop {
             tick.tick().await;
             self.check_clock_skew();
@@ -51,9 +52,10 @@ impl Runtime {
 
     fn read_clocks(self: &Arc<Self>, turn: &mut usize) {
         let peers = self.peers.connected();
-        let wanted = match self.replica.clock.is_in_doubt() {
-            true => PEERS_PER_ROUND,
-            false => peers.len().div_ceil(ROUNDS_PER_TURN).clamp(PEERS_PER_CALM_ROUND, PEERS_PER_ROUND),
+        let wanted = if self.replica.clock.is_in_doubt() {
+            PEERS_PER_ROUND
+        } else {
+            peers.len().div_ceil(ROUNDS_PER_TURN).clamp(PEERS_PER_CALM_ROUND, PEERS_PER_ROUND)
         };
         let count = peers.len().min(wanted);
         for offset in 0..count {

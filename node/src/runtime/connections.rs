@@ -230,11 +230,13 @@ impl Runtime {
             // Gossip runs until the node stops.
             let _ = gossip.gossip(info.addr);
         }
-        let (runtime, measured) = (self.clone(), peer.clone());
+        let runtime = self.clone();
+        let measured = peer.clone();
         self.peers.spawn(async move {
             runtime.measure(&measured).await;
         });
-        let (runtime, link) = (self.clone(), peer.clone());
+        let runtime = self.clone();
+        let link = peer.clone();
         self.peers.spawn(async move {
             match runtime.meet(&link).await {
                 Ok(Heard::Foreign) => runtime.turn_away(&link),

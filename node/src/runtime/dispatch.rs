@@ -84,7 +84,7 @@ impl Runtime {
             clients,
             ..
         } = &self.services;
-        let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
+        let request = Incoming::new(peers, from, kind, body, !self.awaits_snapshot())?;
         match request.kind {
             Probe::KIND => request.serve::<Probe>(peers).await,
             Greeting::KIND => request.serve::<Greeting>(self).await,

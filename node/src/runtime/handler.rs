@@ -102,12 +102,11 @@ impl Handler for Inbox {
 
     fn channel(&self, from: PeerInfo, tx: FrameSender, rx: FrameReceiver) {
         if let Some(runtime) = self.runtime().filter(|runtime| runtime.peers.is_met(&from.node)) {
-            let (replica, lock) = (runtime.replica.clone(), runtime.services.execution_lock.clone());
+            let replica = runtime.replica.clone();
+            let lock = runtime.services.execution_lock.clone();
             let source = ActorId::new(from.incarnation);
             runtime.peers.spawn(async move {
-                if let Err(error) =
-                    replication::receive((&replica, &lock), (&from.node, source), tx, rx).await
-                {
+                if let Err(error) = replication::receive(&replica, &lock, &from.node, source, tx, rx).await {
                     tracing::debug!(peer = %from.node, %error, "replication from a peer ended");
                 }
             });

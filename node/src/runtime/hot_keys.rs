@@ -23,7 +23,8 @@ const KEYS_PER_BATCH: usize = 8;
 
 impl Runtime {
     pub(super) async fn warm_task(self: Arc<Self>) {
-        let (engine, store) = (self.engine(), &self.replica.store);
+        let engine = self.engine();
+        let store = &self.replica.store;
         let max_bytes = store.memory_use().max_bytes;
         if max_bytes == 0 {
             return;

@@ -56,11 +56,14 @@ impl Runtime {
     pub(super) async fn expiry_loop(self: Arc<Self>) {
         let mut tick = interval(EXPIRY_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut cursor, mut signalled_ms) = (ExpiryCursor::default(), None);
+        let mut cursor = ExpiryCursor::default();
+        let mut signalled_ms = None;
         loop {
             tick.tick().await;
             self.replica.signal_expiries_on_disk(&mut signalled_ms).await;
-            let (mut looked, mut yield_at, mut pause_at) = (0, RECORDS_PER_LOCK, RECORDS_PER_PAUSE);
+            let mut looked = 0;
+            let mut yield_at = RECORDS_PER_LOCK;
+            let mut pause_at = RECORDS_PER_PAUSE;
             while looked < RECORDS_PER_TICK {
                 let now_ms = self.replica.clock.due_ms();
                 let agreed_ms = self.replica.removable_until().millis().min(signalled_ms.unwrap_or(u64::MAX));

@@ -87,13 +87,16 @@ impl Runtime {
 
     /// Fetches all of a peer's data. Returns whether the fill completed.
     async fn fill_from(&self, peer: &NodeId) -> bool {
-        let (replica, parts) = (&self.replica, &self.replica.counters.replication_parts_received);
+        let replica = &self.replica;
+        let parts = &self.replica.counters.replication_parts_received;
         replica.awaited.lock().clear();
         let mut filled = self.sync_with(peer, Thoroughness::Everything).await;
-        let (mut arrived, mut since) = (parts.get(), Instant::now());
+        let mut arrived = parts.get();
+        let mut since = Instant::now();
         while filled && !replica.awaited.lock().is_empty() {
             if parts.get() != arrived {
-                (arrived, since) = (parts.get(), Instant::now());
+                arrived = parts.get();
+                since = Instant::now();
             }
             // If the connection broke or the peer's queue was full, the next session requests the entries
             // again. The arriving parts may belong to other entries, so only the join deadline bounds the
@@ -119,7 +122,8 @@ impl Runtime {
     /// Returns whether the join is over. A fill that began before the join deadline is awaited as long as it
     /// makes progress.
     fn may_serve(&self) -> bool {
-        let (joining, now) = (self.joining.lock(), Instant::now());
+        let joining = self.joining.lock();
+        let now = Instant::now();
         let is_fill = |session: &UnderWay| {
             let in_time = !joining.is_overdue(session.begun);
             session.care == Thoroughness::Everything && in_time && now - session.heard < FILL_STALL_TIMEOUT

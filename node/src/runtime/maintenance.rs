@@ -52,7 +52,8 @@ impl Runtime {
     pub(super) fn forward_maintenance(self: &Arc<Self>, peer: &Peer) {
         let has_any = !self.replica.cluster.lock().maintenance.is_empty();
         if has_any && self.peers.is_met(peer.node()) {
-            let (runtime, peer) = (self.clone(), peer.clone());
+            let runtime = self.clone();
+            let peer = peer.clone();
             self.peers.spawn(async move {
                 runtime.send_maintenance(&peer).await;
             });

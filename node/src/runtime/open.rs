@@ -76,7 +76,8 @@ impl Runtime {
         let transport = Transport::open(transport_config, inbox.clone())
             .map_err(|error| NodeError::Transport(error.to_string()))?;
 
-        let (me, transport) = (transport.info().clone(), Arc::new(transport));
+        let me = transport.info().clone();
+        let transport = Arc::new(transport);
         let (gossip_in, gossip_out) = mpsc::channel(GOSSIP_INBOX_LIMIT);
         let (sync_kicks, kicked) = mpsc::channel(PENDING_SYNCS_LIMIT);
         let events = broadcast::channel(EVENTS_LIMIT).0;
@@ -184,7 +185,8 @@ fn replica(
     let namespaces = Arc::new(Namespaces::new(&config.namespaces));
     let conflicts = ConflictLog::new(namespaces.clone(), events);
     conflicts.record_writer_name(ActorId::new(incarnation), &config.name);
-    let (tracked, actor) = (Arc::default(), ActorId::new(incarnation));
+    let tracked = Arc::default();
+    let actor = ActorId::new(incarnation);
     let store =
         Store::new(config.name.clone(), actor, digest_key, environment.observer.clone(), config.memory);
     let clock = NodeClock::new(environment.wall.clone(), actor, max_skew_ms, store.standstill().clone());
@@ -246,7 +248,8 @@ fn cluster(config: &Config, incarnation: u64) -> ClusterConfig {
         _ if config.seeds.is_empty() => Founding::Alone,
         _ => Founding::Others,
     };
-    let (weight, zone) = (config.weight, config.zone.clone());
+    let weight = config.weight;
+    let zone = config.zone.clone();
     let me = Share { node: config.name.clone(), incarnation, weight, zone };
     let rebalance_after = config.tuning.rebalance_after;
     let trial = PROBATION.min(rebalance_after);
@@ -285,9 +288,10 @@ fn advertised(config: &Config) -> SocketAddr {
 /// The local address that packets to `seed` leave from. Connecting a UDP socket sends nothing.
 fn route_to(seed: Option<SocketAddr>, ipv6: bool) -> Option<IpAddr> {
     // These addresses are reserved for documentation, so they use the default route.
-    let elsewhere: SocketAddr = match ipv6 {
-        true => (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9).into(),
-        false => (Ipv4Addr::new(192, 0, 2, 1), 9).into(),
+    let elsewhere: SocketAddr = if ipv6 {
+        (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9).into()
+    } else {
+        (Ipv4Addr::new(192, 0, 2, 1), 9).into()
     };
     let to = seed.unwrap_or(elsewhere);
     let any: IpAddr = if to.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };

@@ -69,7 +69,8 @@ impl Runtime {
     /// this node.
     pub(super) fn is_reached(&self, seed: &Seed) -> bool {
         let transport = &self.transport;
-        let (addrs, own) = (seed.addrs.lock(), self.own_addrs.lock());
+        let addrs = seed.addrs.lock();
+        let own = self.own_addrs.lock();
         let mut others = addrs.iter().filter(|addr| !own.contains(addr)).peekable();
         match others.peek() {
             Some(_) => others.any(|addr| transport.peer_at(*addr).is_some()),
@@ -80,7 +81,9 @@ impl Runtime {
     /// Returns whether to resolve a seed again. A name that resolves only to this node may gain addresses as
     /// other nodes start and register.
     fn needs_lookup(&self, seed: &Seed) -> bool {
-        let (addrs, own, dials) = (seed.addrs.lock(), self.own_addrs.lock(), self.dial_plan.lock());
+        let addrs = seed.addrs.lock();
+        let own = self.own_addrs.lock();
+        let dials = self.dial_plan.lock();
         addrs.iter().all(|addr| {
             let failures = dials.trouble(*addr).map_or(0, |(failures, _)| failures);
             own.contains(addr) || failures >= FAILURES_BEFORE_LOOKUP

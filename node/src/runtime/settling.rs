@@ -54,7 +54,8 @@ enum Round {
 /// Runs rounds until the repairs have ended. Calls `become_ready` then, or at the timeout.
 async fn settle<F: Future<Output = Round>>(round: impl Fn() -> F, become_ready: impl FnOnce()) {
     let in_time = async {
-        let (began, mut calm_rounds) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut calm_rounds = 0;
         while calm_rounds < CALM_ROUNDS || began.elapsed() < SETTLE_MIN {
             calm_rounds = match round().await {
                 Round::Alone => return,
@@ -124,10 +125,12 @@ impl Runtime {
     fn sync_if_due(self: &Arc<Self>, peer: &PeerInfo) -> bool {
         let owner = ActorId::new(peer.incarnation);
         let is_owed = self.replica.progress().owes_purge(owner);
-        let care = match self.replica.progress().needs_repair(owner) {
-            true => Thoroughness::Everything,
-            false if is_owed => Thoroughness::Settled,
-            false => return false,
+        let care = if self.replica.progress().needs_repair(owner) {
+            Thoroughness::Everything
+        } else if is_owed {
+            Thoroughness::Settled
+        } else {
+            return false;
         };
         self.spawn_session(peer.node.clone(), care);
         true

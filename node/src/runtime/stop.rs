@@ -120,7 +120,8 @@ impl Runtime {
     /// Waits until other nodes hold all of this node's slots, or the handover stalls.
     async fn hand_over(&self) {
         let counters = &self.replica.counters;
-        let (mut before, mut stalls) = (None, Instant::now());
+        let mut before = None;
+        let mut stalls = Instant::now();
         loop {
             let (epoch, left, is_handing_over) = {
                 let cluster = self.replica.cluster.lock();
@@ -130,7 +131,8 @@ impl Runtime {
             let synced = counters.sync_entries_sent.get() + counters.sync_entries_handed.get();
             let moved = (epoch, left, is_handing_over.then_some(synced));
             if before != Some(moved) {
-                (before, stalls) = (Some(moved), Instant::now() + HAND_OVER_STALL);
+                before = Some(moved);
+                stalls = Instant::now() + HAND_OVER_STALL;
             }
             if left == 0 {
                 return;
@@ -186,7 +188,8 @@ impl Runtime {
     /// syncs the writes that did not fit into the queues. Returns a lower bound on the number of keys that no
     /// peer has.
     async fn drain(&self, hurry: StopDeadline<'_>) -> usize {
-        let (mut deadline, mut hurried) = (Instant::now() + DRAIN_TIMEOUT, false);
+        let mut deadline = Instant::now() + DRAIN_TIMEOUT;
+        let mut hurried = false;
         let _ = timeout_at(Instant::now() + DRAIN_STALL, self.replica.await_logged()).await;
         let mut stalls = Instant::now() + DRAIN_STALL;
         let mut least = usize::MAX;
@@ -200,14 +203,16 @@ impl Runtime {
         let mut sent = progress();
         loop {
             if !hurried && hurry.clone().now_or_never().is_some() {
-                (deadline, hurried) = (deadline.min(Instant::now() + DRAIN_LIMIT), true);
+                deadline = deadline.min(Instant::now() + DRAIN_LIMIT);
+                hurried = true;
             }
             let peers = self.connected_peers();
             let fanout = &self.replica.fanout;
             // A connection that broke just now may come back.
             let most = fanout.max_missing_keys(&peers);
             if fanout.queued() < least || progress() > sent {
-                (least, sent) = (least.min(fanout.queued()), progress());
+                least = least.min(fanout.queued());
+                sent = progress();
                 stalls = Instant::now() + DRAIN_STALL;
             }
             // Foreign copies that did not fit into the queues are added as the queues empty.

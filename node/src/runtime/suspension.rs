@@ -90,7 +90,8 @@ impl Runtime {
 
     async fn write_to_quorum(&self, epoch: RingEpoch, keys: &[Bytes]) -> Option<()> {
         loop {
-            let (tracker, deadline) = (Arc::<AckTracker>::default(), Instant::now() + DRAIN_BATCH_TIMEOUT);
+            let tracker = Arc::<AckTracker>::default();
+            let deadline = Instant::now() + DRAIN_BATCH_TIMEOUT;
             // A key that has left memory would never be acknowledged.
             let is_held =
                 |key: &&Bytes| self.replica.store.peek(key, self.replica.clock.due_ms(), |_| ()).is_some();
@@ -122,7 +123,8 @@ impl Runtime {
         for notice in notices {
             self.emit(match notice {
                 Notice::Blocked(blocker) => {
-                    let (reason, nodes) = (blocker.reason.as_str(), &blocker.nodes);
+                    let reason = blocker.reason.as_str();
+                    let nodes = &blocker.nodes;
                     // Nodes that were stopped gracefully are no longer listed.
                     if nodes.iter().any(|node| self.peers.view.lock().state(node).is_some()) {
                         tracing::warn!(reason, ?nodes, "membership changes are blocked");

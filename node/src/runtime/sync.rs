@@ -24,11 +24,12 @@ impl Runtime {
     /// delivered, since sync would send them again. If the peer may lack writes that are not queued, the sync
     /// starts immediately.
     pub(super) fn sync_after_return(self: &Arc<Self>, peer: &NodeId) {
-        let (runtime, peer) = (self.clone(), peer.clone());
+        let runtime = self.clone();
+        let peer = peer.clone();
         self.peers.spawn(async move {
             let latest = Instant::now() + runtime.tuning.sync_interval;
-            let (queue, arrived) =
-                (runtime.replica.fanout.queue(&peer), &runtime.replica.counters.replication_applied);
+            let queue = runtime.replica.fanout.queue(&peer);
+            let arrived = &runtime.replica.counters.replication_applied;
             let mut before = arrived.get();
             while queue.outbox.lock().is_all_queued() && Instant::now() < latest {
                 sleep(QUIET).await;

@@ -57,7 +57,9 @@ impl Runtime {
 
     async fn write_behind_loop(self: Arc<Self>, source: Arc<AttachedSource>) {
         self.start_decided().await;
-        let (mut is_checked, mut is_failing, mut batch_limit) = (false, false, BATCH_LIMIT);
+        let mut is_checked = false;
+        let mut is_failing = false;
+        let mut batch_limit = BATCH_LIMIT;
         loop {
             let due = self.keys_to_write(&source);
             if due.is_empty() {
@@ -72,7 +74,8 @@ impl Runtime {
                 // The source may have been down when the node started.
                 let mut written = if is_checked { Ok(()) } else { source.check().await };
                 if written.is_ok() {
-                    (is_checked, written) = (true, self.write_dirty(&source, &batch).await);
+                    is_checked = true;
+                    written = self.write_dirty(&source, &batch).await;
                 }
                 let was_failing = std::mem::replace(&mut is_failing, written.is_err());
                 // Smaller batches isolate a key that keeps failing, and help with a slow source.
@@ -80,7 +83,8 @@ impl Runtime {
                     if is_failing { batch.len().div_ceil(2) } else { BATCH_LIMIT.min(2 * batch_limit) };
                 if let Err(error) = written {
                     if !was_failing {
-                        let (namespace, queued) = (source.namespace.clone(), source.status().queued);
+                        let namespace = source.namespace.clone();
+                        let queued = source.status().queued;
                         tracing::warn!(namespace, queued, %error, "writes are queued for a failing source");
                         self.emit(Event::SourceFailing { namespace, queued, reason: error.to_string() });
                     }
@@ -102,7 +106,8 @@ impl Runtime {
         loop {
             sleep(CONFLICT_TICK).await;
             // The write that resolves a conflict may be stuck in the queue of a source that fails or is slow.
-            let (now, margin) = (Instant::now(), source.settings.retry_for / 2);
+            let now = Instant::now();
+            let margin = source.settings.retry_for / 2;
             let mut others = self.replica.attached.iter().filter(|other| !Arc::ptr_eq(other, &source));
             if others.any(|other| other.dirty.lock().is_behind(margin, now)) {
                 source.dirty.lock().restart_conflicts(now);
@@ -126,7 +131,8 @@ impl Runtime {
             source.conflicts.add(1);
             let so_far = source.conflicts.get();
             if so_far.is_power_of_two() {
-                let (namespace, key) = (&source.namespace, write.key.escape_ascii());
+                let namespace = &source.namespace;
+                let key = write.key.escape_ascii();
                 tracing::info!(namespace, %key, %error, so_far, "a write conflicts with other data and will be retried");
             }
             return true;
@@ -163,7 +169,8 @@ impl Runtime {
             Some((SourceWrite::waiting(key.clone(), &entry)?, entry))
         };
         let (writes, entries): (Vec<_>, Vec<_>) = keys.iter().filter_map(unwritten).unzip();
-        let (engine, mut outcome) = (self.engine(), Ok(()));
+        let engine = self.engine();
+        let mut outcome = Ok(());
         for ((write @ SourceWrite { key, .. }, entry), result) in
             writes.iter().zip(entries).zip(source.write(&writes).await)
         {
@@ -178,7 +185,8 @@ impl Runtime {
                 Err(error) => {
                     // Drop the cached value, so that readers get the source's value.
                     engine.put_at(key, None, None, self.replica.clock.mint(None));
-                    let (namespace, key) = (source.namespace.clone(), key.escape_ascii().to_string());
+                    let namespace = source.namespace.clone();
+                    let key = key.escape_ascii().to_string();
                     tracing::error!(namespace, key, error = ?error.to_string(), "dropped a write that its source rejected permanently");
                     self.emit(Event::SourceRejected { namespace, key, reason: error.to_string() });
                 }

@@ -88,7 +88,8 @@ impl ClientService {
 
     /// Applies a request to the clients of this node.
     pub(crate) fn apply_here(&self, request: &ClientRequest) -> ClientReply {
-        let (ports, mut reply) = (self.ports.lock().clone(), ClientReply::default());
+        let ports = self.ports.lock().clone();
+        let mut reply = ClientReply::default();
         ports.iter().filter_map(Weak::upgrade).for_each(|port| reply.add(&port.apply(request)));
         reply
     }

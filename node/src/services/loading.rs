@@ -111,7 +111,8 @@ pub(crate) struct LoadingService {
 
 impl LoadingService {
     pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
-        let (peers, replica) = (peers.clone(), peers.replica.clone());
+        let replica = peers.replica.clone();
+        let peers = peers.clone();
         Self {
             peers,
             replica,

@@ -52,7 +52,8 @@ impl LongScriptService {
 
     /// Registers a script, which counts as running until it drops the returned switch.
     pub(crate) fn register(&self, is_function: bool, has_written: bool) -> Arc<KillSwitch> {
-        let (switch, mut latest) = (Arc::<KillSwitch>::default(), self.latest.lock());
+        let switch = Arc::<KillSwitch>::default();
+        let mut latest = self.latest.lock();
         if has_written {
             switch.disarm();
         }

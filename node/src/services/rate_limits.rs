@@ -104,7 +104,8 @@ impl RateLimitService {
     async fn send_counts(&self, peer: &Peer) -> Result<(), PeerError> {
         let mut cursor = self.table.lock().cursor();
         while peer.is_open() {
-            let (changed, now_ms) = (self.changed.notified(), self.now_ms());
+            let changed = self.changed.notified();
+            let now_ms = self.now_ms();
             let batch = self.table.lock().next_batch(&mut cursor, now_ms);
             if batch.is_empty() {
                 // The timeout lets the task end with its connection.

@@ -116,7 +116,8 @@ impl ScriptService {
 
     /// Returns whether a source is cached, without computing its digest. It may miss an older one.
     pub(crate) fn has_recent(&self, source: &[u8]) -> bool {
-        let (hash, mut sources) = (xxh3_64(source) as u8, self.sources.lock());
+        let hash = xxh3_64(source) as u8;
+        let mut sources = self.sources.lock();
         let id = sources.recent.get(&hash).copied();
         id.and_then(|id| sources.get(&id)).is_some_and(|cached| cached == source)
     }

@@ -25,7 +25,9 @@ impl BoundPorts {
         doors: ClientPorts,
         empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, SettingsError> {
-        let (mut redis, mut admin, mut metrics) = (None, None, None);
+        let mut redis = None;
+        let mut admin = None;
+        let mut metrics = None;
         if let Some(setup) = doors.redis {
             let RedisSetup {
                 config,

@@ -111,8 +111,10 @@ impl Settings {
     fn read(variable: impl Fn(&OsStr) -> Option<OsString>, host: &OsStr) -> Result<Self, SettingsError> {
         let mut args = Written::in_variables(variable)?.complete()?.args;
         args.name.get_or_insert_with(|| name_of_host(&host.to_string_lossy()));
-        let (files, mut watched) = (CredentialFiles::of(&args)?, WatchedFiles::default());
-        let (ports, credentials) = (ClientPorts::of(&args, &mut watched, ["off", "off"])?, files.read()?);
+        let files = CredentialFiles::of(&args)?;
+        let mut watched = WatchedFiles::default();
+        let ports = ClientPorts::of(&args, &mut watched, ["off", "off"])?;
+        let credentials = files.read()?;
         let node = node_builder::builder(&args)?.credentials(credentials.clone()).load_by_default();
         node_builder::warn_about_settings(&args);
         warn_about_ignored(&args);
@@ -133,7 +135,8 @@ impl Settings {
         let Self { node, ports, mut watched, credentials: (files, credentials) } = self;
         let ports = BoundPorts::bind(ports, |redis| redis).await?;
         let node = node.launch().await?;
-        let (peers, runtime) = (&node.runtime.peers, Arc::downgrade(&node.runtime));
+        let peers = &node.runtime.peers;
+        let runtime = Arc::downgrade(&node.runtime);
         ports.serve(&node.engine(), &peers.stop, None).detach_all();
         let renew = move |found: &Credentials| {
             runtime

@@ -77,7 +77,8 @@ impl RedisSetup {
             sentinel: sentinel.map(|addr| (addr, args.sentinel_master.clone().unwrap_or_default())),
             users: users(args, watched)?,
             tls: tls(
-                ("redis", "Redis certificate"),
+                "redis",
+                "Redis certificate",
                 [&args.redis_cert_file, &args.redis_cert_key_file, &args.redis_ca_file],
                 watched,
             )?,
@@ -97,7 +98,7 @@ impl AdminSetup {
 
     fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, SettingsError> {
         let files = [&args.admin_cert_file, &args.admin_cert_key_file, &args.admin_ca_file];
-        let tls = tls(("admin", "admin certificate"), files, watched)?;
+        let tls = tls("admin", "admin certificate", files, watched)?;
         Ok(Self { addr, tokens: tokens(args, watched)?, hosts: args.admin_hosts.clone(), tls })
     }
 }
@@ -152,7 +153,8 @@ pub fn limits(args: &RunArgs) -> ClientLimits {
     let mut limits =
         ClientLimits::new(args.redis_max_clients.map_or(RedisConfig::default().max_clients, Into::into));
     limits.connections_per_address = args.redis_max_clients_per_address;
-    (limits.rate, limits.rate_per_address) = (args.redis_rate, args.redis_rate_per_address);
+    limits.rate = args.redis_rate;
+    limits.rate_per_address = args.redis_rate_per_address;
     limits
 }
 
@@ -178,7 +180,8 @@ fn bytes_of(size: ByteSize) -> usize {
 }
 
 fn tls(
-    (door, what): (&str, &'static str),
+    door: &str,
+    what: &'static str,
     files: [&Option<PathBuf>; 3],
     watched: &mut WatchedFiles<'_>,
 ) -> Result<Option<DoorTls>, SettingsError> {
@@ -218,7 +221,8 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
                     SettingsError::usage(error)
                 }
             })?;
-            let (loaded, known) = (users.clone(), users.clone());
+            let loaded = users.clone();
+            let known = users.clone();
             let load = move |_: &String| loaded.load().map_err(|error| error.to_string());
             watched.watch_shared(
                 "list of users",
@@ -265,14 +269,15 @@ fn password(text: &str) -> Password {
 }
 
 fn tokens(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<AdminTokens, SettingsError> {
-    let (tokens, files) =
-        (AdminTokens::default(), [args.admin_token_file.clone(), args.admin_read_token_file.clone()]);
+    let tokens = AdminTokens::default();
+    let files = [args.admin_token_file.clone(), args.admin_read_token_file.clone()];
     let read = move || {
         let [changing, reading] =
             files.each_ref().map(|path| path.as_deref().map_or(Ok(Vec::new()), text_file::read_tokens));
         Ok((changing?, reading?))
     };
-    let (used, changed) = (read()?, tokens.clone());
+    let used = read()?;
+    let changed = tokens.clone();
     tokens.set(&used.0, &used.1);
     watched.watch("list of tokens", used, read, move |(changing, reading)| {
         changed.set(changing, reading);

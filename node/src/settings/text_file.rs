@@ -25,10 +25,11 @@ pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
     };
     let note = || text::look_alike_note(&path.to_string_lossy());
     let bytes = std::fs::read(path).map_err(|error| failed(&format_args!("{error}{}", note())))?;
-    decode(&bytes).map_err(|line| match is_der(&bytes) {
-        true => failed(&"it is binary (DER or PKCS #12), not PEM: convert a certificate with `openssl x509 -inform der`, a key with `openssl pkey -inform der`, a bundle with `openssl pkcs12 -nodes`"),
-        false => failed(&format_args!("line {line} is in another encoding, such as Windows-1252, or mixes UTF-8 and UTF-16: save the file as UTF-8")),
-    })
+    decode(&bytes).map_err(|line| if is_der(&bytes) {
+failed(&"it is binary (DER or PKCS #12), not PEM: convert a certificate with `openssl x509 -inform der`, a key with `openssl pkey -inform der`, a bundle with `openssl pkcs12 -nodes`")
+} else {
+failed(&format_args!("line {line} is in another encoding, such as Windows-1252, or mixes UTF-8 and UTF-16: save the file as UTF-8"))
+})
 }
 
 /// Reads a file that holds exactly one key, in the format of `rumour keygen`.
@@ -52,22 +53,26 @@ pub fn read_keys(path: &Path, what: &str) -> Result<(ClusterKey, Vec<ClusterKey>
 
 /// Reads a file with one token per line.
 pub fn read_tokens(path: &Path) -> Result<Vec<String>, SettingsError> {
-    let parse = |(line, word): (usize, &str)| match word.bytes().all(|byte| byte.is_ascii_graphic()) {
-        true => Ok(word.to_owned()),
-        false => Err(invalid_secret(
-            path,
-            line,
-            word,
-            "a token must be ASCII without spaces, on a line of its own",
-        )),
+    let parse = |(line, word): (usize, &str)| {
+        if word.bytes().all(|byte| byte.is_ascii_graphic()) {
+            Ok(word.to_owned())
+        } else {
+            Err(invalid_secret(
+                path,
+                line,
+                word,
+                "a token must be ASCII without spaces, on a line of its own",
+            ))
+        }
     };
     let tokens: Vec<String> = words(&read(path, "the token file")?).map(parse).collect::<Result<_, _>>()?;
-    match tokens.is_empty() {
-        true => Err(SettingsError::failed(format!(
+    if tokens.is_empty() {
+        Err(SettingsError::failed(format!(
             "{} contains no token: create one with `rumour keygen`",
             path.display()
-        ))),
-        false => Ok(tokens),
+        )))
+    } else {
+        Ok(tokens)
     }
 }
 

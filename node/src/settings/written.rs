@@ -110,7 +110,8 @@ impl Written {
     /// problem.
     pub fn with_table(&self, table: &Spanned<DeTable<'_>>, text: &str) -> Result<Merged, (usize, String)> {
         let wrong = |problem| (config_file::line_at(text, table.span().start), problem);
-        let (file, mut written) = (ConfigFile::read(table.clone(), text)?, self.clone());
+        let file = ConfigFile::read(table.clone(), text)?;
+        let mut written = self.clone();
         // These settings may result from an earlier merge, whose preset must yield to this table too.
         written.0.retain(|_, (_, source)| *source != Source::Preset);
         for (key, value, line) in &file.entries {
@@ -127,7 +128,8 @@ impl Written {
     }
 
     fn parse(&self) -> Result<ArgMatches, String> {
-        let (command, mut words) = (definitions(), Vec::new());
+        let command = definitions();
+        let mut words = Vec::new();
         for arg in command.get_arguments() {
             let values = self.0.get(arg.get_id().as_str()).into_iter().flat_map(|(values, _)| values);
             let flag = OsString::from(format!("--{}=", arg.get_long().unwrap_or_default()));

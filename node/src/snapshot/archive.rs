@@ -196,9 +196,10 @@ impl Archive {
         file: &PartFile,
         bytes: &[u8],
     ) -> Result<Part, SnapshotError> {
-        let part = match envelope::checksum_of(bytes) == file.checksum {
-            true => worker::occupy(|| envelope::open(bytes, self.settings.key.as_ref())),
-            false => Err(Unreadable::Damaged),
+        let part = if envelope::checksum_of(bytes) == file.checksum {
+            worker::occupy(|| envelope::open(bytes, self.settings.key.as_ref()))
+        } else {
+            Err(Unreadable::Damaged)
         };
         part.map_err(|problem| self.unreadable(&part_name(id, writer, file.number), problem))
     }
@@ -248,7 +249,8 @@ impl Archive {
     }
 
     async fn remove(&self, id: SnapshotId) -> Result<(), SnapshotError> {
-        let (storage, folder) = (&self.settings.storage, id.to_string());
+        let storage = &self.settings.storage;
+        let folder = id.to_string();
         let remove = async {
             // Remove the manifest first, so that the files left by a crash do not count as a snapshot.
             storage.remove(&format!("{folder}/{MANIFEST}")).await?;

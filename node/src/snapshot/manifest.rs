@@ -128,7 +128,8 @@ impl Manifest {
 
     pub(crate) fn info(&self) -> SnapshotInfo {
         let sum = |count: fn(&NodeShare) -> u64| self.portions.iter().map(count).fold(0, u64::saturating_add);
-        let (keys, slots) = (sum(|portion| portion.keys), sum(|portion| portion.slots.len() as u64));
+        let keys = sum(|portion| portion.keys);
+        let slots = sum(|portion| portion.slots.len() as u64);
         SnapshotInfo {
             number: self.id.number,
             began_ms: self.began_ms,

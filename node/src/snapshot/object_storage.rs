@@ -80,7 +80,8 @@ impl SnapshotStorage for ObjectStorage {
             return files_below(root).await;
         }
         // Use a set, so that a server that repeats a page forever cannot exhaust memory.
-        let (mut names, mut objects) = (BTreeSet::new(), store.list(Some(prefix)));
+        let mut names = BTreeSet::new();
+        let mut objects = store.list(Some(prefix));
         while let Some(object) = objects.try_next().await.map_err(|error| self.failure(&error))? {
             let parts: Vec<_> = object.location.prefix_match(prefix).into_iter().flatten().collect();
             if let [folder, file] = &parts[..]
@@ -150,7 +151,8 @@ async fn files_below(root: &std::path::Path) -> io::Result<Vec<String>> {
 
 /// Returns the entries with UTF-8 names, and whether each is a folder.
 async fn entries_of(folder: &std::path::Path) -> io::Result<Vec<(String, bool)>> {
-    let (mut found, mut entries) = (Vec::new(), fs::read_dir(folder).await?);
+    let mut found = Vec::new();
+    let mut entries = fs::read_dir(folder).await?;
     while let Some(entry) = entries.next_entry().await? {
         if let Ok(name) = entry.file_name().into_string()
             && !is_staging(&name)

@@ -67,7 +67,8 @@ pub(crate) fn readings(located: &Located, wanted: &SlotSet, me: u64) -> Result<V
         .iter()
         .partition(|portion| manifest.is_shared || holders.contains_key(&portion.writer));
     within_reach.sort_by_key(|portion| holder(&portion.writer).is_some());
-    let (mut readings, mut missing) = (Vec::new(), wanted.clone());
+    let mut readings = Vec::new();
+    let mut missing = wanted.clone();
     for portion in within_reach {
         let taken = &missing & &portion.slots;
         missing = &missing & &!&taken;

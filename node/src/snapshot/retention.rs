@@ -17,7 +17,9 @@ impl Retention {
     /// A snapshot stays if it is among the newest `count`, among the newest `count` that were not taken at a stop, or younger than
     /// `age`. Restarts therefore cannot displace a scheduled or requested snapshot.
     pub(super) fn expired(self, snapshots: &[(SnapshotId, Option<u64>)], now_ms: u64) -> Vec<SnapshotId> {
-        let (mut newer, mut newer_regular, mut expired) = (0, 0, Vec::new());
+        let mut newer = 0;
+        let mut newer_regular = 0;
+        let mut expired = Vec::new();
         for &(id, began_ms) in snapshots {
             let is_regular = began_ms.is_some() && !id.is_at_stop();
             let rank = if is_regular { newer_regular } else { newer };

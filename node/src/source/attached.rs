@@ -96,19 +96,19 @@ impl AttachedSource {
             ));
         }
         rules.load_within.get_or_insert(settings.time_limit);
-        let (prefix, dirty) = (rules.prefix.clone(), Mutex::new(DirtyKeys::new(settings.delay)));
-        let (refused, conflicts, written, rejected, error, write_error) = Default::default();
+        let prefix = rules.prefix.clone();
+        let dirty = Mutex::new(DirtyKeys::new(settings.delay));
         Ok(Self {
             namespace,
             prefix,
             settings,
             dirty,
-            refused,
-            conflicts,
-            written,
-            rejected,
-            error,
-            write_error,
+            refused: Default::default(),
+            conflicts: Default::default(),
+            written: Default::default(),
+            rejected: Default::default(),
+            error: Default::default(),
+            write_error: Default::default(),
         })
     }
 
@@ -123,7 +123,8 @@ impl AttachedSource {
 
     /// Returns a result for each key. A batch that is rejected is split.
     pub(crate) async fn load(&self, keys: &[&Bytes]) -> Vec<Result<Option<Bytes>, SourceError>> {
-        let (mut results, mut batches) = (Vec::with_capacity(keys.len()), vec![keys]);
+        let mut results = Vec::with_capacity(keys.len());
+        let mut batches = vec![keys];
         while let Some(batch) = batches.pop() {
             match self.load_batch(batch).await {
                 Ok(values) => results.extend(values.into_iter().map(Ok)),
@@ -154,7 +155,8 @@ impl AttachedSource {
         let mut results = vec![Ok(()); writes.len()];
         let (values, deletes): (Vec<usize>, Vec<usize>) =
             (0..writes.len()).partition(|at| writes[*at].value.is_some());
-        let (mut batches, mut outage) = (vec![deletes, values], None);
+        let mut batches = vec![deletes, values];
+        let mut outage = None;
         batches.retain(|batch| !batch.is_empty());
         while let Some(mut batch) = batches.pop() {
             let bytes: usize = batch.iter().flat_map(|at| &writes[*at].value).map(Bytes::len).sum();
@@ -221,9 +223,11 @@ impl AttachedSource {
 
     /// Writes a batch that holds either only values or only deletes.
     async fn write_uniform_batch(&self, batch: Vec<&SourceWrite>) -> BatchResult {
-        let (mut values, mut deletes) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut deletes = Vec::new();
         for write in &batch {
-            let (key, stamp) = (self.name_of(&write.key), WriteStamp::of(write.stamp));
+            let key = self.name_of(&write.key);
+            let stamp = WriteStamp::of(write.stamp);
             match write.value.clone() {
                 Some(value) => values.push(Write { key, value, stamp }),
                 None => deletes.push(Delete { key, stamp }),
@@ -281,11 +285,12 @@ impl AttachedSource {
 }
 
 fn check_result_count<T>(keys: usize, results: Vec<T>) -> Result<Vec<T>, SourceError> {
-    match results.len() == keys {
-        true => Ok(results),
-        false => Err(SourceError::transient(format_args!(
+    if results.len() == keys {
+        Ok(results)
+    } else {
+        Err(SourceError::transient(format_args!(
             "the source returned {} results for {keys} keys",
             results.len()
-        ))),
+        )))
     }
 }

@@ -53,8 +53,15 @@ pub(crate) struct Due {
 
 impl DirtyKeys {
     pub(crate) fn new(delay: Duration) -> Self {
-        let (keys, by_look, by_age, conflicts) = Default::default();
-        Self { delay, keys, by_look, by_age, conflicts, latest_conflict: None, bytes: 0 }
+        Self {
+            delay,
+            keys: Default::default(),
+            by_look: Default::default(),
+            by_age: Default::default(),
+            conflicts: Default::default(),
+            latest_conflict: None,
+            bytes: 0,
+        }
     }
 
     /// Queues a key. A key that is already queued keeps its due time.
@@ -95,7 +102,8 @@ impl DirtyKeys {
         keys_limit: usize,
         bytes_limit: usize,
     ) -> bool {
-        let (mut new_keys, mut bytes) = (0, self.bytes);
+        let mut new_keys = 0;
+        let mut bytes = self.bytes;
         for (key, value_bytes) in writes {
             let replaced = self.keys.get(key);
             new_keys += usize::from(replaced.is_none());

@@ -66,7 +66,8 @@ impl Source {
     /// after the first. The source's keys then support only deletes, and sets without a condition or tags. A
     /// write is lost if all nodes that have it fail before it is sent.
     pub fn write_behind(mut self, delay: Duration) -> Self {
-        (self.mode, self.delay) = (WriteMode::Behind, delay);
+        self.mode = WriteMode::Behind;
+        self.delay = delay;
         self
     }
 

@@ -138,7 +138,7 @@ impl Store {
             if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
                 return Applied::Discarded;
             }
-            self.bury(key, &mut incoming, (false, None), |_, _, _, _| hidden);
+            self.bury(key, &mut incoming, false, None, |_, _, _, _| hidden);
         }
         // If the entry is hidden, its writer must be notified.
         let is_fetched = !matches!(brought, Delivery::ByReplication(_) | Delivery::BySync(_));
@@ -146,7 +146,8 @@ impl Store {
         if !apply_flush(key, &mut incoming, shard.flushed()) {
             return Applied::Flushed;
         }
-        let (at, writer) = ((slot, hash, key), brought.writer_of(&incoming));
+        let at = (slot, hash, key);
+        let writer = brought.writer_of(&incoming);
         let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
         if has_horizon
             && self.replaces_fresh_start(&shard, at, incoming.stamp())
@@ -154,7 +155,7 @@ impl Store {
         {
             // The held entry would lose to the incoming one, which in turn may have lost to an evicted entry.
             // Neither can be served.
-            self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, |record, _| {
+            self.remove_record_if(&mut shard, slot, hash, Cause::Stale, |record, _| {
                 record.key() == key && self.may_drop(slot, record)
             });
         }
@@ -213,7 +214,8 @@ impl Store {
     /// [`apply`](Self::apply) discards is harmless.
     pub(crate) fn lacks_base_of(&self, key: &[u8], delta: &Entry) -> bool {
         let (slot, hash) = self.locate(key);
-        let (shard, epoch) = (self.shard(slot), delta.stamp());
+        let shard = self.shard(slot);
+        let epoch = delta.stamp();
         let is_flushed = !delta.outlives(shard.flushed()) && database_of(key) == 0;
         if is_flushed || !self.held.contains(slot) || database_of(key) == JOURNAL {
             return false;
@@ -270,7 +272,8 @@ impl Store {
         entry: &Entry,
         brought: Delivery,
     ) -> bool {
-        let (epoch, newest) = (entry.stamp().time, entry.newest().time);
+        let epoch = entry.stamp().time;
+        let newest = entry.newest().time;
         if self.is_after_losses(shard, (slot, hash, key), entry) {
             return true;
         }
@@ -288,15 +291,15 @@ impl Store {
                 } else {
                     self.progress.covers_copy(sender.actor, slot as u16, sender.read)
                 };
-                match is_holder {
-                    true => sender,
+                if is_holder {
+                    sender
+                } else if is_written_only_by(entry, sender.actor) {
                     // The sender receives no writes for this slot. It knows nothing later than the epoch,
                     // which it may have fetched from a stale owner, or than its own recreation of the key.
-                    false if is_written_only_by(entry, sender.actor) => {
-                        let known = if entry.stamp() <= self.floor(key) { newest } else { epoch };
-                        Sender { read: sender.read.min(known), ..sender }
-                    }
-                    false => return false,
+                    let known = if entry.stamp() <= self.floor(key) { newest } else { epoch };
+                    Sender { read: sender.read.min(known), ..sender }
+                } else {
+                    return false;
                 }
             }
         };
@@ -315,7 +318,8 @@ impl Store {
         brought: Delivery,
     ) {
         if brought != Delivery::AsHeld {
-            let (stamp, time) = (entry.stamp(), entry.newest().time);
+            let stamp = entry.stamp();
+            let time = entry.newest().time;
             let writer = if time == stamp.time { stamp.writer() } else { brought.writer_of(&entry) };
             let version = if entry.is_delta() { 0 } else { entry.version() };
             if self.held.contains(slot) {
@@ -403,12 +407,14 @@ impl Store {
             let kept = if fences { self.fence(at, present.as_ref(), &incoming, life_ms) } else { None };
             if present.is_none() {
                 let was_live = !incoming.is_dead(now_ms);
-                let is_removed = match was_live {
+                let is_removed = if was_live {
                     // The other owners of a former slot would not hear of the removal without a tombstone.
-                    true => kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.0),
+                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.0)
+                } else if !self.held.contains(at.0) && self.pins.contains(hash) {
                     // A request that has fetched a foreign key needs its state, even if that is dead.
-                    false if !self.held.contains(at.0) && self.pins.contains(hash) => false,
-                    false => is_collected(&incoming, self.has_had(at.0, hash, &incoming)),
+                    false
+                } else {
+                    is_collected(&incoming, self.has_had(at.0, hash, &incoming))
                 };
                 if is_removed {
                     return Applied::Collected(Dead {
@@ -455,9 +461,10 @@ impl Store {
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            match is_rebased && merged.changed && self.held.contains(at.0) && self.may_any_evict() {
-                true => Applied::Rebased(merged),
-                false => applied(merged),
+            if is_rebased && merged.changed && self.held.contains(at.0) && self.may_any_evict() {
+                Applied::Rebased(merged)
+            } else {
+                applied(merged)
             }
         })
     }

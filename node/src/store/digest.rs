@@ -233,7 +233,8 @@ impl Store {
     pub(crate) fn stale_cells(&self) -> Vec<u16> {
         let mut stale = Vec::new();
         for (index, shard) in self.shards.iter().enumerate() {
-            let (shard, first) = (shard.lock(), index * SLOTS_PER_SHARD);
+            let shard = shard.lock();
+            let first = index * SLOTS_PER_SHARD;
             let wrong = |slot: &Slot| slot.cell() != slot.rebuilt_cell(&self.digest_key, shard.actors());
             let slots = shard.occupied().filter(|(_, slot)| wrong(slot));
             stale.extend(slots.map(|(slot, _)| (first + slot) as u16));

@@ -126,7 +126,8 @@ impl Store {
 
     /// Calls `mint` under the shard's lock if a key is foreign, has no copy here, and no request needs one.
     pub(crate) fn mint_unstored(&self, key: &[u8], slot: u16, mint: impl FnOnce() -> Stamp) -> Option<Stamp> {
-        let (slot, hash) = (usize::from(slot), self.digest_key.key_hash(key));
+        let slot = usize::from(slot);
+        let hash = self.digest_key.key_hash(key);
         let shard = self.shard(slot);
         let is_needed = self.held.contains(slot) || self.is_former(slot) || self.pins.contains(hash);
         (!is_needed && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()).then(mint)
@@ -228,7 +229,7 @@ impl Store {
         if !self.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {
             let may_go =
                 |record: &Record, _: &_| record.key() == key && self.may_evict(key, || record.has_expiry());
-            self.remove_record_if(&mut shard, (slot, hash), Cause::Delivered, may_go);
+            self.remove_record_if(&mut shard, slot, hash, Cause::Delivered, may_go);
         }
     }
 
@@ -242,8 +243,10 @@ impl Store {
     /// state of an owner that has every write that this node has released. Otherwise each write would add a
     /// share or a run of dots to the key for good.
     pub(crate) fn continue_contributions(&self, key: &[u8], now_ms: u64) {
-        let ((slot, hash), since) = (self.locate(key), self.memory.undelivered_until.load(SeqCst));
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let (slot, hash) = self.locate(key);
+        let since = self.memory.undelivered_until.load(SeqCst);
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         let is_broken = |entry: &Entry, _: &_| {
             let contents = entry.contents();
             contents.is_some_and(|held| held.unbroken_since() > since && held.last_of(self.actor) > since)

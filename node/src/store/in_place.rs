@@ -70,12 +70,13 @@ impl Store {
         write: &mut impl InPlaceChange<Input = [u8]>,
     ) -> Option<u16> {
         let (slot, hash) = self.locate(key);
-        let (at, mut shard) = ((slot, hash, key), self.lock(slot / SLOTS_PER_SHARD));
+        let at = (slot, hash, key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if value.len() > VALUE_BYTES_LIMIT || !is_blind && self.lacks(&shard, slot, hash, key) {
             return None;
         }
         let before = self.observed(&shard, at);
-        if !self.rewrite_as(&mut shard, at, (self.actor, now_ms), value, write) {
+        if !self.rewrite_as(&mut shard, at, self.actor, now_ms, value, write) {
             return None;
         }
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
@@ -91,7 +92,9 @@ impl Store {
     /// [`apply`](Self::apply).
     pub(crate) fn apply_record(&self, key: &[u8], record: WriteRecord<'_>, now_ms: u64) -> Option<Merged> {
         let (slot, hash) = self.locate(key);
-        let (at, epoch, mut shard) = ((slot, hash, key), record.epoch(), self.lock(slot / SLOTS_PER_SHARD));
+        let at = (slot, hash, key);
+        let epoch = record.epoch();
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if epoch < shard.flushed() && database_of(key) == 0
             || self.invalidations.has_any() && self.invalidations.hides(key, epoch, Tags::none()).is_some()
             || !record.is_delta() && !self.is_clear_of_evictions(&shard, at, epoch)
@@ -100,7 +103,7 @@ impl Store {
         }
         let before = self.observed(&shard, at);
         let mut merge = RecordMerge { store: self, slot, now_ms, merged: None };
-        if !self.rewrite_as(&mut shard, at, (record.newest().actor, now_ms), &record, &mut merge) {
+        if !self.rewrite_as(&mut shard, at, record.newest().actor, now_ms, &record, &mut merge) {
             return None;
         }
         if let Some(observer) = &self.observer
@@ -118,11 +121,13 @@ impl Store {
         &self,
         shard: &mut Shard,
         (slot, hash, key): Located<'_>,
-        (writer, now_ms): (ActorId, u64),
+        writer: ActorId,
+        now_ms: u64,
         input: &C::Input,
         change: &mut C,
     ) -> bool {
-        let (target, by) = (Target { slot: slot % SLOTS_PER_SHARD, hash, key }, (writer, self.floor_time()));
+        let target = Target { slot: slot % SLOTS_PER_SHARD, hash, key };
+        let by = (writer, self.floor_time());
         let rewritten = shard.rewrite(&self.digest_key, target, now_ms, |record, version, actors| {
             if self.invalidations.is_unswept()
                 && record.is_live()

@@ -31,7 +31,7 @@ impl Store {
     pub(super) fn hide(&self, key: &[u8], entry: &mut Entry) {
         if self.invalidations.is_unswept() {
             let before = self.observer.is_some().then(|| entry.clone());
-            self.bury(key, entry, (true, before.as_ref()), Invalidations::hides);
+            self.bury(key, entry, true, before.as_ref(), Invalidations::hides);
         }
     }
 
@@ -40,14 +40,15 @@ impl Store {
     /// requested the entry, so it is not treated as a delayed write.
     pub(super) fn hide_incoming(&self, key: &[u8], entry: &mut Entry, fetched: bool) -> bool {
         let hides = if fetched { Invalidations::hides } else { Invalidations::hides_incoming };
-        self.invalidations.has_any() && self.bury(key, entry, (false, None), hides)
+        self.invalidations.has_any() && self.bury(key, entry, false, None, hides)
     }
 
     pub(super) fn bury(
         &self,
         key: &[u8],
         entry: &mut Entry,
-        (is_held, held): (bool, Option<&Entry>),
+        is_held: bool,
+        held: Option<&Entry>,
         hides: impl Fn(&Invalidations, &[u8], Stamp, &Tags) -> Option<Hidden>,
     ) -> bool {
         if !entry.is_visible() {
@@ -88,7 +89,8 @@ impl Store {
     #[cold]
     fn hide_one(&self, key: &[u8], now_ms: u64) {
         let (slot, hash) = self.locate(key);
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if shard.slot(index).find(hash, key).is_some_and(|record| self.is_hidden(record, shard.actors())) {
             shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
                 entry.iter_mut().for_each(|entry| self.hide(key, entry));
@@ -99,7 +101,8 @@ impl Store {
     /// Invalidates the value of one key, if its stamp `is_meant`.
     pub(crate) fn invalidate_if(&self, key: &[u8], now_ms: u64, is_meant: impl Fn(Stamp) -> bool) {
         let (slot, hash) = self.locate(key);
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if shard
             .slot(index)
             .find(hash, key)
@@ -107,7 +110,7 @@ impl Store {
         {
             shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
                 entry.iter_mut().for_each(|entry| {
-                    _ = self.bury(key, entry, (false, None), |_, _, _, _| Some(Hidden::ByTag));
+                    _ = self.bury(key, entry, false, None, |_, _, _, _| Some(Hidden::ByTag));
                 });
             });
         }
@@ -133,7 +136,8 @@ impl Store {
     ) -> Option<usize> {
         let slot = self.next_occupied(from..SLOTS);
         work.looked += (slot.map_or(SLOTS, |slot| slot + 1) - from) as u64;
-        let (index, mut shard) = (slot? % SLOTS_PER_SHARD, self.lock(slot? / SLOTS_PER_SHARD));
+        let index = slot? % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot? / SLOTS_PER_SHARD);
         let hidden =
             self.hidden_among(filter.select(shard.slot(index).records(), Record::key), shard.actors());
         work.looked += shard.slot(index).records.len() as u64;
@@ -144,7 +148,8 @@ impl Store {
 
     /// Turns the invalidated values of a slot into tombstones.
     pub(crate) fn sweep_slot(&self, slot: usize, now_ms: u64) {
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         let hidden = self.hidden_among(shard.slot(index).records(), shard.actors());
         self.reclaim(&mut shard, index, &hidden, now_ms);
     }
@@ -161,7 +166,8 @@ impl Store {
         let keys = self.tags.keys(tag, after, KEYS_PER_STEP);
         for at in &keys {
             let slot = usize::from(at.slot);
-            let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+            let index = slot % SLOTS_PER_SHARD;
+            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
             let hidden = self.hidden_among(shard.slot(index).of_hash(at.hash), shard.actors());
             self.reclaim(&mut shard, index, &hidden, now_ms);
         }

@@ -144,8 +144,10 @@ impl Store {
         observer: Option<Arc<dyn Observer>>,
         limit: MemoryLimit,
     ) -> Self {
-        let (ticks, newcomers) = (Arc::new(Ticks::new(limit.policy)), Arc::<NewcomerCounts>::default());
-        let (tags, hints) = (Arc::new(TagIndex::new()), Arc::<Hints>::default());
+        let ticks = Arc::new(Ticks::new(limit.policy));
+        let newcomers = Arc::<NewcomerCounts>::default();
+        let tags = Arc::new(TagIndex::new());
+        let hints = Arc::<Hints>::default();
         let shard = |index| {
             let newcomers = Newcomers::new(Arc::clone(&newcomers));
             let seed = digest_key.entry_hash(index, 0);
@@ -251,7 +253,8 @@ impl Store {
     fn peek_at<R>(&self, key: &[u8], now_ms: u64, read: impl FnOnce(&Record, &Actors) -> R) -> Option<R> {
         self.hide_stored(key, now_ms);
         let (slot, hash) = self.locate(key);
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if shard.slot(index).find(hash, key)?.is_due(now_ms) {
             let due_ms = self.standstill.limit(now_ms);
             self.expire_if_due(&mut shard.slot_mut(&self.digest_key, index), hash, key, due_ms);
@@ -337,7 +340,8 @@ impl Store {
             databases[0].0 += counts.live;
             databases[0].1 += counts.expiring;
             for (at, database) in counts.databases.iter().enumerate() {
-                let (keys, expiring) = (database.keys as usize, database.expiring as usize);
+                let keys = database.keys as usize;
+                let expiring = database.expiring as usize;
                 if let Some(of_clients) = databases.get_mut(at + 1) {
                     *of_clients = (of_clients.0 + keys, of_clients.1 + expiring);
                 }

@@ -24,9 +24,10 @@ fn jobs(numbers: Range<usize>) -> Reply {
 fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
     let (mut client, expected) = (node.client(), jobs(numbers));
     wait_for(&format!("{} has the jobs of {key}", node.spec.name), PATIENCE, || {
-        match client.say(&format!("LRANGE {key} 0 -1")) == expected {
-            true => Ok(()),
-            false => Err(format!("{:?}", client.say(&format!("LLEN {key}")))),
+        if client.say(&format!("LRANGE {key} 0 -1")) == expected {
+            Ok(())
+        } else {
+            Err(format!("{:?}", client.say(&format!("LLEN {key}"))))
         }
     });
 }

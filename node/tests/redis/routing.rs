@@ -148,9 +148,10 @@ fn requests_through_a_secondary_are_answered_as_by_a_single_node() {
                 let mut client = door.client();
                 client.say_all(&["FLUSHALL", &format!("HELLO {protocol}")]);
                 client.say(&format!("RUMOUR.ROUTE {route}"));
-                match is_pipelined {
-                    true => client.say_all(&requests),
-                    false => requests.iter().map(|request| client.say(request)).collect(),
+                if is_pipelined {
+                    client.say_all(&requests)
+                } else {
+                    requests.iter().map(|request| client.say(request)).collect()
                 }
             });
             for (index, request) in requests.iter().enumerate() {

@@ -113,11 +113,10 @@ impl LockModel {
             current.any(|wait| wait.holds == pair[0] && wait.asks_for == pair[1])
         };
         let is_closed = cycle.first() == Some(&own.asks_for) && cycle.last() == Some(&own.holds);
-        match is_closed && cycle.windows(2).all(is_edge) {
-            true => Ok(()),
-            false => {
-                Err(("reported deadlocks are real", format!("{cycle:?} for a holder of {:?}", own.holds)))
-            }
+        if is_closed && cycle.windows(2).all(is_edge) {
+            Ok(())
+        } else {
+            Err(("reported deadlocks are real", format!("{cycle:?} for a holder of {:?}", own.holds)))
         }
     }
 
@@ -137,11 +136,12 @@ impl LockModel {
 pub(crate) fn check_order(lock: &LockInfo) -> Result<(), Broken> {
     let last_holder = lock.holders.iter().map(|holder| holder.number).max();
     let waiters = Vec::from_iter(lock.waiters.iter().map(|waiter| waiter.number));
-    match waiters.is_sorted()
+    if waiters.is_sorted()
         && waiters.first().is_none_or(|first| Some(*first) > last_holder)
         && last_holder.is_some()
     {
-        true => Ok(()),
-        false => Err(("waiters are served in order", format!("{lock:?}"))),
+        Ok(())
+    } else {
+        Err(("waiters are served in order", format!("{lock:?}")))
     }
 }

@@ -80,9 +80,12 @@ impl Injector {
             *left -= 1;
             return *delay;
         }
-        self.draw_at(point, |odds, rng| match rng.random_ratio(odds.delay_permille, 1_000) {
-            true => Duration::from_millis(rng.random_range(1..=odds.delay_ms_max)),
-            false => Duration::ZERO,
+        self.draw_at(point, |odds, rng| {
+            if rng.random_ratio(odds.delay_permille, 1_000) {
+                Duration::from_millis(rng.random_range(1..=odds.delay_ms_max))
+            } else {
+                Duration::ZERO
+            }
         })
     }
 

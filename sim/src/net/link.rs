@@ -45,9 +45,10 @@ impl Link {
 
     pub(super) fn deadline(&mut self, sent: Instant, arrival: Arrival) -> Instant {
         let deadline = sent + arrival.delay;
-        match arrival.in_order {
-            true => *self.last_arrival.insert(self.last_arrival.map_or(deadline, |last| last.max(deadline))),
-            false => deadline,
+        if arrival.in_order {
+            *self.last_arrival.insert(self.last_arrival.map_or(deadline, |last| last.max(deadline)))
+        } else {
+            deadline
         }
     }
 }

@@ -71,10 +71,11 @@ async fn rolling(world: World, nodes: usize) -> Figures {
     world.parameter("in_good_order", in_good_order);
     work_through(&world, &cluster, &all, async |cluster| {
         for &node in &all {
-            match in_good_order {
+            if in_good_order {
                 // Entries that the node fails to hand over may be lost. The ledger allows for that.
-                true => drop(cluster.stop(node).await),
-                false => cluster.crash(node),
+                drop(cluster.stop(node).await)
+            } else {
+                cluster.crash(node)
             }
             pass(cluster, Duration::from_millis(rng.random_range(0..6_000))).await;
             start(cluster, node).await;

@@ -61,9 +61,12 @@ async fn script(world: World, nodes: usize) -> Figures {
     history.change_some(3 * KEYS, 10, &mut rng).await;
     // A key that a disk has lost is a miss for plain reads. A write recalls it from a peer.
     let disks_lose_keys = matches!(trial, "only copy" | "faults");
-    let older = async |node, now: &[usize]| match disks_lose_keys {
-        true => history.older_after_recall(node, now).await,
-        false => history.older_than(node, now).await,
+    let older = async |node, now: &[usize]| {
+        if disks_lose_keys {
+            history.older_after_recall(node, now).await
+        } else {
+            history.older_than(node, now).await
+        }
     };
     let check = async |rule| {
         let now = history.now();

@@ -228,9 +228,10 @@ impl Receiver<'_> {
             let (mut client, later, earlier) =
                 (self.connect().await?, keys[later].as_str(), keys[earlier].as_str());
             while Instant::now() < until {
-                let seen = match fetches {
-                    true => client.call(&["MGET", later, later]).await?.items()?.swap_remove(0).number()?,
-                    false => client.call(&["GET", later]).await?.number()?,
+                let seen = if fetches {
+                    client.call(&["MGET", later, later]).await?.items()?.swap_remove(0).number()?
+                } else {
+                    client.call(&["GET", later]).await?.number()?
                 };
                 let total = client.call(&["GET", earlier]).await?.number()?;
                 require(self.cluster, total >= seen, "other clients see a pipeline in its order", || {

@@ -78,10 +78,11 @@ async fn restarts(world: World) -> Figures {
     let cluster = draw_cluster(&world.clone().with_replicas(THREE), 3);
     let asks_for_all = Arc::new(AtomicBool::new(false));
     let asks = asks_for_all.clone();
-    cluster.configure(move |_, builder| match asks.load(Ordering::Relaxed) {
-        true => builder.replicas(Replicas::All),
-        false => builder,
-    });
+    cluster.configure(
+        move |_, builder| {
+            if asks.load(Ordering::Relaxed) { builder.replicas(Replicas::All) } else { builder }
+        },
+    );
     start_settled(&cluster).await;
     // In the cluster's first minute, no node is on trial.
     pass(&cluster, Duration::from_secs(60)).await;

@@ -122,10 +122,11 @@ impl Clients<'_> {
             let (cache, members) = (self.cache(node, level)?, self.take(ROUNDS));
             clients.push(async move {
                 for member in members {
-                    match value_type == ValueType::Set && member % 4 == 0 {
+                    if value_type == ValueType::Set && member % 4 == 0 {
                         // A write that changes nothing must not send the key either.
-                        true => _ = cache.set_of(key_of(value_type)).remove("absent").await?,
-                        false => add(&cache, value_type, member..member + 1).await?,
+                        _ = cache.set_of(key_of(value_type)).remove("absent").await?;
+                    } else {
+                        add(&cache, value_type, member..member + 1).await?
                     }
                 }
                 Ok::<(), CacheError>(())
@@ -140,9 +141,10 @@ impl Clients<'_> {
             (self.cache(writer, Consistency::Quorum)?, self.cache(reader, Consistency::Quorum)?);
         let (key, member, mut bytes) = (key_of(ValueType::Set), name_of(self.take(1).start), 0);
         for is_member in [true, false] {
-            match is_member {
-                true => writing.set_of(key.clone()).insert(&member).await?,
-                false => writing.set_of(key.clone()).remove(&member).await?,
+            if is_member {
+                writing.set_of(key.clone()).insert(&member).await?
+            } else {
+                writing.set_of(key.clone()).remove(&member).await?
             };
             let before = self.bytes();
             let is_seen = reading.set_of(key.clone()).contains(&member).await? == is_member;

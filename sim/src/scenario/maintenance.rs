@@ -37,9 +37,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     start_settled(&cluster).await;
     let away = rng.random_range(0..nodes);
     maintain(&cluster, rng.random_range(0..nodes), away, WINDOW).await;
-    match rng.random() {
-        true => cluster.crash(away),
-        false => _ = cluster.stop(away).await,
+    if rng.random() {
+        cluster.crash(away)
+    } else {
+        _ = cluster.stop(away).await;
     }
     let others = cluster.running();
     let restarted = others[rng.random_range(0..others.len())];
@@ -60,9 +61,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     }) {
         world.violation("missing copies are counted", format!("{short:?}"));
     }
-    match rng.random() {
-        true => maintain(&cluster, restarted, away, Duration::ZERO).await,
-        false => pass(&cluster, WINDOW - BOUND).await,
+    if rng.random() {
+        maintain(&cluster, restarted, away, Duration::ZERO).await
+    } else {
+        pass(&cluster, WINDOW - BOUND).await
     }
     eventually(&cluster, "maintenance ends", BOUND, async || {
         others

@@ -65,10 +65,7 @@ async fn placement(world: World, nodes: usize) -> Figures {
             _ => {
                 let Some(node) = running.choose(&mut rng).copied() else { break };
                 running.retain(|other| *other != node);
-                match rng.random() {
-                    true => drop(cluster.leave(node).await),
-                    false => cluster.crash(node),
-                }
+                if rng.random() { drop(cluster.leave(node).await) } else { cluster.crash(node) }
             }
         }
     }

@@ -48,9 +48,10 @@ async fn script(world: World, nodes: usize) -> Figures {
         let (Ok(parent), Some(cache)) = (parent, cluster.cache(rng.random_range(0..nodes))) else { continue };
         let (cache, key, writes) =
             (cache.traced(parent).with(Consistency::Quorum), format!("key:{}", trace % 5), rng.random());
-        let is_done = match writes {
-            true => cache.set(key.clone(), issue(&cluster, &key, trace.to_string())).await.is_ok(),
-            false => cache.get(&key).await.is_ok(),
+        let is_done = if writes {
+            cache.set(key.clone(), issue(&cluster, &key, trace.to_string())).await.is_ok()
+        } else {
+            cache.get(&key).await.is_ok()
         };
         traced.extend(
             parent

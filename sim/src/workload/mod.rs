@@ -247,10 +247,7 @@ impl Client {
         key: &[u8],
         access: Access,
     ) -> Option<(Engine, Option<PinGuard>)> {
-        let kept = match engine.lacks(key, access) {
-            true => Some(engine.recall([key], access).await),
-            false => None,
-        };
+        let kept = if engine.lacks(key, access) { Some(engine.recall([key], access).await) } else { None };
         self.cluster.engine(node).map(|engine| (engine, kept))
     }
 

@@ -115,7 +115,8 @@ pub(super) fn sequence(der: &[u8]) -> Option<Vec<AnyRef<'_>>> {
 }
 
 pub(super) fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
-    let (mut reader, mut all) = (SliceReader::new(parent.value()).ok()?, Vec::new());
+    let mut reader = SliceReader::new(parent.value()).ok()?;
+    let mut all = Vec::new();
     while !reader.is_finished() {
         all.push(reader.decode().ok()?);
     }

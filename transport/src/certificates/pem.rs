@@ -49,7 +49,8 @@ pub(super) fn private_key(pem: &[u8]) -> Result<Option<PrivateKeyDer<'static>>, 
 
 fn sections(pem: &[u8], file: &str) -> Result<Vec<Section>, FileError> {
     let text = String::from_utf8_lossy(pem).replace("\r\n", "\n");
-    let (mut all, mut open) = (Vec::new(), None::<Section>);
+    let mut all = Vec::new();
+    let mut open = None::<Section>;
     for (line, number) in text.split(['\r', '\n']).zip(1..) {
         // PEM is ASCII, so any other character is whitespace, invisible, or corruption that is detected
         // below.
@@ -96,7 +97,8 @@ impl Section {
     }
 
     fn decode<T: PemObject>(&self, file: &str) -> Result<T, FileError> {
-        let (label, base64) = (&self.label, self.body.concat().replace(' ', ""));
+        let label = &self.label;
+        let base64 = self.body.concat().replace(' ', "");
         let clean = format!("{DASHES}BEGIN {label}{DASHES}\n{base64}\n{DASHES}END {label}{DASHES}\n");
         T::from_pem_slice(clean.as_bytes()).map_err(|_| {
             let is_foreign = |c: char| !c.is_ascii_alphanumeric() && !"+/= ".contains(c);

@@ -37,7 +37,8 @@ impl Verifier {
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, FileError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
-        let (roots, provider) = (Arc::new(roots), Arc::new(super::provider()));
+        let roots = Arc::new(roots);
+        let provider = Arc::new(super::provider());
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
         let (clients, servers) = clients.ok().zip(servers.ok()).ok_or(FileError::NoAuthority)?;
@@ -48,7 +49,8 @@ impl Verifier {
     fn review(
         &self,
         verdict: Result<(), Error>,
-        (leaf, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<(), Error> {
@@ -131,7 +133,7 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verdict = self.clients.verify_client_cert(leaf, intermediates, now).map(drop);
-        self.review(verdict, (leaf, intermediates), Purpose::Client, now)?;
+        self.review(verdict, leaf, intermediates, Purpose::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -149,7 +151,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let verdict =
             self.servers.verify_server_cert(leaf, intermediates, name, ocsp_response, now).map(drop);
-        self.review(verdict, (leaf, intermediates), Purpose::Server, now)?;
+        self.review(verdict, leaf, intermediates, Purpose::Server, now)?;
         // For a self-signed authority, webpki fails before it checks the server name.
         rustls::client::verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         Ok(ServerCertVerified::assertion())

@@ -104,9 +104,12 @@ impl Pieces {
     }
 
     fn checked(&self, written: Result<(), EncodeError>) -> Result<(), CodecError> {
-        written.map_err(|error| match self.overflowed {
-            true => CodecError::TooLarge { limit: self.limit },
-            false => CodecError::Encode(error.to_string()),
+        written.map_err(|error| {
+            if self.overflowed {
+                CodecError::TooLarge { limit: self.limit }
+            } else {
+                CodecError::Encode(error.to_string())
+            }
         })
     }
 

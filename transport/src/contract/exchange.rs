@@ -21,7 +21,8 @@ pub async fn a_request_brings_a_reply(network: &impl Network) {
     echo(&peer, b"there").await;
     echo(&peer, b"").await;
     echo(&b.transport.peer(&node_id("a")).expect("a"), b"back").await;
-    let (at_a, at_b) = (a.transport.stats(), b.transport.stats());
+    let at_a = a.transport.stats();
+    let at_b = b.transport.stats();
     assert_eq!((at_a.handshakes_dialed, at_a.requests_out, at_a.requests_in, at_a.peers), (1, 2, 1, 1));
     assert_eq!((at_b.handshakes_accepted, at_b.requests_out, at_b.requests_in, at_b.peers), (1, 1, 2, 1));
     assert!(at_a.datagrams_out > 0 && at_a.datagrams_in > 0 && at_a.bytes_in > 1200 && at_a.bytes_out > 1200);
@@ -69,7 +70,8 @@ pub async fn datagrams_grow_to_what_the_network_carries(network: &impl Network) 
 
 /// A refused request returns the code and the sanitised text.
 pub async fn a_refused_request_says_why(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
+    let a = start(network, 0, "a").await;
+    let b = start(network, 1, "b").await;
     let error =
         a.dial(&b).await.request(REFUSE, Bytes::from_static(b"abc"), PATIENCE).await.expect_err("refused");
     assert!(!error.may_have_run());
@@ -144,7 +146,8 @@ pub async fn gossip_never_waits(network: &impl Network) {
 
 /// A channel delivers frames in order in both directions, and ends when its sender finishes it.
 pub async fn a_channel_keeps_order_both_ways(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
+    let a = start(network, 0, "a").await;
+    let b = start(network, 1, "b").await;
     let (mut tx, mut rx) = a.dial(&b).await.open_channel().await.expect("a channel");
     let sending = tokio::spawn(async move {
         for number in 0..500_u32 {

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// Starts a node, and connects a member that can send it arbitrary bytes.
 async fn with_raw_member(network: &impl Network) -> (TestNode, Stranger, Connection) {
-    let (a, member) = (start(network, 0, "a").await, Stranger::member(network, 1, "b").await);
+    let a = start(network, 0, "a").await;
+    let member = Stranger::member(network, 1, "b").await;
     let connection = member.join(a.addr, "b").await;
     (a, member, connection)
 }
@@ -137,7 +138,8 @@ pub async fn channels_are_bounded(network: &impl Network) {
 /// Random datagrams are counted and dropped, and the node's existing connections are unaffected.
 pub async fn random_datagrams_are_dropped_and_counted(network: &impl Network) {
     const DATAGRAMS: u64 = 10_000;
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
+    let a = start(network, 0, "a").await;
+    let b = start(network, 1, "b").await;
     let peer = b.dial(&a).await;
     let noise = Noise::open(network, 2).await;
     let before = a.transport.stats();
@@ -152,7 +154,8 @@ pub async fn random_datagrams_are_dropped_and_counted(network: &impl Network) {
     echo(&peer, b"still there?").await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     let after = a.transport.stats();
-    let (malformed, stray) = (after.refused.malformed_datagrams, after.refused.stray_datagrams);
+    let malformed = after.refused.malformed_datagrams;
+    let stray = after.refused.stray_datagrams;
     // The network may lose some of the datagrams, and the echo traffic arrives alongside them.
     assert!(malformed + stray > DATAGRAMS * 9 / 10, "{malformed} + {stray}");
     assert!(malformed > stray && stray > DATAGRAMS / 10, "{malformed}, {stray}");

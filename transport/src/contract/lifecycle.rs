@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 /// Returns a setup with frequent keep-alives.
 fn idle_after(seconds: u64) -> Setup {
-    let (idle_timeout, keep_alive) = (Duration::from_secs(seconds), Duration::from_millis(300));
+    let idle_timeout = Duration::from_secs(seconds);
+    let keep_alive = Duration::from_millis(300);
     Setup::limited(Limits { idle_timeout, keep_alive, ..Limits::default() })
 }
 
@@ -35,7 +36,8 @@ fn again(setup: &Setup) -> Setup {
 
 /// Dialing again from either side returns the existing connection.
 pub async fn one_connection_serves_a_pair(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
+    let a = start(network, 0, "a").await;
+    let b = start(network, 1, "b").await;
     let (first, second) = tokio::join!(a.dial(&b), a.dial(&b));
     assert!(first.is(&second));
     eventually("b knows a", || b.transport.peer_at(a.addr).is_some()).await;
@@ -52,7 +54,8 @@ pub async fn one_connection_serves_a_pair(network: &impl Network) {
 /// of events.
 pub async fn dialing_each_other_at_once_leaves_one_connection(network: &impl Network) {
     for round in 0..8 {
-        let (a, b) = (start(network, 2 * round, "a").await, start(network, 2 * round + 1, "b").await);
+        let a = start(network, 2 * round, "a").await;
+        let b = start(network, 2 * round + 1, "b").await;
         let later = async {
             tokio::time::sleep(Duration::from_micros(300 * round as u64)).await;
             b.transport.dial(a.addr).await
@@ -67,7 +70,8 @@ pub async fn dialing_each_other_at_once_leaves_one_connection(network: &impl Net
         eventually("both settled", || settled(&a, "b") && settled(&b, "a") && dialed(&a) != dialed(&b)).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert!(settled(&a, "b") && settled(&b, "a"), "round {round}");
-        let (to_b, to_a) = (a.transport.peers().remove(0), b.transport.peers().remove(0));
+        let to_b = a.transport.peers().remove(0);
+        let to_a = b.transport.peers().remove(0);
         assert_ne!(to_b.dialed(), to_a.dialed(), "two ends of one connection, round {round}");
         echo(&to_b, b"to b").await;
         echo(&to_a, b"to a").await;
@@ -171,7 +175,8 @@ pub async fn aborting_says_nothing(network: &impl Network) {
     let back = b.transport.peer(&node_id("a")).expect("a");
     let pending = tokio::spawn(async move { back.request(HANG, Bytes::new(), PATIENCE * 10).await });
     eventually("a has the request", || a.transport.stats().requests_in == 1).await;
-    let (before, start) = (b.transport.stats(), Instant::now());
+    let before = b.transport.stats();
+    let start = Instant::now();
     b.transport.abort();
     // In real time, another thread may have handled a datagram just before the abort.
     let before = if network.runs_in_real_time() { b.transport.stats() } else { before };

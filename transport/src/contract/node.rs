@@ -108,7 +108,8 @@ pub(super) async fn start_as(network: &impl Network, place: usize, name: &str, s
 
 /// Starts the nodes `a` and `b`, and returns them with the connection that `a` has dialed.
 pub(super) async fn pair(network: &impl Network, setup: &Setup) -> (TestNode, TestNode, Peer) {
-    let (a, b) = (start_as(network, 0, "a", setup).await, start_as(network, 1, "b", setup).await);
+    let a = start_as(network, 0, "a", setup).await;
+    let b = start_as(network, 1, "b", setup).await;
     let peer = a.dial(&b).await;
     (a, b, peer)
 }

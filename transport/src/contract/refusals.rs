@@ -26,7 +26,8 @@ fn speaking(protocol_version: u16) -> Setup {
 
 /// A refusal by the handler reaches the dialing peer with its code and text.
 pub async fn a_refused_newcomer_learns_why(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
+    let a = start(network, 0, "a").await;
+    let b = start(network, 1, "b").await;
     for (code, text) in
         [(RefusalCode::NameTaken, "a lives at 192.0.2.7"), (RefusalCode::Other(900), "not today")]
     {
@@ -89,8 +90,10 @@ pub async fn another_protocol_version_is_refused(network: &impl Network) {
 /// Nodes with adjacent protocol versions agree on the older one, whichever side dials.
 pub async fn the_previous_protocol_version_is_spoken(network: &impl Network) {
     let newer = speaking(PROTOCOL_VERSION + 1);
-    let (a, b) = (start(network, 0, "a").await, start_as(network, 1, "b", &newer).await);
-    let (c, d) = (start_as(network, 2, "c", &newer).await, start_as(network, 3, "d", &newer).await);
+    let a = start(network, 0, "a").await;
+    let b = start_as(network, 1, "b", &newer).await;
+    let c = start_as(network, 2, "c", &newer).await;
+    let d = start_as(network, 3, "d", &newer).await;
     assert_eq!(a.dial(&b).await.protocol_version(), PROTOCOL_VERSION);
     assert_eq!(c.dial(&a).await.protocol_version(), PROTOCOL_VERSION);
     assert_eq!(c.dial(&d).await.protocol_version(), PROTOCOL_VERSION + 1);

@@ -86,7 +86,8 @@ impl Identity {
         ca_pem: &[u8],
     ) -> Result<Identity, IdentityError> {
         let OwnCertificate { certified, key } = OwnCertificate::from_pem(cert_pem, key_pem)?;
-        let (chain, roots) = (certified.cert.clone(), certificates::authorities(ca_pem)?);
+        let chain = certified.cert.clone();
+        let roots = certificates::authorities(ca_pem)?;
         let leaf = chain.first().ok_or(IdentityError::Certificate)?;
         let first_root = roots.first().ok_or(IdentityError::Authority)?;
         if let Some(problem) = certificates::version_problem(leaf) {

@@ -112,7 +112,8 @@ impl<'a> Draft<'a> {
             self.has_changed |= self.scratch.counter.join(shares);
             return;
         }
-        let (mut effect, mut their_seen) = (Effect::default(), std::mem::take(&mut self.scratch.their_seen));
+        let mut effect = Effect::default();
+        let mut their_seen = std::mem::take(&mut self.scratch.their_seen);
         theirs.elements(&mut their_seen, |change, seen| {
             self.apply(change.name, Operation::Merge(change, seen), &mut effect);
         });

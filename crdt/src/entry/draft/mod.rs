@@ -129,7 +129,8 @@ impl<'a> Draft<'a> {
         {
             return None;
         }
-        let (latest, metadata) = (contents.latest(), Metadata::of(contents));
+        let latest = contents.latest();
+        let metadata = Metadata::of(contents);
         let Header { stamp, seen, value: None, expires_at_ms, expiry_stamp } = entry.header()? else {
             return None;
         };
@@ -236,7 +237,7 @@ impl<'a> Draft<'a> {
         };
         let flags = header::kind_flags(self.kind()) | if self.is_visible() { 0 } else { INVISIBLE };
         let flags = flags | if self.has_spent_shares() { SPENT_SHARES } else { 0 };
-        let packed = packed::pack(out, intern, (flags, &self.header, self.metadata), base, |to| {
+        let packed = packed::pack(out, intern, flags, &self.header, self.metadata, base, |to| {
             if let Form::Packed(fields) = &self.form {
                 to.stamp(self.latest);
                 fields.pack_totals(to, buffers);
@@ -263,7 +264,8 @@ impl<'a> Draft<'a> {
 
     /// Starts empty contributions.
     fn start(&mut self, kind: Kind, unbroken_since: u64) {
-        (self.latest, self.metadata) = (Stamp::ZERO, Metadata::default());
+        self.latest = Stamp::ZERO;
+        self.metadata = Metadata::default();
         self.metadata.unbroken_since = unbroken_since;
         self.scratch.counter.forget();
         self.form = match kind {
@@ -292,9 +294,12 @@ impl<'a> Draft<'a> {
 
     /// Replaces the whole state by a header.
     fn reset(&mut self, header: Header<'a>) {
-        (self.header, self.form) = (header, Form::None);
-        (self.latest, self.metadata) = (Stamp::ZERO, Metadata::default());
-        (self.is_new, self.has_changed) = (true, true);
+        self.header = header;
+        self.form = Form::None;
+        self.latest = Stamp::ZERO;
+        self.metadata = Metadata::default();
+        self.is_new = true;
+        self.has_changed = true;
     }
 
     /// Completes a change of the version vector or the expiry.

@@ -42,7 +42,9 @@ impl<'a> Draft<'a> {
     #[inline]
     pub fn start_recording(&mut self) {
         let recording = &mut self.scratch.recording;
-        (recording.base, recording.latest, recording.has_failed) = (None, None, false);
+        recording.base = None;
+        recording.latest = None;
+        recording.has_failed = false;
         recording.shares.forget();
         recording.ranges.clear();
         recording.elements.clear();
@@ -143,7 +145,9 @@ impl<'a> Draft<'a> {
     /// [recorded](Self::start_recording) or have no record, for example because they change an element twice.
     /// Peers then need the whole key.
     pub fn record<'b>(&self, out: &'b mut Vec<u8>) -> Option<WriteRecord<'b>> {
-        let (recording, kind, newest) = (&self.scratch.recording, self.kind(), self.newest());
+        let recording = &self.scratch.recording;
+        let kind = self.kind();
+        let newest = self.newest();
         if !self.is_recording || !self.has_changed || recording.has_failed || self.header.check(kind).is_err()
         {
             return None;
@@ -168,7 +172,8 @@ impl<'a> Draft<'a> {
 
     fn contribute(&mut self, stamp: Stamp) -> Origin {
         self.note_contribution(stamp);
-        (self.has_changed, self.scratch.recording.latest) = (true, Some(stamp));
+        self.has_changed = true;
+        self.scratch.recording.latest = Some(stamp);
         Origin { stamp, unbroken_since: self.metadata.unbroken_since }
     }
 

@@ -25,7 +25,7 @@ impl SoleWriter<'_> {
             PayloadRef::Bytes(_) => Kind::Map,
         };
         let contents = Some(self.contents).filter(|_| self.kind == kind)?;
-        let put = SolePut::open(kind, self.base, contents, (name, value))?;
+        let put = SolePut::open(kind, self.base, contents, name, value)?;
         Some(SoleElement { key: self, newest: self.newest(put.latest)?, put })
     }
 
@@ -36,7 +36,8 @@ impl SoleWriter<'_> {
         let ranges = from.count();
         let added = (from.dot().seq, from.number());
         let replaced = (ranges == 2).then(|| (from.dot(), from.number()));
-        let (name, parts) = (from.bytes(), from.count());
+        let name = from.bytes();
+        let parts = from.count();
         from.rest = from.rest.strip_prefix(&BASE_STAMP)?;
         let value = PayloadRef::unpack(self.kind, &mut from);
         if !matches!(ranges, 1 | 2) || parts != PUT || from.rest != [END] {

@@ -54,7 +54,8 @@ fn consumed<'a>(before: &'a [u8], rest: &[u8]) -> &'a [u8] {
 /// Reads a stamp relative to `base`. Returns the place of its actor in the list, and the stamp with the base's actor.
 #[inline]
 fn take_stamp(from: &mut &[u8], base: Stamp) -> (u64, Stamp) {
-    let (place, seq) = (take(from), take_near(from, base.seq));
+    let place = take(from);
+    let seq = take_near(from, base.seq);
     (place, Stamp { time: Hlc::from_bits(take_near(from, base.time.bits())), actor: base.actor, seq })
 }
 
@@ -62,19 +63,22 @@ impl<'a> SoleWriter<'a> {
     /// Returns `None` for any other entry. `version` is the entry's.
     #[inline]
     pub fn open(packed: &PackedEntry<'a>, version: u64, actor: &'a dyn Fn(u16) -> ActorId) -> Option<Self> {
-        let (flags, expires_at_ms) = (packed.flags, packed.expires_at_ms());
+        let flags = packed.flags;
+        let expires_at_ms = packed.expires_at_ms();
         let known = KIND | EXPIRES | EXPIRY_CHANGED | HAS_EPOCH | HAS_VECTOR | HAS_METADATA;
         // Version 1 may stand for 0, so the next one cannot be derived from it.
         let kind = kind_of(flags).filter(|_| flags & !known == 0 && version != 1)?;
         let (time, mut rest) = packed.rest.split_first_chunk::<8>()?;
-        let (time, seq) = (Hlc::from_bits(u64::from_le_bytes(*time)), take(&mut rest));
+        let time = Hlc::from_bits(u64::from_le_bytes(*time));
+        let seq = take(&mut rest);
         let actors = rest;
         let mut number = take(&mut rest);
         let base = Stamp { time, actor: actor((number >> 1) as u16), seq };
         while number & 1 == 1 {
             number = take(&mut rest);
         }
-        let (actors, header) = (consumed(actors, rest), rest);
+        let actors = consumed(actors, rest);
+        let header = rest;
         if flags & HAS_EPOCH != 0 {
             take_stamp(&mut rest, base);
         }
@@ -84,7 +88,8 @@ impl<'a> SoleWriter<'a> {
             }
         }
         let expiry = (flags & EXPIRY_CHANGED != 0).then(|| take_stamp(&mut rest, base));
-        let (header, mut unbroken_since) = (consumed(header, rest), 0);
+        let header = consumed(header, rest);
+        let mut unbroken_since = 0;
         if flags & HAS_METADATA != 0 {
             unbroken_since = take(&mut rest);
             // The contents must not be in doubt.
@@ -177,7 +182,8 @@ impl<'a> SoleWriter<'a> {
 
     /// Returns the record that `bytes` hold.
     fn written<'b>(&self, stamp: Stamp, bytes: &'b [u8]) -> Option<WriteRecord<'b>> {
-        let (mut epoch, mut header) = (Stamp::ZERO, self.header);
+        let mut epoch = Stamp::ZERO;
+        let mut header = self.header;
         if self.flags & HAS_EPOCH != 0 {
             let (place, relative) = take_stamp(&mut header, self.base);
             epoch = Stamp { actor: (self.actor)(self.actor_numbers().nth(place as usize)?), ..relative };

@@ -23,7 +23,8 @@ pub struct SoleShare<'a> {
 #[inline]
 fn take_share(from: &mut &[u8], latest: Stamp) -> Option<(u64, u64, i64)> {
     *from = from.strip_prefix(&ONE_SHARE)?;
-    let (birth, born) = (latest.seq.wrapping_sub(take(from)), take_near(from, latest.time.bits()));
+    let birth = latest.seq.wrapping_sub(take(from));
+    let born = take_near(from, latest.time.bits());
     Some((birth, born, unzigzag(take(from)).cast_signed()))
 }
 

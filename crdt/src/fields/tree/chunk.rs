@@ -160,7 +160,8 @@ impl<T> Chunk<T> {
         for slot in self.slots.iter_mut().filter(|slot| slot.whole().is_none()) {
             slot.at = append(&mut bytes, record_at(&self.bytes, slot.at));
         }
-        (self.bytes, self.dead_bytes) = (bytes, 0);
+        self.bytes = bytes;
+        self.dead_bytes = 0;
     }
 }
 
@@ -290,7 +291,8 @@ impl<T: Attachment> Chunk<T> {
     pub(super) fn split(&mut self) -> Self {
         // The halves balance both the number of records and their size, because either can fill a chunk.
         const SLOT_WEIGHT: usize = BYTES_LIMIT / RECORDS_LIMIT;
-        let (half, mut weight) = ((self.len() * SLOT_WEIGHT + self.live_bytes()) / 2, 0);
+        let half = (self.len() * SLOT_WEIGHT + self.live_bytes()) / 2;
+        let mut weight = 0;
         let is_lower = |slot: &&Slot| {
             weight += SLOT_WEIGHT + self.packed_bytes(**slot);
             weight <= half
@@ -304,8 +306,14 @@ impl<T: Attachment> Chunk<T> {
 
 impl<T> Default for Chunk<T> {
     fn default() -> Self {
-        let (slots, bytes, whole) = Default::default();
-        Self { slots, bytes, dead_bytes: 0, whole, attached_bytes: 0, lent: Lent(OnceLock::new()) }
+        Self {
+            slots: Default::default(),
+            bytes: Default::default(),
+            dead_bytes: 0,
+            whole: Default::default(),
+            attached_bytes: 0,
+            lent: Lent(OnceLock::new()),
+        }
     }
 }
 

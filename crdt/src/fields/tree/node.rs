@@ -42,7 +42,8 @@ struct Floor {
 impl Floor {
     fn between<T>(below: Record<'_, T>, above: Record<'_, T>) -> Self {
         let name = (below.key() == above.key()).then(|| {
-            let (below, above) = (below.name().as_bytes(), above.name().as_bytes());
+            let below = below.name().as_bytes();
+            let above = above.name().as_bytes();
             above[..=below.iter().zip(above).take_while(|(one, other)| one == other).count()].into()
         });
         Self { key: above.key(), name }
@@ -164,7 +165,8 @@ impl<T: Attachment> Subtree<T> {
         };
         let mut at = route(children, key, name);
         let child = &mut children[at].subtree;
-        let (len, heap_bytes) = (child.len, child.heap_bytes);
+        let len = child.len;
+        let heap_bytes = child.heap_bytes;
         child.descend(key, name, change);
         if child.node.is_sparse() {
             at = at.min(children.len() - 2);

@@ -333,9 +333,10 @@ impl Replica {
         stored.iter().for_each(|stored| self.assert_holds(stored, &entry));
         self.stored = stored.unwrap_or_else(|| {
             let mut bytes = Vec::new();
-            match entry.pack(&mut bytes, &mut |actor| intern(&mut self.actors, actor)) {
-                true => Stored::Packed(bytes),
-                false => Stored::Whole(entry.clone()),
+            if entry.pack(&mut bytes, &mut |actor| intern(&mut self.actors, actor)) {
+                Stored::Packed(bytes)
+            } else {
+                Stored::Whole(entry.clone())
             }
         });
         // Only the stored form keeps the order of the elements of a collection that has shrunk.

@@ -172,9 +172,10 @@ impl World {
         if to == message.from || message.sent_ms <= self.replicas[to].removed_ms {
             return;
         }
-        match message.entry.is_delta() && self.entry(to).is_none_or(has_ended) {
-            true => self.send(message.from, to),
-            false => self.receive(to, message),
+        if message.entry.is_delta() && self.entry(to).is_none_or(has_ended) {
+            self.send(message.from, to);
+        } else {
+            self.receive(to, message);
         }
     }
 

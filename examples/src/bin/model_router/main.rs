@@ -68,11 +68,13 @@ async fn start() -> anyhow::Result<Vec<Node>> {
 
 /// Sends requests until the deadline `until`.
 async fn ask(router: Router, number: u64, users: u64, until: Instant) -> Phase {
-    let (mut rng, mut phase) = (SmallRng::seed_from_u64(number), Phase::default());
+    let mut rng = SmallRng::seed_from_u64(number);
+    let mut phase = Phase::default();
     while Instant::now() < until {
         // Some users send far more requests than others.
         let user = rng.random_range(0..users).min(rng.random_range(0..users));
-        let (task, words) = (TASKS[rng.random_range(0..TASKS.len())], rng.random_range(10..4_000));
+        let task = TASKS[rng.random_range(0..TASKS.len())];
+        let words = rng.random_range(10..4_000);
         let began = Instant::now();
         let routed = router.route(user, task, words).await;
         phase.request(began.elapsed(), routed);
@@ -84,7 +86,8 @@ async fn ask(router: Router, number: u64, users: u64, until: Instant) -> Phase {
 
 /// Puts load on all nodes for one phase.
 async fn busy(nodes: &[Node], catalog: &Arc<Catalog>, args: &Args, seed: u64) -> anyhow::Result<Phase> {
-    let (until, mut clients) = (Instant::now() + Duration::from_secs_f64(args.seconds), JoinSet::new());
+    let until = Instant::now() + Duration::from_secs_f64(args.seconds);
+    let mut clients = JoinSet::new();
     for (place, node) in nodes.iter().enumerate() {
         for client in 0..args.clients {
             let router = Router::new(node.cache(), Arc::clone(catalog));
@@ -101,7 +104,8 @@ async fn busy(nodes: &[Node], catalog: &Arc<Catalog>, args: &Args, seed: u64) ->
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    let (mut nodes, catalog) = (start().await?, Arc::new(Catalog::default()));
+    let mut nodes = start().await?;
+    let catalog = Arc::new(Catalog::default());
     let caches = |nodes: &[Node]| -> Vec<Cache> { nodes.iter().map(Node::cache).collect() };
     let mut report = Report::new(args.seconds);
 

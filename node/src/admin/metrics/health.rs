@@ -18,7 +18,8 @@ pub(super) fn gauge(registry: &mut Registry, name: &str, help: &str, value: Opti
 
 pub(super) fn gauges<'a>(
     registry: &mut Registry,
-    (name, label): (&str, &'static str),
+    name: &str,
+    label: &'static str,
     help: &str,
     values: impl Iterator<Item = (&'a str, f64)>,
 ) {
@@ -92,18 +93,20 @@ pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Optio
         .count();
     let connections =
         doors().map(|(name, door)| (name, door.connections as f64)).chain([("peers", peers as f64)]);
-    gauges(registry, ("connections", "door"), "Open connections", connections);
+    gauges(registry, "connections", "door", "Open connections", connections);
     let unprotected = doors().map(|(name, door)| (name, u8::from(door.is_unprotected).into()));
     gauges(
         registry,
-        ("door_unprotected", "door"),
+        "door_unprotected",
+        "door",
         "1 if the port accepts remote clients without authentication",
         unprotected,
     );
     let certificates = status.certificates().map(|(door, expires_ms)| (door, seconds(expires_ms)));
     gauges(
         registry,
-        ("certificate_expiry_timestamp_seconds", "door"),
+        "certificate_expiry_timestamp_seconds",
+        "door",
         "When a certificate expires",
         certificates,
     );
@@ -111,14 +114,16 @@ pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Optio
         status.sources.iter().map(|(namespace, source)| (namespace.as_str(), seconds(source.oldest_ms)));
     gauges(
         registry,
-        ("source_oldest_seconds", "namespace"),
+        "source_oldest_seconds",
+        "namespace",
         "Age of the oldest write that waits for a source",
         sources,
     );
 }
 
 pub(super) fn register_process(registry: &mut Registry) {
-    let (time, files) = (ProcessorTime::so_far(), process::open_files());
+    let time = ProcessorTime::so_far();
+    let files = process::open_files();
     if let Some(time) = time {
         let seconds = (time.user + time.system).as_secs_f64();
         registry.register("cpu_seconds", "User and system CPU time", ConstCounter::new(seconds));

@@ -7,7 +7,8 @@ use super::health::{gauge, seconds};
 use crate::report::status::LockStatus;
 
 pub(super) fn register(registry: &mut Registry, locks: &LockStatus) {
-    let (table, usage) = (locks.table, locks.usage);
+    let table = locks.table;
+    let usage = locks.usage;
     // A node that does not vote may not know that the leader is missing, so it reports no zero.
     for (name, help, value) in [
         ("lock_voters", "Voters of the lock group", Some(locks.voters.len() as f64)),

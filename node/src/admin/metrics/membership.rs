@@ -56,12 +56,7 @@ pub(super) fn register(registry: &mut Registry, status: &Status) {
     let help = "Slots that may have lost writes which a quorum acknowledged";
     registry.register("slots_lost", help, ConstCounter::new(*slots_lost));
     let missing = suspended.iter().flat_map(|suspended| &suspended.missing).map(|node| (node.as_str(), 1.0));
-    gauges(
-        registry,
-        ("suspension_missing", "node"),
-        "1 for each node that suspended slots wait for",
-        missing,
-    );
+    gauges(registry, "suspension_missing", "node", "1 for each node that suspended slots wait for", missing);
     if let Some(blocker) = blocked {
         let family = Family::<[(&str, Text); 2], Gauge>::default();
         for node in &blocker.nodes {

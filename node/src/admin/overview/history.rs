@@ -62,7 +62,9 @@ impl History {
         let mut earlier = std::mem::take(&mut self.latest);
         let is_first = earlier.is_empty();
         let mut sample = Sample { at_ms, ..Sample::default() };
-        let (mut durations, mut lookups, mut hits) = (Durations::default(), 0_u64, 0_u64);
+        let mut durations = Durations::default();
+        let mut lookups = 0_u64;
+        let mut hits = 0_u64;
         for (node, now) in all {
             sample.lag_s = sample.lag_s.max(now.lag_ms as f64 / 1e3);
             sample.memory_bytes = sample.memory_bytes.saturating_add(now.memory_bytes);

@@ -6,7 +6,8 @@ use crate::report::status::{BlockReason, Status, Warning};
 /// Returns a warning that states how many slots refuse quorums, which nodes they wait for, and until when.
 pub(super) fn suspension(status: &Status, now_ms: u64) -> Option<Warning> {
     let suspended = status.membership.suspended.as_ref()?;
-    let (slots, lasted) = (suspended.slots, duration(now_ms.saturating_sub(suspended.since_ms)));
+    let slots = suspended.slots;
+    let lasted = duration(now_ms.saturating_sub(suspended.since_ms));
     if suspended.missing.is_empty() {
         let cause = format!("{slots} slots have refused quorum operations for {lasted}");
         return Some(Warning::new(cause, "Wait: the missing nodes have handed over their writes."));
@@ -47,8 +48,8 @@ pub(super) fn blocker(status: &Status, now_ms: u64) -> Option<Warning> {
              all other nodes.",
         ),
     };
-    let (lasted, nodes) =
-        (duration(now_ms.saturating_sub(blocker.since_ms)), names(&Vec::from_iter(&blocker.nodes)));
+    let lasted = duration(now_ms.saturating_sub(blocker.since_ms));
+    let nodes = names(&Vec::from_iter(&blocker.nodes));
     Some(Warning::new(format!("Membership changes have been blocked for {lasted}: {why} {nodes}"), action))
 }
 

@@ -78,7 +78,8 @@ pub(super) fn members(
     let placed = status.configuration.iter().flat_map(|known| &known.members);
     let names: BTreeSet<&NodeId> = status.members.iter().map(|member| &member.node).chain(placed).collect();
     let member = |node: &NodeId| {
-        let (listed, place) = (status.members.iter().find(|member| member.node == *node), place_of(node));
+        let listed = status.members.iter().find(|member| member.node == *node);
+        let place = place_of(node);
         let state = listed.map_or(MemberState::Down, |member| member.state);
         let is_away = matches!(state, MemberState::Down | MemberState::Suspect);
         let figures = history.of(node).filter(|_| !is_away);
@@ -132,7 +133,8 @@ pub(super) fn judge(
             .collect()
     };
     let some = |ailment| Some(ailing(&[ailment])).filter(|nodes| !nodes.is_empty());
-    let (me, gone) = (&status.node, ailing(&[MemberProblem::Away, MemberProblem::Maintenance]));
+    let me = &status.node;
+    let gone = ailing(&[MemberProblem::Away, MemberProblem::Maintenance]);
     let placed = status.configuration.as_ref().map(|known| &known.members[..]).unwrap_or_default();
     let reachable = placed.iter().filter(|node| !gone.contains(node)).count();
     let spare = reachable.checked_sub(placed.len() / 2 + 1);
@@ -226,7 +228,8 @@ fn replicas(status: &Status) -> Option<usize> {
 /// Returns a warning if the cluster has shrunk and now holds fewer replicas of each key than before.
 pub(super) fn shrunk(status: &Status, changes: &[ConfigurationChange]) -> Option<Warning> {
     let known = status.configuration.as_ref()?;
-    let (members, replicas) = (known.members.len(), replicas(status)?);
+    let members = known.members.len();
+    let replicas = replicas(status)?;
     let before = changes.iter().map(|change| change.members.len()).max()?.min(replicas);
     let cause = format!("The cluster has shrunk: it can hold only {members} of {before} copies of each key");
     (members < before).then(|| {

@@ -77,17 +77,21 @@ fn expand_home(path: &str, variables: &Values) -> Result<PathBuf, String> {
 fn sections(text: &str) -> BTreeMap<String, Values> {
     let mut sections = BTreeMap::<String, Values>::new();
     // The parent is a setting without a value, such as `s3 =`, with its indentation.
-    let (mut section, mut parent) = (String::new(), None);
+    let mut section = String::new();
+    let mut parent = None;
     for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']) {
-        let (indent, line) = (line.len() - line.trim_start().len(), without_comment(line).trim());
+        let indent = line.len() - line.trim_start().len();
+        let line = without_comment(line).trim();
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let words = name.split_whitespace().map(|word| word.trim_matches('"'));
-            (section, parent) = (words.collect::<Vec<_>>().join(" "), None);
+            section = words.collect::<Vec<_>>().join(" ");
+            parent = None;
             sections.entry(section.clone()).or_default();
         } else if let (Some((key, value)), Some(settings)) =
             (line.split_once('='), sections.get_mut(&section))
         {
-            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().to_owned());
+            let key = key.trim().to_ascii_lowercase();
+            let value = value.trim().to_owned();
             parent = parent.filter(|(_, outer)| indent > *outer);
             match &parent {
                 None if value.is_empty() => parent = Some((key, indent)),

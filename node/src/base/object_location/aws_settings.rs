@@ -122,9 +122,8 @@ impl Settings {
     /// Rejects incomplete credentials, which `object_store` would skip in favour of the instance metadata
     /// service.
     fn check_credentials(&self) -> Result<(), String> {
-        let needs = |name: &str, other: &str| match self.has(other) {
-            true => Ok(()),
-            false => Err(format!("{name} is set: set {other} too")),
+        let needs = |name: &str, other: &str| {
+            if self.has(other) { Ok(()) } else { Err(format!("{name} is set: set {other} too")) }
         };
         match () {
             () if self.has_keys() => needs(KEYS[0], KEYS[1]).and(needs(KEYS[1], KEYS[0])),

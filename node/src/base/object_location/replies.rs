@@ -179,7 +179,8 @@ fn usable_headers(headers: &HeaderMap) -> HeaderMap {
 }
 
 async fn read_document(body: HttpResponseBody) -> Result<Vec<u8>, HttpError> {
-    let (mut chunks, mut document) = (body.bytes_stream(), Vec::new());
+    let mut chunks = body.bytes_stream();
+    let mut document = Vec::new();
     while let Some(chunk) = chunks.try_next().await? {
         if document.len() + chunk.len() > DOCUMENT_BYTES_MAX {
             return Err(HttpError::new_boxed(HttpErrorKind::Decode, "the reply is too large".into()));

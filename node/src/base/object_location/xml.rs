@@ -30,9 +30,10 @@ pub(super) fn usable_listing(xml: &str) -> Result<String, &'static str> {
     let mut usable = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let (object, rest) = piece.split_once("</Contents>").ok_or("the listing is malformed")?;
-        match element(object, "Key").is_some_and(is_usable_key) {
-            true => usable.extend(["<Contents>", piece]),
-            false => usable.push_str(rest),
+        if element(object, "Key").is_some_and(is_usable_key) {
+            usable.extend(["<Contents>", piece])
+        } else {
+            usable.push_str(rest)
         }
     }
     Ok(usable)

@@ -66,7 +66,9 @@ impl Cache {
     /// them. See [`TypedCache`].
     #[must_use]
     pub fn typed<T>(&self, prefix: impl Into<Bytes>) -> TypedCache<T> {
-        let (codec, options, migrations) = (Arc::new(Json), Options::default(), Vec::new());
+        let codec = Arc::new(Json);
+        let options = Options::default();
+        let migrations = Vec::new();
         TypedCache {
             cache: self.clone(),
             prefix: prefix.into(),
@@ -81,7 +83,8 @@ impl Cache {
 
 impl<T, C, K> Clone for TypedCache<T, C, K> {
     fn clone(&self) -> Self {
-        let (cache, prefix) = (self.cache.clone(), self.prefix.clone());
+        let cache = self.cache.clone();
+        let prefix = self.prefix.clone();
         Self { cache, prefix, codec: self.codec.clone(), migrations: self.migrations.clone(), ..*self }
     }
 }

@@ -212,7 +212,9 @@ struct Table<H> {
 
 impl<H> Default for Loads<H> {
     fn default() -> Self {
-        let (loads, latest, nothing) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let loads = BTreeMap::new();
+        let latest = BTreeMap::new();
+        let nothing = BTreeMap::new();
         Self {
             table: Mutex::new(Table { last: 0, loads, latest, nothing, looked: None }),
             noted: AtomicUsize::new(0),

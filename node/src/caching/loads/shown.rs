@@ -75,7 +75,10 @@ impl ObservedKeys {
         } else if is_full {
             // There is no room for another version, so merge it into the earliest one.
             let earliest = states.iter_mut().min_by_key(|(state, _)| *state);
-            earliest.into_iter().for_each(|(state, last)| (*state, *last) = (newest.min(*state), now));
+            earliest.into_iter().for_each(|(state, last)| {
+                *state = newest.min(*state);
+                *last = now;
+            });
         } else {
             states.push((newest, now));
         }
@@ -108,8 +111,8 @@ impl ObservedKeys {
     /// Drops the reads that are older than the maximum duration of a load.
     pub(crate) fn tidy(&self, now: Instant, load_limit: Duration) {
         if self.is_watched() {
-            let (mut table, is_recent) =
-                (self.table.lock(), |last: &Instant| now.saturating_duration_since(*last) <= load_limit);
+            let mut table = self.table.lock();
+            let is_recent = |last: &Instant| now.saturating_duration_since(*last) <= load_limit;
             table.parents.retain(|_, (_, last)| is_recent(last));
             table.shown.retain(|_, states| {
                 states.retain(|(_, last)| is_recent(last));

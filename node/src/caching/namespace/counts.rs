@@ -139,7 +139,8 @@ impl NamespaceCounts {
 
     pub(super) fn read(&self) -> NamespaceStats {
         let sum = |what: Counted| self.0.iter().map(|counts| counts[what as usize].load(Relaxed)).sum();
-        let (hits, misses): (u64, u64) = (sum(Counted::Hit), sum(Counted::Miss));
+        let hits: u64 = sum(Counted::Hit);
+        let misses: u64 = sum(Counted::Miss);
         NamespaceStats {
             lookups: hits + misses,
             hits,

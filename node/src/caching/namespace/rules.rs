@@ -139,7 +139,8 @@ impl Rules {
         }
         let start_bytes = rules.iter().map(|rule| rule.prefix.len()).min().unwrap_or(0);
         let start = |rule: &Rule| xxh3_64(&rule.prefix[..start_bytes]);
-        let (mut starts, mut first) = (HashTable::new(), 0);
+        let mut starts = HashTable::new();
+        let mut first = 0;
         for alike in rules.chunk_by(|one, next| one.prefix[..start_bytes] == next.prefix[..start_bytes]) {
             let range = first..first + alike.len();
             first = range.end;
@@ -308,7 +309,8 @@ impl Rules {
     /// are listed and the rest are summed.
     pub(crate) fn all_stats(&self) -> BTreeMap<String, NamespaceStats> {
         let mut all: BTreeMap<String, NamespaceStats> = BTreeMap::new();
-        let (default, others) = (&self.default, self.rules.len() >= LISTED);
+        let default = &self.default;
+        let others = self.rules.len() >= LISTED;
         for rule in self.rules.iter().chain([default]) {
             let is_listed = !others || rule.place < LISTED - 2 || std::ptr::eq(rule, default);
             let name = if is_listed { &*rule.name } else { OTHER };

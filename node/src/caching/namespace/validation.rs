@@ -15,7 +15,8 @@ const STALE_WAIT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Fails if two namespaces share a name or a prefix, or if one lacks either or has invalid rules.
 pub(super) fn check(namespaces: &[NamespaceSettings]) -> Result<(), String> {
-    let (mut names, mut prefixes) = (BTreeMap::new(), BTreeMap::new());
+    let mut names = BTreeMap::new();
+    let mut prefixes = BTreeMap::new();
     for one in namespaces {
         if one.name.is_empty() || (one.name == DEFAULT_NAMESPACE) != one.prefix.is_empty() {
             return Err(format!(

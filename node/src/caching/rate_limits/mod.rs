@@ -152,7 +152,8 @@ impl RateTable {
         // Shares from a clock that was far ahead must not block the key until then.
         let plausible_ms = ends_ms + quota.window_ms.max(1_000);
         let shares = &shares[..shares.partition_point(|share| share.ends_ms <= plausible_ms)];
-        let (limit, used) = (quota.limit, sum(shares));
+        let limit = quota.limit;
+        let used = sum(shares);
         let until = |ends_ms: u64| Duration::from_millis(ends_ms - now_ms);
         let last_ms = shares.last().map_or(now_ms, |share| share.ends_ms);
         let remaining = limit.saturating_sub(used);
@@ -191,11 +192,13 @@ impl RateTable {
     fn count(&mut self, key: KeyId, ends_ms: u64, cost: u64, now_ms: u64) {
         self.status.allowed += 1;
         self.last_change += 1;
-        let (me, change) = (self.me, self.last_change);
+        let me = self.me;
+        let change = self.last_change;
         self.changed.insert(change, key);
         let before = self.update(key, now_ms, |window| {
             let share = window.share(ends_ms, me, now_ms);
-            (share.count, share.change) = (share.count.saturating_add(cost), change);
+            share.count = share.count.saturating_add(cost);
+            share.change = change;
             std::mem::replace(&mut window.change, change)
         });
         self.changed.remove(&before);

@@ -34,9 +34,10 @@ impl Quota {
     /// # Errors
     /// [`InvalidQuota`] unless the window is from 10 ms to 31 days.
     pub fn new(limit: u64, window: Duration) -> Result<Self, InvalidQuota> {
-        match (WINDOW_MIN..=WINDOW_MAX).contains(&window) {
-            true => Ok(Self { limit, window_ms: window.as_millis() as u64 }),
-            false => Err(InvalidQuota(window)),
+        if (WINDOW_MIN..=WINDOW_MAX).contains(&window) {
+            Ok(Self { limit, window_ms: window.as_millis() as u64 })
+        } else {
+            Err(InvalidQuota(window))
         }
     }
 

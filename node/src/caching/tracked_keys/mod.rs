@@ -314,9 +314,10 @@ impl TrackedKeys {
 
     fn insert(&self, id: u64, listener: Listener) {
         let mut listeners = self.listeners.write();
-        match listener.prefixes.is_empty() {
-            true => listeners.broad.remove(&id),
-            false => listeners.broad.insert(id),
+        if listener.prefixes.is_empty() {
+            listeners.broad.remove(&id)
+        } else {
+            listeners.broad.insert(id)
         };
         listeners.all.insert(id, listener);
         self.has_any.store(true, SeqCst);

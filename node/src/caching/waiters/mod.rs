@@ -124,7 +124,8 @@ impl KeyFilter {
 impl Default for Waiters {
     fn default() -> Self {
         let queues = Queues::default();
-        let (filter, released) = (queues.filter.clone(), watch::Sender::new(()));
+        let filter = queues.filter.clone();
+        let released = watch::Sender::new(());
         Self { filter, queues: Mutex::new(queues), called: Notify::new(), released }
     }
 }
@@ -170,7 +171,8 @@ impl Waiters {
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Queues) -> R) -> R {
         let mut queues = self.queues.lock();
         let result = change(&mut queues);
-        let (has_calls, has_released) = (queues.has_calls(), queues.poll_release());
+        let has_calls = queues.has_calls();
+        let has_released = queues.poll_release();
         drop(queues);
         if has_calls {
             self.called.notify_one();

@@ -26,7 +26,8 @@ impl Address {
             None => (None, with_host(text.trim())),
         };
         let uri: Uri = format!("http://{rest}").parse().ok()?;
-        let (authority, host) = (uri.authority()?.as_str(), uri.host().filter(|host| !host.is_empty())?);
+        let authority = uri.authority()?.as_str();
+        let host = uri.host().filter(|host| !host.is_empty())?;
         let (login, host_and_port) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
         // `Uri` treats an invalid port as none, which would send the request to the default port.
         let port = match host_and_port.strip_prefix(host)? {

@@ -131,7 +131,9 @@ pub(super) fn run(
     pace: Pace,
     time: Duration,
 ) -> Result<Outcome, Failure> {
-    let (began, sent, has_failed) = (Instant::now(), AtomicU64::new(0), AtomicBool::new(false));
+    let began = Instant::now();
+    let sent = AtomicU64::new(0);
+    let has_failed = AtomicBool::new(false);
     let run =
         &Run { requests, pace, connections: connections.len(), began, ends: began + time, sent, has_failed };
     let stop_all = |_: &Failure| run.has_failed.store(true, Relaxed);
@@ -174,7 +176,8 @@ pub(super) fn run(
 
 impl Run<'_> {
     fn progress(&self) -> String {
-        let (sent, passed) = (self.sent.load(Relaxed), self.began.elapsed().as_secs_f64());
+        let sent = self.sent.load(Relaxed);
+        let passed = self.began.elapsed().as_secs_f64();
         let what = match self.pace {
             Pace::Fill => return format!("writing keys: {sent} of {}", self.requests.args.keys),
             Pace::Most => "throughput",
@@ -188,8 +191,10 @@ impl Run<'_> {
     }
 
     fn send(&self, number: usize, connection: &mut Connection) -> Result<Outcome, Failure> {
-        let (mut outcome, mut rng) = (Outcome::new()?, rand::make_rng::<SmallRng>());
-        let (pipeline, keys) = (u64::from(self.requests.args.pipeline.get()), self.requests.args.keys.get());
+        let mut outcome = Outcome::new()?;
+        let mut rng = rand::make_rng::<SmallRng>();
+        let pipeline = u64::from(self.requests.args.pipeline.get());
+        let keys = self.requests.args.keys.get();
         for turn in (number..).step_by(self.connections).take_while(|_| !self.has_failed.load(Relaxed)) {
             let batch: Vec<_> = match self.pace {
                 Pace::Fill => {

@@ -78,7 +78,8 @@ pub(super) fn bench(args: &BenchArgs) -> Result<(), Failure> {
     if args.value_size.as_u64() > VALUE_BYTES_LIMIT || args.time.is_zero() || *args.time > TIME_LIMIT {
         return Err(Failure::usage("--value-size must be at most 64mib, and --time between 1ms and 7days"));
     }
-    let (requests, login) = (load::Requests::new(args)?, args.access.login()?);
+    let requests = load::Requests::new(args)?;
+    let login = args.access.login()?;
     args.redis.iter().try_for_each(|addr| source_check::check(addr, &login, args))?;
     let addrs = args.redis.iter().cycle().take(args.connections.get().into());
     let mut connections = addrs.map(|addr| Connection::open(addr, &login)).collect::<Result<Vec<_>, _>>()?;

@@ -86,7 +86,8 @@ impl Catalog {
         let start = line.len() - typed.len();
         let before = line[..start].to_lowercase();
         let parent: Vec<&str> = before.split_whitespace().skip_while(|word| *word == "help").collect();
-        let (parent, prefix) = (parent.join(" "), typed.to_lowercase());
+        let parent = parent.join(" ");
+        let prefix = typed.to_lowercase();
         let lower_case = if typed.is_empty() { line } else { typed }.contains(char::is_lowercase);
         let names = self.following(&parent).map(|(name, _)| name).filter(|name| name.starts_with(&prefix));
         (start, names.map(|name| if lower_case { name.to_owned() } else { name.to_uppercase() }).collect())

@@ -82,9 +82,10 @@ impl Format {
             Self::Json => {
                 let mut line = String::new();
                 for character in to_json(reply).to_string().chars() {
-                    match is_unsafe(character) {
-                        true => _ = write!(line, "\\u{:04x}", u32::from(character)),
-                        false => line.push(character),
+                    if is_unsafe(character) {
+                        _ = write!(line, "\\u{:04x}", u32::from(character));
+                    } else {
+                        line.push(character)
                     }
                 }
                 (line + "\n").into_bytes()
@@ -105,9 +106,10 @@ pub(super) fn escaped(bytes: &[u8], special: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            match is_unsafe(character) || special.contains(&character) {
-                true => _ = write!(text, "{}", character.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii()),
-                false => text.push(character),
+            if is_unsafe(character) || special.contains(&character) {
+                _ = write!(text, "{}", character.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii());
+            } else {
+                text.push(character)
             }
         }
         let _ = write!(text, "{}", chunk.invalid().escape_ascii());

@@ -25,7 +25,8 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn open(args: &ClientArgs) -> Result<Self, Failure> {
-        let (addr, login) = (args.addr(), args.node.access.login()?);
+        let addr = args.addr();
+        let login = args.node.access.login()?;
         let mut connection = Connection::open(&addr, &login)?;
         let mut state = State::default();
         state.apply(Effect::of(login.auth()), &Value::Okay);
@@ -33,7 +34,8 @@ impl Session {
             let select = [b"SELECT".to_vec(), args.database.to_string().into_bytes()];
             state.apply(Effect::of(&select), &connection.require(&select)?);
         }
-        let (timeout, format) = (args.timeout, args.format());
+        let timeout = args.timeout;
+        let format = args.format();
         connection.set_timeout(timeout)?;
         Ok(Self { addr, login, timeout, format, connection: Some(connection), state })
     }

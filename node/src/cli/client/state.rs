@@ -121,7 +121,10 @@ impl State {
             Effect::Set(settings) => self.settings.extend(settings),
             Effect::Reset => *self = Self::default(),
             Effect::Multi => self.queued = Some(Vec::new()),
-            Effect::Discard => (self.queued, self.watching) = (None, false),
+            Effect::Discard => {
+                self.queued = None;
+                self.watching = false;
+            }
             Effect::Watch => self.watching = true,
             Effect::Unwatch => self.watching = false,
             Effect::Stream => self.streaming = true,
@@ -137,7 +140,9 @@ impl State {
 
     /// Records that the user has ended the transaction, regardless of its outcome on the server.
     pub(super) fn end_transaction(&mut self) {
-        (self.queued, self.watching, self.aborted) = (None, false, false);
+        self.queued = None;
+        self.watching = false;
+        self.aborted = false;
     }
 
     /// The commands that set up a new connection.

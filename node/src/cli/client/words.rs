@@ -5,7 +5,8 @@ pub(super) type Words = Vec<Vec<u8>>;
 
 /// Splits a line into words. The error describes the syntax problem.
 pub(super) fn split(line: &[u8]) -> Result<Words, &'static str> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_ascii());
+    let mut words = Vec::new();
+    let mut rest = line.trim_ascii();
     while let Some(first) = rest.first() {
         match first {
             // Treating a carriage return as a separator would turn the next command into arguments of this

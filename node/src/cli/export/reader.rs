@@ -28,7 +28,8 @@ pub(super) fn read(
     report: &mut Report,
     mut take: impl FnMut(&Key, &[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (mut cursor, mut told_at_ms) = ("0".to_owned(), SystemClock.now_ms());
+    let mut cursor = "0".to_owned();
+    let mut told_at_ms = SystemClock.now_ms();
     loop {
         let Page { next, rows, unread } =
             parse_page(request_page(connection, &cursor)?).ok_or_else(|| connection.refusal(UNEXPECTED))?;

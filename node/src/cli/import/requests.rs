@@ -195,7 +195,8 @@ fn field_expiry(key: &Key, field: &Element) -> Option<Vec<u8>> {
 
 fn in_transactions(mut requests: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {
     let groups = iter::from_fn(move || {
-        let (mut group, mut bytes) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
         while bytes < TRANSACTION_BYTES
             && let Some(request) = requests.next()
         {

@@ -48,7 +48,8 @@ pub(super) fn lost() -> u64 {
 /// fraction of commands to trace.
 pub(super) fn start(args: &RunArgs, node: &str) -> Result<Option<(Arc<Exporter>, f64)>, Failure> {
     let Some(Settings { collector, resource, share }) = Settings::read(args, node)? else { return Ok(None) };
-    let ((sender, queue), (stop_sender, stop)) = (sync_channel(QUEUE_LIMIT), sync_channel(1));
+    let (sender, queue) = sync_channel(QUEUE_LIMIT);
+    let (stop_sender, stop) = sync_channel(1);
     let (done_sender, done) = oneshot::channel();
     let worker = Worker { collector, resource, queue, stop, is_stopping: false, warned: BTreeMap::new() };
     let work = move || {
@@ -100,17 +101,21 @@ impl Worker {
             if !batch.is_empty() {
                 self.export(&batch);
             }
-            match batch.len() < BATCH_LIMIT {
-                true if is_last => return,
-                true if !self.is_stopping => _ = self.wait(BATCH_DELAY),
-                _ => {}
+            if batch.len() < BATCH_LIMIT {
+                if is_last {
+                    return;
+                } else if !self.is_stopping {
+                    _ = self.wait(BATCH_DELAY);
+                }
             }
         }
     }
 
     fn export(&mut self, batch: &[Ended]) {
-        let (body, spans) = (request::body(&self.resource, batch), batch.len() as u64);
-        let (began, mut backoff) = (Instant::now(), Backoff::default());
+        let body = request::body(&self.resource, batch);
+        let spans = batch.len() as u64;
+        let began = Instant::now();
+        let mut backoff = Backoff::default();
         loop {
             let (reason, retry_after) = match self.collector.send(&body) {
                 Outcome::Accepted { rejected: 0, message } if message.is_empty() => return,
@@ -127,9 +132,10 @@ impl Worker {
             };
             let not_before = Instant::now() + retry::retry_after(retry_after.as_deref(), SystemTime::now());
             let gives_up = began.elapsed() >= RETRY_LIMIT;
-            match gives_up {
-                true => self.lose(spans, "spans are lost: the collector is still unavailable", &reason),
-                false => self.warn("the collector is unavailable; retrying", &reason),
+            if gives_up {
+                self.lose(spans, "spans are lost: the collector is still unavailable", &reason)
+            } else {
+                self.warn("the collector is unavailable; retrying", &reason)
             }
             // A stopping node has little time, so it skips its own backoff. The collector's `Retry-After`
             // still applies, also to the next batch.

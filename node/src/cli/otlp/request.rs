@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 pub(super) type Ended = (Span, SystemTime);
 
 pub(super) fn body(resource: &BTreeMap<String, String>, spans: &[Ended]) -> String {
-    let attributes: Value = resource.iter().map(|(key, value)| attribute((key, value))).collect();
+    let attributes: Value = resource.iter().map(|(key, value)| attribute(key, value)).collect();
     let scope =
         json!({ "scope": { "name": "rumour" }, "spans": spans.iter().map(encode).collect::<Value>() });
     json!({ "resourceSpans": [{ "resource": { "attributes": attributes }, "scopeSpans": [scope] }] })
         .to_string()
 }
 
-fn attribute((key, value): (&str, &str)) -> Value {
+fn attribute(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 
@@ -31,7 +31,7 @@ fn encode((span, ended): &Ended) -> Value {
         "kind": match span.kind { SpanKind::Server => 2, SpanKind::Client => 3, _ => 1 },
         "startTimeUnixNano": ended.saturating_sub(span.took).as_nanos().to_string(),
         "endTimeUnixNano": ended.as_nanos().to_string(),
-        "attributes": span.peer.iter().map(|peer| attribute(("rumour.peer", peer.as_str()))).collect::<Value>(),
+        "attributes": span.peer.iter().map(|peer| attribute("rumour.peer", peer.as_str())).collect::<Value>(),
         "status": span.error.as_ref().map_or(json!({}), |error| json!({ "code": 2, "message": error })),
     })
 }

@@ -71,14 +71,16 @@ impl Acceptor {
             }
         }
         self.agreed = Some(agreed.clone());
-        (self.promised, self.accepted) = (Ballot::default(), None);
+        self.promised = Ballot::default();
+        self.accepted = None;
         Learned::News
     }
 
     /// Switches to a separately founded cluster. This incarnation no longer votes in its former cluster.
     pub(crate) fn convert(&mut self, agreed: &Configuration) {
         self.agreed = Some(agreed.clone());
-        (self.promised, self.accepted) = (Ballot::default(), None);
+        self.promised = Ballot::default();
+        self.accepted = None;
     }
 
     /// Answers a request from the proposer with incarnation `from`.

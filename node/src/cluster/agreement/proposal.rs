@@ -65,9 +65,10 @@ impl Proposal {
     pub(crate) fn new(acceptor: &mut Acceptor, wish: Configuration) -> Option<Self> {
         let base = acceptor.agreed().filter(|base| base.precedes(&wish))?.clone();
         let ballot = acceptor.next_ballot();
-        let quorum = match wish.recovers(&base) {
-            true => Quorum::All(wish.members().iter().map(|member| member.incarnation).collect()),
-            false => Quorum::Majority,
+        let quorum = if wish.recovers(&base) {
+            Quorum::All(wish.members().iter().map(|member| member.incarnation).collect())
+        } else {
+            Quorum::Majority
         };
         Some(Self {
             base,
@@ -141,7 +142,8 @@ impl Proposal {
             let counts = matches!(self.quorum, Quorum::Majority);
             if counts && self.latest.is_none_or(|latest| ballot > latest) {
                 // This value may already be agreed, so no other value may be proposed.
-                (self.latest, self.next) = (Some(ballot), next);
+                self.latest = Some(ballot);
+                self.next = next;
             }
         }
         self.votes.insert(from);

@@ -40,11 +40,13 @@ impl ClusterConfig {
         let mut newcomers = self.present();
         newcomers.retain(|incarnation| !known.names(*incarnation));
         self.admission_due.retain(|incarnation, _| newcomers.contains(incarnation));
-        let wait = match is_young {
+        let wait = if !is_young {
+            self.settings.trial
+        } else if known.epoch() == RingEpoch::FIRST && newcomers.len() <= 2 {
             // Admit immediately, so that batching for large clusters does not slow the start of a small one.
-            true if known.epoch() == RingEpoch::FIRST && newcomers.len() <= 2 => Duration::ZERO,
-            true => INITIAL_ADMISSION_DELAY.min(self.settings.trial),
-            false => self.settings.trial,
+            Duration::ZERO
+        } else {
+            INITIAL_ADMISSION_DELAY.min(self.settings.trial)
         };
         let back =
             self.stopped.keys().filter_map(|node| self.peers.get(node)).map(|peer| peer.share.incarnation);

@@ -153,7 +153,8 @@ impl ClusterConfig {
             return Some((BlockReason::OwnersDown, names_of(&stuck.on)));
         }
         self.change_waits_since.filter(|since| now >= *since + MOVE_REPORT_DELAY)?;
-        let (state, mut slow) = (self.latest_move(|_| false)?, Vec::new());
+        let state = self.latest_move(|_| false)?;
+        let mut slow = Vec::new();
         let behind = members.iter().zip(&state.now).filter(|(_, one)| one.is_present && !one.has_caught_up);
         slow.extend(behind.map(|(member, _)| member));
         if slow.is_empty() {

@@ -99,10 +99,12 @@ impl ProgressTable {
         let told = self.others.entry(incarnation).or_default();
         let before = (told.known, told.caught_up, told.moved_on);
         if Some(known) > told.known {
-            (told.known, told.since) = (Some(known), clock);
+            told.known = Some(known);
+            told.since = clock;
         }
         if progress.caught_up > told.caught_up {
-            (told.caught_up, told.caught_up_at) = (progress.caught_up, clock);
+            told.caught_up = progress.caught_up;
+            told.caught_up_at = clock;
         }
         told.moved_on = told.moved_on.max(progress.moved_on);
         (told.known, told.caught_up, told.moved_on) != before
@@ -156,13 +158,14 @@ impl ClusterConfig {
 
     /// Returns the last known progress of an incarnation, which may be this node.
     pub(super) fn stands(&self, incarnation: u64) -> Stands {
-        match incarnation == self.me.incarnation {
-            true => Stands {
+        if incarnation == self.me.incarnation {
+            Stands {
                 known: self.configuration().map(Configuration::epoch),
                 caught_up: self.progress.caught_up,
                 moved_on: self.progress.moved_on,
-            },
-            false => self.progress.stands(incarnation),
+            }
+        } else {
+            self.progress.stands(incarnation)
         }
     }
 
@@ -185,7 +188,8 @@ impl ClusterConfig {
     /// Returns another incarnation's progress in the latest move of slots.
     pub(crate) fn progress_of(&self, incarnation: u64) -> OwnerProgress {
         let Some(owners) = &self.owners else { return OwnerProgress::default() };
-        let (stands, placed) = (self.stands(incarnation), Some(owners.placed()));
+        let stands = self.stands(incarnation);
+        let placed = Some(owners.placed());
         let told = self.progress.others.get(&incarnation).filter(|_| stands.caught_up >= placed);
         let was_member = owners.former_members().iter().any(|member| member.incarnation == incarnation);
         let informed = self.progress.others.get(&incarnation).filter(|told| told.known >= placed);
@@ -239,7 +243,9 @@ impl ClusterConfig {
         let Some(lost) = self.supplied(&state, &given) else { return false };
         self.progress.caught_up = Some(state.owners.placed());
         self.report_loss(lost);
-        (self.is_established, self.is_ready_early, self.filled) = (true, false, None);
+        self.is_established = true;
+        self.is_ready_early = false;
+        self.filled = None;
         true
     }
 
@@ -313,8 +319,10 @@ impl ClusterConfig {
             };
             Vec::from_iter(members.iter().map(gave))
         };
-        let (known, mine) = (state.owners.configuration(), state.owners.slots_of(self.me.incarnation));
-        let (owner_gave, former_gave) = (gave(known.members()), gave(state.owners.former_members()));
+        let known = state.owners.configuration();
+        let mine = state.owners.slots_of(self.me.incarnation);
+        let owner_gave = gave(known.members());
+        let former_gave = gave(state.owners.former_members());
         let needs_all = |slot: u16| {
             mine.contains(slot)
                 && !state.are_enough(slot, |at, former| former_gave[at] && former.was_complete)
@@ -333,7 +341,8 @@ impl ClusterConfig {
     /// then the other owners.
     pub(crate) fn catch_up_sources(&self, given: impl Fn(u64) -> Hlc) -> Vec<Share> {
         let Some(owners) = self.owners.as_ref().filter(|_| !self.has_caught_up()) else { return Vec::new() };
-        let (epoch, present) = (Some(owners.configuration().epoch()), self.present());
+        let epoch = Some(owners.configuration().epoch());
+        let present = self.present();
         let mut pending = self.other_holders();
         pending.retain(|member| {
             present.contains(&member.incarnation)
@@ -363,11 +372,14 @@ impl ClusterConfig {
             return MoveOn::NotNow;
         }
         let Some(state) = self.latest_move(|_| false) else { return MoveOn::NotNow };
-        let (owners, me) = (state.owners, self.me.incarnation);
-        let (mine, former) = (owners.slots_of(me), owners.former_slots_of(me));
+        let owners = state.owners;
+        let me = self.me.incarnation;
+        let mine = owners.slots_of(me);
+        let former = owners.former_slots_of(me);
         // Do not wait for a pending drain here: it may need other owners, which only the next configuration
         // provides.
-        let (mut to_show, mut keeps_copies) = (vec![false; state.now.len()], self.pending_drain().is_some());
+        let mut to_show = vec![false; state.now.len()];
+        let mut keeps_copies = self.pending_drain().is_some();
         for slot in owners.examples().filter(|slot| former.contains(*slot)) {
             let behind = state.owners_of(slot).map(|(_, owner)| owner).filter(|owner| !owner.has_caught_up);
             let count = state.owners_of(slot).len();

@@ -45,7 +45,8 @@ impl ClusterConfig {
     /// incarnation is reachable.
     pub(crate) fn holders(&self, is_up: impl Fn(u64) -> bool) -> Option<Holders> {
         let owners = self.owners.clone()?;
-        let (members, epoch) = (owners.configuration().members(), Some(owners.placed()));
+        let members = owners.configuration().members();
+        let epoch = Some(owners.placed());
         let is_filled = |member: &Share| self.stands(member.incarnation).caught_up >= epoch;
         let still_holds = |member: &Share| {
             let stands = self.stands(member.incarnation);
@@ -64,7 +65,8 @@ impl Holders {
     pub(crate) fn coverage(&self) -> Coverage {
         let mut coverage =
             Coverage { complete: 0, short: 0, ownerless: 0, copies_min: u64::MAX, moving: self.moving };
-        let (owners, mut copies) = (&self.owners, Vec::new());
+        let owners = &self.owners;
+        let mut copies = Vec::new();
         let alike = (SLOTS / owners.slots().count()) as u64;
         for slot in owners.slots() {
             copies.clear();

@@ -42,7 +42,8 @@ impl ClusterConfig {
     /// The other owners and former owners of the slots that this node is to fill.
     pub(super) fn other_holders(&self) -> Vec<Share> {
         let Some(owners) = &self.owners else { return Vec::new() };
-        let (members, former) = (owners.configuration().members(), owners.former_members());
+        let members = owners.configuration().members();
+        let former = owners.former_members();
         let mine = owners.slots_of(self.place_of(self.me.incarnation));
         let shares_slots = |member: &&Share| {
             let theirs = &owners.slots_of(member.incarnation) | &owners.former_slots_of(member.incarnation);

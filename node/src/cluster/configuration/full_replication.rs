@@ -44,9 +44,10 @@ impl ClusterConfig {
         let may_object = |member: &&Share| {
             member.node != self.me.node && self.ask_for_all.get(&member.incarnation) != Some(&true)
         };
-        Some(match known.is_owned_by_all() {
-            true => FullReplicationObstacle::Members(names_of(known.members().iter().filter(may_object))),
-            false => FullReplicationObstacle::TooManyMembers,
+        Some(if known.is_owned_by_all() {
+            FullReplicationObstacle::Members(names_of(known.members().iter().filter(may_object)))
+        } else {
+            FullReplicationObstacle::TooManyMembers
         })
     }
 

@@ -81,7 +81,8 @@ impl ClusterConfig {
     }
 
     pub(crate) fn group_view(&self) -> GroupView {
-        let (me, present) = (self.me.incarnation, self.present());
+        let me = self.me.incarnation;
+        let present = self.present();
         let Some(known) = self.configuration() else {
             return GroupView { me, present, ..GroupView::default() };
         };
@@ -137,7 +138,8 @@ impl ClusterConfig {
 
     /// Returns each strong prefix that a member declares differently from this node, with one such member.
     pub(crate) fn disputed_prefixes(&self) -> BTreeMap<String, NodeId> {
-        let (ours, mut disputed) = (&self.settings.locks.declared.strong, BTreeMap::new());
+        let ours = &self.settings.locks.declared.strong;
+        let mut disputed = BTreeMap::new();
         for peer in self.peers.values().filter(|peer| peer.declared.strong != *ours) {
             let is_member = self.configuration().is_some_and(|known| known.names(peer.share.incarnation));
             if is_member && !self.is_dead(&peer.share) {
@@ -169,7 +171,8 @@ impl ClusterConfig {
         self.group.quiet.has_no_guards |= theirs.has_no_guards;
         if theirs.ms > self.group.quiet.ms {
             // The peer has already counted the time since the last tick.
-            (self.group.quiet.ms, self.group.counted_until) = (theirs.ms, None);
+            self.group.quiet.ms = theirs.ms;
+            self.group.counted_until = None;
         }
     }
 

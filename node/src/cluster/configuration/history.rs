@@ -99,7 +99,8 @@ impl History {
         if self.changes.len() > CHANGES_LIMIT {
             self.changes.pop_front();
         }
-        (self.latest, self.is_latest_new) = (Some(configuration.clone()), true);
+        self.latest = Some(configuration.clone());
+        self.is_latest_new = true;
     }
 }
 

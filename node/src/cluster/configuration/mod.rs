@@ -357,9 +357,10 @@ impl ClusterConfig {
         }
         let before = self.configuration().map(Configuration::position);
         let reply = self.acceptor.answer(from, request);
-        let heard = match self.configuration().map(Configuration::position) == before {
-            true => Heard::Nothing,
-            false => self.adopted(now_ms),
+        let heard = if self.configuration().map(Configuration::position) == before {
+            Heard::Nothing
+        } else {
+            self.adopted(now_ms)
         };
         (reply, heard)
     }
@@ -472,7 +473,10 @@ impl ClusterConfig {
 
     /// Updates the state after a new configuration has become the latest.
     fn adopted(&mut self, now_ms: u64) -> Heard {
-        (self.attempt, self.wished, self.paused_until, self.failures) = (None, None, None, 0);
+        self.attempt = None;
+        self.wished = None;
+        self.paused_until = None;
+        self.failures = 0;
         let before = self.history.latest().cloned();
         let Some(known) = self.acceptor.agreed().cloned() else { return Heard::News };
         self.follow_group(before.as_ref().filter(|before| before.precedes(&known)));

@@ -48,10 +48,10 @@ impl ClusterConfig {
     /// connected incarnation of a member's name counts.
     fn turn(&self) -> u32 {
         let Some(base) = self.configuration() else { return 0 };
-        let (is_member, present) = (base.names(self.me.incarnation), self.present());
-        let is_here = |member: &&Share| match is_member {
-            true => present.contains(&member.incarnation),
-            false => self.is_met(&member.node),
+        let is_member = base.names(self.me.incarnation);
+        let present = self.present();
+        let is_here = |member: &&Share| {
+            if is_member { present.contains(&member.incarnation) } else { self.is_met(&member.node) }
         };
         let before = base.members().iter().take_while(|member| member.node != self.me.node);
         before.filter(is_here).count() as u32
@@ -84,7 +84,8 @@ impl ClusterConfig {
     /// Returns the changes that are due, the most urgent first.
     pub(super) fn due_changes(&self, now: Instant, now_ms: u64) -> Vec<Change> {
         let Some(base) = self.configuration() else { return Vec::new() };
-        let (members, mut changes) = (base.members(), Vec::<Change>::new());
+        let members = base.members();
+        let mut changes = Vec::<Change>::new();
         let mut add = |node: &NodeId, to| {
             if changes.iter().all(|change| change.node != *node) {
                 changes.push(Change { node: node.clone(), to });
@@ -99,9 +100,12 @@ impl ClusterConfig {
         }
         let removal_due =
             |member: &Share| self.away.get(&member.incarnation)?.checked_add(self.settings.rebalance_after);
-        let departs = |member: &&Share| match member.incarnation == self.me.incarnation {
-            true => self.departs,
-            false => self.peers.get(&member.node).is_some_and(|peer| peer.departs && peer.connected),
+        let departs = |member: &&Share| {
+            if member.incarnation == self.me.incarnation {
+                self.departs
+            } else {
+                self.peers.get(&member.node).is_some_and(|peer| peer.departs && peer.connected)
+            }
         };
         if let Some(departing) = members.iter().find(departs) {
             let mut present = self.present();

@@ -34,7 +34,8 @@ pub(super) struct NewNameWait {
 impl ClusterConfig {
     /// Updates the readiness. `is_oldest` says whether this node started before all connected peers.
     pub(crate) fn note_readiness(&mut self, is_oldest: bool, now: Instant) {
-        let (is_filled, is_complete) = (self.filled.is_some(), self.unreachable().next().is_none());
+        let is_filled = self.filled.is_some();
+        let is_complete = self.unreachable().next().is_none();
         self.new_name.has_timed_out &= !is_complete;
         let has_moved = self.is_settled() && self.suspension().is_none();
         self.new_name.is_over |= self.is_established && is_complete && has_moved;
@@ -49,7 +50,8 @@ impl ClusterConfig {
                 nodes = ?self.unreachable_members(),
                 "this node is ready although members are unreachable: stopping another node may lose data"
             );
-            (self.new_name.is_over, self.new_name.has_timed_out) = (true, true);
+            self.new_name.is_over = true;
+            self.new_name.has_timed_out = true;
         }
         let is_excused = times_out || self.new_name.is_over && self.is_blocked_by_failure();
         self.is_ready_early |= !self.is_established && is_filled && is_excused;
@@ -88,7 +90,8 @@ impl ClusterConfig {
     /// its cluster.
     pub(crate) fn note_alone(&mut self) {
         if self.configuration().is_none() {
-            (self.is_ready_early, self.new_name.is_over) = (true, true);
+            self.is_ready_early = true;
+            self.new_name.is_over = true;
         }
     }
 

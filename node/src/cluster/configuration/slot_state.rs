@@ -68,8 +68,10 @@ impl ClusterConfig {
     fn slot_state_with(&self, filled: Option<&SlotSet>) -> SlotState {
         let Some(owners) = self.partial() else { return SlotState::everything() };
         let me = self.me.incarnation;
-        let (epoch, stands) = (Some(owners.placed()), self.stands(me));
-        let (mine, former) = (owners.slots_of(self.place_of(me)), owners.former_slots_of(me));
+        let epoch = Some(owners.placed());
+        let stands = self.stands(me);
+        let mine = owners.slots_of(self.place_of(me));
+        let former = owners.former_slots_of(me);
         let holds = if stands.moved_on < epoch { &mine | &former } else { mine };
         let serves = match stands.caught_up {
             caught_up if caught_up >= epoch => holds.clone(),
@@ -101,7 +103,8 @@ impl ClusterConfig {
     /// Returns this node's view of the inputs from which `asker` and `answerer` compute their common slots.
     pub(crate) fn common(&self, asker: u64, answerer: u64) -> Common {
         let Some(owners) = self.partial() else { return Common::default() };
-        let (lineage, epoch) = (owners.configuration().lineage(), owners.configuration().epoch());
+        let lineage = owners.configuration().lineage();
+        let epoch = owners.configuration().epoch();
         let moved_on = |incarnation| self.stands(incarnation).moved_on >= Some(owners.placed());
         Common {
             by: Some((lineage, epoch)),
@@ -114,9 +117,12 @@ impl ClusterConfig {
     pub(crate) fn slots_in_common(&self, common: &Common, asker: u64, answerer: u64) -> SlotSet {
         let Some(owners) = self.partial() else { return SlotSet::all() };
         let owned = |incarnation| owners.slots_of(self.place_of(incarnation));
-        let held = |incarnation, moved_on| match moved_on {
-            true => owned(incarnation),
-            false => &owned(incarnation) | &owners.former_slots_of(incarnation),
+        let held = |incarnation, moved_on| {
+            if moved_on {
+                owned(incarnation)
+            } else {
+                &owned(incarnation) | &owners.former_slots_of(incarnation)
+            }
         };
         &held(asker, common.asker_moved_on) & &held(answerer, common.answerer_moved_on)
     }
@@ -247,7 +253,8 @@ impl ClusterConfig {
     /// it knows of no cluster.
     pub(crate) fn grant_order(&self, slot: u16) -> Vec<u64> {
         let Some(owners) = &self.owners else { return vec![self.me.incarnation] };
-        let (first, members) = (owners.in_order(slot), owners.configuration().members());
+        let first = owners.in_order(slot);
+        let members = owners.configuration().members();
         let others = (0..members.len()).map(|member| member as u8).filter(|member| !first.contains(member));
         let order = first.iter().copied().chain(others).map(|member| &members[usize::from(member)]);
         let is_here = |member: &&Share| {

@@ -147,7 +147,8 @@ impl ClusterConfig {
         knows_me: bool,
         now_ms: u64,
     ) -> Heard {
-        let (theirs, known) = (configuration.lineage(), self.configuration().map(Configuration::lineage));
+        let theirs = configuration.lineage();
+        let known = self.configuration().map(Configuration::lineage);
         let Some(ours) = known.filter(|ours| *ours != theirs) else {
             return self.learn(configuration, now_ms);
         };

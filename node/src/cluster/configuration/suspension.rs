@@ -100,9 +100,11 @@ pub(super) fn intersect_every_quorum(some: usize, of: usize) -> bool {
 impl ClusterConfig {
     /// Returns the state of the latest move. `is_gone` selects the nodes that are not expected to return.
     pub(super) fn latest_move(&self, is_gone: impl Fn(&Share) -> bool) -> Option<Move<'_>> {
-        let (owners, present) = (self.owners.as_deref()?, self.present());
+        let owners = self.owners.as_deref()?;
+        let present = self.present();
         let holder = |member: &Share| {
-            let (stands, is_dead) = (self.stands(member.incarnation), self.is_dead(member));
+            let stands = self.stands(member.incarnation);
+            let is_dead = self.is_dead(member);
             Holder {
                 is_dead,
                 is_missing: self.is_missing(member.incarnation),
@@ -123,8 +125,10 @@ impl ClusterConfig {
         if !state.now.iter().chain(&state.before).any(|holder| holder.is_gone) {
             return None;
         }
-        let (members, former) = (state.owners.configuration().members(), state.owners.former_members());
-        let (mut on, mut keepers) = (BTreeSet::new(), BTreeSet::new());
+        let members = state.owners.configuration().members();
+        let former = state.owners.former_members();
+        let mut on = BTreeSet::new();
+        let mut keepers = BTreeSet::new();
         let slots = state.owners.select(|slot| {
             let (on_former, on_owners) = state.waits_for_lost_owners(slot);
             let is_needed =
@@ -176,7 +180,8 @@ impl ClusterConfig {
 
     /// Returns when the loss will be accepted, as an instant and as wall clock time.
     pub(super) fn loss_due(&self) -> Option<(Instant, u64)> {
-        let ((since, since_ms), wait) = (self.loss_timer?, self.suspension()?.accept_loss_after?);
+        let (since, since_ms) = self.loss_timer?;
+        let wait = self.suspension()?.accept_loss_after?;
         Some((since.checked_add(wait)?, since_ms.saturating_add(u64::try_from(wait.as_millis()).ok()?)))
     }
 
@@ -235,13 +240,15 @@ impl ClusterConfig {
     /// Reports how a new configuration has changed the suspension. Call it before the previous drains are forgotten.
     pub(super) fn follow_suspension(&mut self, before: Option<&Suspension>) {
         let Some(suspension) = self.suspension().cloned() else {
-            (self.suspended_since_ms, self.loss_timer) = (None, None);
+            self.suspended_since_ms = None;
+            self.loss_timer = None;
             self.notices.extend(before.map(|before| Notice::Resumed { slots: before.slots.len() }));
             return;
         };
         let nodes = names_of(self.undrained());
         if before.is_none_or(|before| !before.covers(&suspension) || before.is_lost && !suspension.is_lost) {
-            (self.suspended_since_ms, self.loss_timer) = (None, None);
+            self.suspended_since_ms = None;
+            self.loss_timer = None;
             self.notices.push(Notice::Suspended { slots: suspension.slots.len(), missing: nodes.clone() });
         }
         if suspension.is_lost && before != Some(&suspension) {

@@ -85,13 +85,16 @@ impl ClusterConfig {
         by: &BTreeMap<u64, ConfigProgress>,
     ) -> Tally {
         let Some(owners) = &self.owners else { return Tally::default() };
-        let standing = |incarnation: u64| match incarnation == self.me.incarnation {
-            true => Some(self.stands(incarnation)),
-            false => by.get(&incarnation).map(|progress| {
-                // Include the progress in the acknowledgement, because reports from a node that was not yet a
-                // member were ignored.
-                self.stands(incarnation).max(self.said(*progress).unwrap_or_default())
-            }),
+        let standing = |incarnation: u64| {
+            if incarnation == self.me.incarnation {
+                Some(self.stands(incarnation))
+            } else {
+                by.get(&incarnation).map(|progress| {
+                    // Include the progress in the acknowledgement, because reports from a node that was not yet a
+                    // member were ignored.
+                    self.stands(incarnation).max(self.said(*progress).unwrap_or_default())
+                })
+            }
         };
         let epoch = owners.configuration().epoch();
         let now = Counted::of(owners.configuration().members(), owners.now(slot), standing);
@@ -122,12 +125,16 @@ impl ClusterConfig {
         if let Some(refusal) = self.refusal(level, slot, steady_ms) {
             return refusal;
         }
-        let standing = |incarnation: u64| match incarnation == self.me.incarnation {
-            true => holds.then(|| self.stands(incarnation)),
-            // A response from another cluster does not count.
-            false => by.get(&incarnation).and_then(|progress| self.said(*progress)),
+        let standing = |incarnation: u64| {
+            if incarnation == self.me.incarnation {
+                holds.then(|| self.stands(incarnation))
+            } else {
+                // A response from another cluster does not count.
+                by.get(&incarnation).and_then(|progress| self.said(*progress))
+            }
         };
-        let (epoch, former_epoch) = (owners.configuration().epoch(), owners.former_epoch());
+        let epoch = owners.configuration().epoch();
+        let former_epoch = owners.former_epoch();
         let now = Counted::of(owners.configuration().members(), owners.now(slot), standing);
         let before = Counted::of(owners.former_members(), owners.before(slot), standing);
         // A responder knows a later configuration, under which other nodes count. This node will learn it
@@ -159,7 +166,8 @@ impl ClusterConfig {
 
     /// Returns whether an owner with the progress `stands` counts towards read quorums.
     fn counts_for_reads(&self, owners: &Owners, slot: u16, member: &Share, stands: Stands) -> bool {
-        let (epoch, majority) = (owners.placed(), Consistency::Quorum.needed(owners.now(slot).len()));
+        let epoch = owners.placed();
+        let majority = Consistency::Quorum.needed(owners.now(slot).len());
         let owned =
             |former: &u8| owners.former_members()[usize::from(*former)].incarnation == member.incarnation;
         stands.caught_up >= Some(epoch)

@@ -38,8 +38,9 @@ impl Voters {
 impl ClusterConfig {
     pub(crate) fn voters(&self) -> Voters {
         let Some(owners) = &self.owners else { return Voters::default() };
-        let (members, former, placed) =
-            (owners.configuration().members(), owners.former_members(), Some(owners.placed()));
+        let members = owners.configuration().members();
+        let former = owners.former_members();
+        let placed = Some(owners.placed());
         let select = |list: &[Share], test: &dyn Fn(&Share) -> bool| {
             Vec::from_iter(list.iter().filter(|member| test(member)).map(|member| member.incarnation))
         };
@@ -47,12 +48,13 @@ impl ClusterConfig {
             let stands = self.stands(member.incarnation);
             stands.caught_up >= owners.former_epoch() && stands.moved_on < placed
         };
-        let sources = match owners.configuration().is_suspended(0) {
-            true => Vec::new(),
-            false => vec![
+        let sources = if owners.configuration().is_suspended(0) {
+            Vec::new()
+        } else {
+            vec![
                 (select(members, &|member| self.counts(member, 0)), members.len() / 2 + 1),
                 (select(former, &still_serves), former.len() / 2 + 1),
-            ],
+            ]
         };
         Voters {
             placed,

@@ -37,7 +37,8 @@ fn divide(weights: &[f64], bounds: &[(f64, f64)], total: f64) -> Vec<f64> {
         let each = weights.iter().zip(bounds);
         each.map(|(weight, (low, high))| (weight * level).clamp(*low, *high)).collect()
     };
-    let (mut low, mut high) = (0.0, 1.0);
+    let mut low = 0.0;
+    let mut high = 1.0;
     while at(high).iter().sum::<f64>() < total && high < 1e12 {
         high *= 2.0;
     }

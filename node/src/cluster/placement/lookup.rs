@@ -40,10 +40,11 @@ enum Rows {
 impl Rows {
     fn new(configuration: &Configuration, members: &[Share]) -> Self {
         let per_slot = configuration.replicas().among(members.len());
-        match per_slot == members.len() {
+        if per_slot == members.len() {
             // Member indices fit in a byte: see `MEMBERS_LIMIT`.
-            true => Self::Alike((0..members.len()).map(|member| member as u8).collect()),
-            false => Self::Table(memo::table(members, per_slot)),
+            Self::Alike((0..members.len()).map(|member| member as u8).collect())
+        } else {
+            Self::Table(memo::table(members, per_slot))
         }
     }
 
@@ -118,7 +119,8 @@ impl Owners {
 
     fn kinds(&self) -> &Kinds {
         self.kinds.get_or_init(|| {
-            let (mut kinds, mut seen) = (Kinds::default(), BTreeMap::new());
+            let mut kinds = Kinds::default();
+            let mut seen = BTreeMap::new();
             for slot in self.slots() {
                 let traits = (self.now(slot), self.before(slot), self.configuration.is_suspended(slot));
                 let kind = *seen.entry(traits).or_insert_with(|| {
@@ -134,7 +136,8 @@ impl Owners {
     /// Returns whether two slots have the same owners, former owners and suspension.
     pub(crate) fn are_alike(&self, one: u16, other: u16) -> bool {
         let have_same = |rows: &Rows| {
-            let (one, other) = (rows.of(one), rows.of(other));
+            let one = rows.of(one);
+            let other = rows.of(other);
             one.len() == other.len() && one.iter().all(|owner| other.contains(owner))
         };
         self.are_slots_alike()

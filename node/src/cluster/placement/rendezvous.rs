@@ -85,7 +85,8 @@ impl Spread {
         }
         let mut moved = false;
         for (member, load) in loads.into_iter().enumerate() {
-            let (load, wanted) = (f64::from(load), fair[member] * SLOTS as f64);
+            let load = f64::from(load);
+            let wanted = fair[member] * SLOTS as f64;
             // Slots cannot be divided.
             let is_near = (load - wanted).abs() < 1.0;
             let off = load.max(1.0) / wanted;

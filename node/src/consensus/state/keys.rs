@@ -48,7 +48,8 @@ impl State {
             }
             return Outcome::Conflict;
         }
-        let (mut freed, mut added) = (0, 0);
+        let mut freed = 0;
+        let mut added = 0;
         for (name, write) in &commit.writes {
             freed += key_bytes(name, self.keys.get(name).map(|key| &key.value));
             added += key_bytes(name, write.value());

@@ -114,7 +114,8 @@ impl State {
             self.sessions.remove(&oldest);
         }
         // A token is not repeated even after the state was lost, so no earlier session has this number.
-        let (number, used) = (self.next_token(now_us), self.next_serial());
+        let number = self.next_token(now_us);
+        let used = self.next_serial();
         self.sessions
             .insert(node, Session { name: name.clone(), number, used, sequence: 0, outcomes: Vec::new() });
         number
@@ -143,7 +144,8 @@ impl State {
         let outcomes: Vec<Outcome> = batch.operations.iter().map(outcome).collect();
         let used = self.next_serial();
         if let Some(session) = self.sessions.get_mut(&batch.node) {
-            (session.used, session.sequence) = (used, batch.sequence);
+            session.used = used;
+            session.sequence = batch.sequence;
             session.outcomes.clone_from(&outcomes);
         }
         Applied::Outcomes(outcomes)

@@ -43,7 +43,8 @@ impl State {
 
     fn list(&self, now_ms: u64) -> LockList {
         let claim = |id: &ClaimId| {
-            let (claim, session) = (self.locks.claims.get(id)?, self.sessions.get(&id.0));
+            let claim = self.locks.claims.get(id)?;
+            let session = self.sessions.get(&id.0);
             Some(ClaimInfo {
                 node: session.map_or_else(|| format!("{:016x}", id.0), |session| session.name.to_string()),
                 number: claim.order,
@@ -60,10 +61,8 @@ impl State {
             waiting: lock.waiters.len() as u64,
         };
         let all = || self.locks.by_name.iter();
-        let (awaited, others) = (
-            all().filter(|(_, lock)| !lock.waiters.is_empty()),
-            all().filter(|(_, lock)| lock.waiters.is_empty()),
-        );
+        let awaited = all().filter(|(_, lock)| !lock.waiters.is_empty());
+        let others = all().filter(|(_, lock)| lock.waiters.is_empty());
         let locks = awaited.chain(others).take(LISTED_LOCKS_LIMIT).map(info).collect();
         LockList { total: self.locks.by_name.len() as u64, locks }
     }

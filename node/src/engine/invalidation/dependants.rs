@@ -29,8 +29,11 @@ impl Engine {
         parents: impl IntoIterator<Item = &'a [u8]>,
         loaded_since: Option<Instant>,
     ) -> Result<Basis, CacheError> {
-        let (state, now_ms) = (&self.inner, self.now_ms());
-        let (mut known, mut inherited, mut ends_by_ms) = (Vec::new(), Vec::new(), None);
+        let state = &self.inner;
+        let now_ms = self.now_ms();
+        let mut known = Vec::new();
+        let mut inherited = Vec::new();
+        let mut ends_by_ms = None;
         // The value does not depend on data that had already expired when the load began.
         let loading = loaded_since.map_or(Duration::ZERO, |since| since.elapsed());
         let made_ms = now_ms.saturating_sub(u64::try_from(loading.as_millis()).unwrap_or(u64::MAX));
@@ -47,7 +50,8 @@ impl Engine {
                 });
             }
             // Read the parent's stamp first, so that any later change hides the value.
-            let (tag, newest) = (tag_of_key(parent), state.newest(parent));
+            let tag = tag_of_key(parent);
+            let newest = state.newest(parent);
             let shown = loaded_since.and_then(|since| state.shown.earliest(tag, since));
             known.push(Parent { tag, seen: shown.map_or(newest, |shown| shown.min(newest)) });
             inherited.extend(loaded_since.into_iter().flat_map(|since| state.shown.parents(tag, since)));

@@ -83,7 +83,8 @@ impl Engine {
         let Some(share) = self.inner.namespaces.now().loading(key).refresh_from else { return false };
         let now_ms = self.now_ms();
         let is_due = |entry: &Entry| {
-            let (written_ms, ends_at_ms) = (entry.newest().time.millis(), entry.expiry().at_ms?);
+            let written_ms = entry.newest().time.millis();
+            let ends_at_ms = entry.expiry().at_ms?;
             let passed = now_ms.saturating_sub(written_ms) as f64;
             Some(passed >= share * ends_at_ms.saturating_sub(written_ms) as f64)
         };

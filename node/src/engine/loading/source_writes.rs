@@ -44,8 +44,8 @@ impl Engine {
                 self.inner.written_source_of(key).ok_or(CacheError::NotForSource)?;
             }
             // Only the last write of each key counts.
-            let (mut changes, mut cached): (Vec<KeyChange>, _) =
-                (BTreeMap::from_iter(changes).into_iter().collect(), 0);
+            let mut changes: Vec<KeyChange> = BTreeMap::from_iter(changes).into_iter().collect();
+            let mut cached = 0;
             for source in &self.inner.attached {
                 let is_its = |(key, _): &mut KeyChange| self.inner.is_source_of(source, key);
                 let its: Vec<KeyChange> = changes.extract_if(.., is_its).collect();
@@ -113,8 +113,10 @@ impl Engine {
     ) -> Result<(), CacheError> {
         let limit = source.settings.time_limit;
         let mark_ms = 2 * limit.as_millis() as u64;
-        let (deadline, until_ms) = (Instant::now() + limit, self.now_ms() + mark_ms);
-        let (mut writes, mut others_until) = (Vec::new(), Vec::new());
+        let deadline = Instant::now() + limit;
+        let until_ms = self.now_ms() + mark_ms;
+        let mut writes = Vec::new();
+        let mut others_until = Vec::new();
         for (key, value) in changes.iter().cloned() {
             // This mark replaces that of another writer, whose statement may still be running.
             others_until.push(self.inner.journal_of(&key).and_then(|mark| mark.expiry().at_ms).unwrap_or(0));
@@ -193,7 +195,8 @@ impl Engine {
     /// Sets or deletes a key in the cache with a previously issued stamp, unless a later write is already
     /// there.
     pub(crate) fn put_at(&self, key: &[u8], value: Option<Bytes>, ends_at_ms: Option<u64>, stamp: Stamp) {
-        let (store, now_ms) = (&self.inner.store, self.now_ms());
+        let store = &self.inner.store;
+        let now_ms = self.now_ms();
         let rules = self.inner.namespaces.now().key_rules(key);
         let ends_at_ms = ends_at_ms.or_else(|| rules.ends_at_ms(now_ms, stamp));
         let changing = store.changing(key);
@@ -210,7 +213,8 @@ impl Engine {
 
     /// Writes a key's journal entry, unless the journal has a later one.
     pub(in crate::engine) fn write_journal(&self, key: &[u8], entry: &Entry) {
-        let (key, store) = (journal::key_for(key), &self.inner.store);
+        let key = journal::key_for(key);
+        let store = &self.inner.store;
         let changing = store.changing(&key);
         store.modify(&key, self.now_ms(), |present, _| match present {
             Some(present) => _ = present.merge(entry),

@@ -178,7 +178,9 @@ impl Engine {
         key: &Bytes,
         known: Known,
     ) -> Result<Result<Option<LeaseGuard>, Outcome>, CacheError> {
-        let (asker, loading, key) = (Arc::new(()), self.services().loading.clone(), key.clone());
+        let asker = Arc::new(());
+        let loading = self.services().loading.clone();
+        let key = key.clone();
         let waiting = Arc::downgrade(&asker);
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
@@ -197,7 +199,9 @@ impl Engine {
 
 impl LoadTurn {
     fn new(engine: &Engine, key: &Bytes, within: Duration, number: Option<u64>) -> Self {
-        let (engine, key, began) = (engine.clone(), key.clone(), Instant::now());
+        let engine = engine.clone();
+        let key = key.clone();
+        let began = Instant::now();
         let _watching = engine.inner.shown.watch();
         let stamp = engine.inner.clock.mint_lower_bound();
         Self {
@@ -285,7 +289,9 @@ impl LoadTurn {
     /// Starts a task that renews the turn and the lease until this turn is dropped or its deadline passes.
     fn renew(&mut self) {
         let grant = self.lease.as_ref().and_then(|lease| lease.grant);
-        let (engine, number, until) = (self.engine.clone(), self.number, self.until);
+        let engine = self.engine.clone();
+        let number = self.number;
+        let until = self.until;
         let before = self.renewal.replace(tokio::spawn(async move {
             while Instant::now() < until {
                 sleep(RENEW_INTERVAL).await;

@@ -24,7 +24,8 @@ impl Engine {
 
     /// Like [`read`](Self::read), for facts about a key whose value is not used.
     pub(crate) fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<View<'_>>) -> R) -> R {
-        let (mut read, mut seen) = (Some(read), None);
+        let mut read = Some(read);
+        let mut seen = None;
         self.look(key, &mut |view| seen = read.take().map(|read| read(view)));
         seen.unwrap_or_else(|| unreachable!("a key is read only once"))
     }

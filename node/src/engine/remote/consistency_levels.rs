@@ -41,8 +41,10 @@ impl Engine {
     /// [prepared](Self::prepare), and each write [confirmed](Self::confirm).
     #[must_use]
     pub fn at(&self, levels: Levels) -> Self {
-        let (written, lookups) = (self.written.clone(), self.lookups.clone());
-        let (listener, trace) = (self.listener, self.trace.clone());
+        let written = self.written.clone();
+        let lookups = self.lookups.clone();
+        let listener = self.listener;
+        let trace = self.trace.clone();
         Self {
             levels,
             written,

@@ -43,7 +43,8 @@ impl Engine {
 
     /// Returns whether an owner may execute a command at level `One` on this key.
     pub(crate) fn may_forward_key(&self, key: &[u8], access: Access) -> bool {
-        let (replica, namespaces) = (&self.inner, self.inner.namespaces.now());
+        let replica = &self.inner;
+        let namespaces = self.inner.namespaces.now();
         let needs_copy = match access {
             Access::Read => replica.near.is_some(),
             // The owner that executes the update may not be in the quorum of the next read. Running loads and
@@ -82,7 +83,8 @@ impl Engine {
     /// Calls `write`. Returns its result with a time that covers its writes, or with zero if nothing was written.
     pub(crate) fn with_time_of_writes<R>(&self, write: impl FnOnce() -> R) -> (R, Hlc) {
         let clock = &self.inner.clock;
-        let (minted, result) = (clock.minted(), write());
+        let minted = clock.minted();
+        let result = write();
         (result, if clock.minted() == minted { Hlc::ZERO } else { clock.latest() })
     }
 
@@ -108,7 +110,8 @@ impl Engine {
         intent: Intent,
         resp3: bool,
     ) -> (PinGuard, Vec<Option<Bytes>>) {
-        let (forwarding, mut answers) = (&self.services().forwarding, vec![None; queries.len()]);
+        let forwarding = &self.services().forwarding;
+        let mut answers = vec![None; queries.len()];
         let mut kept = self.fetch(queries.iter().map(|query| &query.key[..]), intent, Wanted::Small).await;
         let large = Vec::from_iter((0..queries.len()).filter(|at| kept.large.contains(&queries[*at].key)));
         if !large.is_empty() {

@@ -124,7 +124,8 @@ impl Engine {
         let deadline = patience.map(|patience| Instant::now() + patience);
         let mut others = Others::of(&self.inner);
         loop {
-            let (told, changed) = (others.news.clone(), self.inner.progress_changed.notified());
+            let told = others.news.clone();
+            let changed = self.inner.progress_changed.notified();
             tokio::pin!(changed);
             // Register before checking, so that no notification is missed.
             changed.as_mut().enable();

@@ -23,7 +23,8 @@ struct PopGuard<'a> {
 impl Engine {
     /// Executes a pop or a move, and returns its element. A cancelled pop puts its element back.
     pub(crate) async fn take_element(&self, operation: &ListOperation) -> Result<Option<Bytes>, CacheError> {
-        let (engine, withdrawal) = (self.clone(), CancellationToken::new());
+        let engine = self.clone();
+        let withdrawal = CancellationToken::new();
         let owned = ListOperation { withdrawal: Some(withdrawal.clone()), ..operation.clone() };
         let attempt: BoxFuture<'static, Result<Option<Bytes>, CacheError>> =
             Box::pin(async move { engine.change_list(&owned).await.map(|reply| reply.element) });
@@ -44,7 +45,9 @@ impl Engine {
 impl Drop for PopGuard<'_> {
     fn drop(&mut self) {
         let (Some(pop), Some(runtime)) = (self.pop.take(), &self.runtime) else { return };
-        let (engine, key, undo) = (self.engine.clone(), self.key.clone(), self.undo);
+        let engine = self.engine.clone();
+        let key = self.key.clone();
+        let undo = self.undo;
         self.withdrawal.cancel();
         let _entered = runtime.enter();
         let returning = self.engine.services().dropped_pops.begin_return();

@@ -74,10 +74,12 @@ impl ListWriter<'_, '_> {
         values: impl Iterator<Item = &'v [u8]> + Clone,
         reserve_bytes: usize,
     ) -> Result<usize, CacheError> {
-        let (mut len, mut bytes) = (self.get().map_or(0, List::len), 0);
+        let mut len = self.get().map_or(0, List::len);
+        let mut bytes = 0;
         for value in values.clone() {
             check_value(value.len())?;
-            (len, bytes) = (len + 1, bytes + positioned_bytes(value));
+            len = len + 1;
+            bytes = bytes + positioned_bytes(value);
         }
         if bytes > 0 {
             match self.key.check_room(bytes) {

@@ -86,7 +86,8 @@ impl Engine {
     /// Has an operation executed by the primary of its key.
     pub(crate) async fn change_list(&self, operation: &ListOperation) -> ListResult {
         let _span = self.span(&operation.key, Access::Write);
-        let (routing, deadline) = (self.routing(), Instant::now() + HOLD_LIMIT);
+        let routing = self.routing();
+        let deadline = Instant::now() + HOLD_LIMIT;
         while Instant::now() < deadline {
             self.check_list_operation(operation)?;
             let Some(visit) = self.visit_keys(operation).await else { continue };
@@ -116,7 +117,8 @@ impl Engine {
         };
         let engine = self.at(Levels { read: job.read, write: job.write });
         let deadline = Instant::now() + CLAIM_PATIENCE;
-        (operation.waiter, operation.is_return) = (job.extension.waiter, job.extension.is_return);
+        operation.waiter = job.extension.waiter;
+        operation.is_return = job.extension.is_return;
         // A node that refuses all writes resigns, so the sender should wait for the next primary.
         while self.check_accepts_writes().is_ok() {
             let Some(visit) = self.visit_keys(&operation).await else { break };
@@ -139,8 +141,10 @@ impl Engine {
     /// exclusively, or another caller could pop the element in between.
     pub(crate) fn move_element(
         &self,
-        (source, from): (&[u8], End),
-        (destination, to): (&[u8], End),
+        source: &[u8],
+        from: End,
+        destination: &[u8],
+        to: End,
         approve: impl FnOnce(&[u8]) -> bool,
     ) -> Result<Option<Bytes>, CacheError> {
         // Reading through `write` shows that the source can be changed, before the destination is.
@@ -189,12 +193,14 @@ impl Engine {
 
     /// Returns `None` if the operation was certainly not executed.
     async fn route_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
-        let (Levels { read, write }, slot) = (self.levels, slot_of(&operation.key));
+        let Levels { read, write } = self.levels;
+        let slot = slot_of(&operation.key);
         let commands = codec::encode(operation).ok()?;
-        let (routing, mut job) =
-            (self.routing(), Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() });
+        let routing = self.routing();
+        let mut job = Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() };
         let sent = routing.take_lane();
-        (job.extension.id, job.extension.waiter) = (Some(sent.id), operation.waiter);
+        job.extension.id = Some(sent.id);
+        job.extension.waiter = operation.waiter;
         job.extension.is_return = operation.is_return;
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
@@ -215,7 +221,8 @@ impl Engine {
             ListChange::PushBack(_) => Some(End::Head.interest()),
             _ => None,
         };
-        let (visitor, began) = (Visitor { ticket: operation.waiter, spares }, Instant::now());
+        let visitor = Visitor { ticket: operation.waiter, spares };
+        let began = Instant::now();
         while began.elapsed() < HOLD_STEP {
             let visited = self.waiters().visit(operation.keys(), visitor);
             match visited {
@@ -242,7 +249,8 @@ impl Engine {
         id: Option<JobId>,
         mut visit: Option<Visit>,
     ) -> Option<ListResult> {
-        let (routing, needs_primary) = (self.routing(), self.needs_primary());
+        let routing = self.routing();
+        let needs_primary = self.needs_primary();
         let lead = || match needs_primary.then(|| routing.primary(slot_of(&operation.key))) {
             None => Some(None),
             Some(Primary::Here(term)) => Some(Some(term)),
@@ -302,11 +310,15 @@ impl Engine {
 
     fn apply_list_operation(&self, operation: &ListOperation) -> ListResult {
         self.check_list_operation(operation)?;
-        let (key, mut element) = (&operation.key[..], None);
+        let key = &operation.key[..];
+        let mut element = None;
         let push = |end, value: &[u8]| {
-            self.write(key, |key| match operation.is_return {
-                true => key.list()?.put_back(end, value),
-                false => key.list()?.push(end, once(value)),
+            self.write(key, |key| {
+                if operation.is_return {
+                    key.list()?.put_back(end, value)
+                } else {
+                    key.list()?.push(end, once(value))
+                }
             })?
         };
         let mut pop = |end| {
@@ -320,7 +332,7 @@ impl Engine {
             ListChange::PopFront => pop(End::Head)?,
             ListChange::PopBack => pop(End::Tail)?,
             ListChange::MoveTo(destination) => {
-                element = self.move_element((key, End::Head), (destination, End::Tail), |_| true)?;
+                element = self.move_element(key, End::Head, destination, End::Tail, |_| true)?;
                 0
             }
             ListChange::Remove { value, limit } => worker::occupy(|| {

@@ -41,7 +41,8 @@ impl Engine {
         }
         let connected =
             self.inner.fanout.linked(key).into_iter().map(|peer| (peer, ConfigProgress::default())).collect();
-        let (steady_ms, cluster) = (self.inner.clock.steady_ms(), self.inner.cluster.lock());
+        let steady_ms = self.inner.clock.steady_ms();
+        let cluster = self.inner.cluster.lock();
         let reaches = cluster.tally_write(level, slot, &connected, steady_ms).is_reached();
         if reaches {
             tracker.set_blind_write(Some(cluster.progress()));

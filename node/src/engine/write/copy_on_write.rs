@@ -99,13 +99,14 @@ impl Engine {
         write: impl FnOnce(&mut Writer<'_>) -> R,
     ) -> Result<(R, Built), CacheError> {
         self.check_key(key)?;
-        let (store, now_ms) = (&self.inner.store, self.now_ms());
+        let store = &self.inner.store;
+        let now_ms = self.now_ms();
         let rules = self.inner.namespaces.now().key_rules(key);
         let transfer = self.inner.progress().begin_transfer(tokio::time::Instant::now());
         let pending = (transfer, store.open_writes().begin_long(self.inner.clock.latest()));
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();
-        let mut writer = Writer::new((key, &mut after), &self.inner.clock, store, rules, now_ms, lacks);
+        let mut writer = Writer::new(key, &mut after, &self.inner.clock, store, rules, now_ms, lacks);
         let reply = write(&mut writer);
         let change = writer.finish();
         Ok((reply, Built { before, after, change, pending }))

@@ -142,7 +142,8 @@ impl Elements<'_, Bytes> {
         if stamped_ms > self.now_ms
             && let Some(field) = self.present(name).filter(|field| field.field().is_due(stamped_ms))
         {
-            let (total, expires_at_ms) = (field.text(), field.expires_at_ms());
+            let total = field.text();
+            let expires_at_ms = field.expires_at_ms();
             self.put(name, total, expires_at_ms);
         }
     }
@@ -192,7 +193,7 @@ mod tests {
         let mut state = None;
         let mut write = |write: fn(&mut Writer<'_>) -> bool| {
             let rules = KeyRules::default();
-            let mut key = Writer::new((b"k", &mut state), &engine.clock, &engine.store, rules, NOW_MS, false);
+            let mut key = Writer::new(b"k", &mut state, &engine.clock, &engine.store, rules, NOW_MS, false);
             let changed = write(&mut key);
             let is_sent = key.finish().is_some();
             (changed, is_sent, state.clone().expect("there is something"))

@@ -24,7 +24,8 @@ impl Engine {
     /// Extends the sliding expiry of a key that was read, if it is due for that.
     #[cold]
     pub(super) fn renew_expiry(&self, key: &[u8]) {
-        let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
+        let rules = self.inner.namespaces.now().key_rules(key);
+        let now_ms = self.now_ms();
         let is_due = |entry: &Entry| rules.is_due_for_renewal(entry, now_ms);
         // The check is last, because it counts a refusal.
         if rules.slides
@@ -61,9 +62,10 @@ impl Engine {
         condition: Condition,
         write: impl FnOnce(&mut Writer<'_>) -> R,
     ) -> Result<R, CacheError> {
-        match condition == Condition::IfAbsent && !self.lacks(key, Access::Read) {
-            true => self.overwrite(key, write),
-            false => self.write(key, write),
+        if condition == Condition::IfAbsent && !self.lacks(key, Access::Read) {
+            self.overwrite(key, write)
+        } else {
+            self.write(key, write)
         }
     }
 
@@ -87,7 +89,8 @@ impl Engine {
         key: &[u8],
         change: impl FnOnce(&mut Writer<'_>, bool) -> R,
     ) -> Result<R, CacheError> {
-        let (mut change, mut reply) = (Some(change), None);
+        let mut change = Some(change);
+        let mut reply = None;
         self.modify(key, &mut |key, lacks| reply = change.take().map(|change| change(key, lacks)))?;
         Ok(reply.unwrap_or_else(|| unreachable!("a key is changed only once")))
     }
@@ -106,10 +109,11 @@ impl Engine {
     fn modify_unchecked(&self, key: &[u8], modify: &mut dyn FnMut(&mut Writer<'_>, bool)) {
         let now_ms = self.now_ms();
         let rules = self.inner.namespaces.now().key_rules(key);
-        let (changing, has_peers) = (self.inner.store.changing(key), self.inner.fanout.has_peers());
+        let changing = self.inner.store.changing(key);
+        let has_peers = self.inner.fanout.has_peers();
         let (change, stays_absent, lacks) = self.inner.store.modify(key, now_ms, |state, lacks| {
             let mut writer =
-                Writer::new((key, state), &self.inner.clock, &self.inner.store, rules, now_ms, lacks);
+                Writer::new(key, state, &self.inner.clock, &self.inner.store, rules, now_ms, lacks);
             if !has_peers {
                 writer.omit_delta();
             }

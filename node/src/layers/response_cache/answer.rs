@@ -22,10 +22,12 @@ pub(super) fn answer(stored: Stored, request: &Parts, now_ms: u64) -> Option<Res
         let range = byte_range(single(&request.headers, header::RANGE)?.as_bytes(), body.len())?;
         let description = format!("bytes {}-{}/{}", range.start, range.end - 1, body.len());
         headers.insert(header::CONTENT_RANGE, description.try_into().ok()?);
-        (status, body) = (StatusCode::PARTIAL_CONTENT, body.slice(range));
+        status = StatusCode::PARTIAL_CONTENT;
+        body = body.slice(range);
     }
     let mut response = Response::new(Body::from(body));
-    (*response.status_mut(), *response.headers_mut()) = (status, headers);
+    *response.status_mut() = status;
+    *response.headers_mut() = headers;
     Some(response)
 }
 

@@ -96,7 +96,8 @@ fn take_token<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Takes a quoted string, and returns what is between the quotes.
 fn take_quoted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (inner, mut end) = (rest.strip_prefix(b"\"")?, 0);
+    let inner = rest.strip_prefix(b"\"")?;
+    let mut end = 0;
     while *inner.get(end)? != b'"' {
         end += if inner[end] == b'\\' { 2 } else { 1 };
     }

@@ -81,9 +81,10 @@ impl Target {
     fn name(&self, prefix: &str, path: &str, spell: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
         let [authority, header] = self.hosts().map(spell);
         // A handler may use either host, so both count if they differ.
-        let hosts = match authority.is_empty() || header.is_empty() || authority == header {
-            true => authority.max(header),
-            false => [authority, header].join(&b'\r'),
+        let hosts = if authority.is_empty() || header.is_empty() || authority == header {
+            authority.max(header)
+        } else {
+            [authority, header].join(&b'\r')
         };
         [prefix.as_bytes(), path.as_bytes(), b" ", &hosts].concat()
     }

@@ -70,7 +70,8 @@ impl ResponseCacheLayer {
     /// node's.
     #[must_use]
     pub fn with_prefix(cache: &Cache, prefix: impl Into<String>) -> Self {
-        let (prefix, engine) = (prefix.into(), cache.engine());
+        let prefix = prefix.into();
+        let engine = cache.engine();
         let prepared =
             engine.enable_loading(&prefix, &prefix).and_then(|()| engine.limit_share(&prefix, MEMORY_SHARE));
         if let Err(error) = prepared {
@@ -164,7 +165,8 @@ where
     fn call(&mut self, request: Request<In>) -> Self::Future {
         // The service that was polled is the one that is ready.
         let spare = self.inner.clone();
-        let (mut inner, shared) = (std::mem::replace(&mut self.inner, spare), self.layer.0.clone());
+        let mut inner = std::mem::replace(&mut self.inner, spare);
+        let shared = self.layer.0.clone();
         let (request, body) = request.into_parts();
         let has_body = has_body(&request, &body);
         let handler: Handler<S::Error> = Box::new(move |request| {

@@ -34,13 +34,16 @@ pub(super) struct Draft {
 
 /// Returns a body that yields the same as `body`. It is stored if it ends in time and within `bytes_limit`.
 pub(super) async fn record(mut draft: Draft, body: Body, bytes_limit: usize) -> Body {
-    let (exact_bytes, least_bytes) = (body.size_hint().exact(), body.size_hint().lower());
+    let exact_bytes = body.size_hint().exact();
+    let least_bytes = body.size_hint().lower();
     if least_bytes.max(draft.declared_bytes.unwrap_or(0)) > bytes_limit as u64 {
         draft.claim.mark_unshared().await;
         return body;
     }
-    let ((parts, received), (rest, handed_over)) = (mpsc::channel(PARTS_AHEAD), oneshot::channel());
-    let (copy, declared_bytes) = (std::mem::take(&mut draft.head), draft.declared_bytes.or(exact_bytes));
+    let (parts, received) = mpsc::channel(PARTS_AHEAD);
+    let (rest, handed_over) = oneshot::channel();
+    let copy = std::mem::take(&mut draft.head);
+    let declared_bytes = draft.declared_bytes.or(exact_bytes);
     let mut recorder = Recorder { body, parts, head_bytes: copy.len(), copy, declared_bytes, bytes_limit };
     match recorder.read().now_or_never() {
         // Most bodies are in memory already, and need no task.

@@ -46,6 +46,7 @@ pub(super) fn update(stored: Stored, confirmation: Response<Body>) -> Response<B
     }
     // Unlike a list of pairs, a map replaces the values that are present.
     headers.extend(std::mem::take(&mut parts.headers));
-    (parts.status, parts.headers) = (stored.status, headers);
+    parts.status = stored.status;
+    parts.headers = headers;
     Response::from_parts(parts, stored.body.into())
 }

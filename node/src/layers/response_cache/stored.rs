@@ -133,7 +133,8 @@ impl Stored {
         }
         // Version 0.3.0 stored no date.
         headers.entry(header::DATE).or_insert_with(|| fields::date(born_ms));
-        let (status, body) = (StatusCode::from_u16(status).ok()?, bytes.slice_ref(rest));
+        let status = StatusCode::from_u16(status).ok()?;
+        let body = bytes.slice_ref(rest);
         Some(Self { freshness: Freshness { born_ms, expires_ms }, variant, status, headers, body })
     }
 

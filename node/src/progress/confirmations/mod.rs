@@ -81,20 +81,20 @@ impl Confirmed {
 
 impl Confirmations {
     pub(crate) fn new(me: ActorId) -> Self {
-        let (floor, updated, floor_adopted, assigned, writers, owners, received) = Default::default();
-        let (is_joining, has_adopted) = (false, false);
+        let is_joining = false;
+        let has_adopted = false;
         Self {
             me,
             notice_delay: Timeouts::default().notice_delay,
-            floor,
-            updated,
-            floor_adopted,
-            assigned,
+            floor: Default::default(),
+            updated: Default::default(),
+            floor_adopted: Default::default(),
+            assigned: Default::default(),
             is_joining,
             has_adopted,
-            writers,
-            owners,
-            received,
+            writers: Default::default(),
+            owners: Default::default(),
+            received: Default::default(),
         }
     }
 
@@ -122,7 +122,8 @@ impl Confirmations {
                 && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
                 && before != now
             {
-                (owner.gained, owner.routed_after) = (clock, Hlc::MAX);
+                owner.gained = clock;
+                owner.routed_after = Hlc::MAX;
                 owner.note_missed(clock);
                 owner.note_suspected(clock);
                 owner.copied_until = owner.copied_until.min(self.floor);
@@ -224,7 +225,8 @@ impl Confirmations {
     /// Handles foreign copies in slots that this node has just gained. They are no longer offered to the other
     /// owners, and no earlier repair has compared them. `oldest` is the time of their oldest write.
     pub(crate) fn note_adopted(&mut self, oldest: Hlc, clock: Hlc) {
-        (self.assigned, self.has_adopted) = (clock, true);
+        self.assigned = clock;
+        self.has_adopted = true;
         self.owners.values_mut().for_each(|owner| owner.note_unrouted(oldest, clock));
     }
 

@@ -136,20 +136,24 @@ impl Owner {
     }
 
     pub(super) fn note_missed(&mut self, clock: Hlc) {
-        (self.repair_wanted, self.missed) = (clock, clock);
+        self.repair_wanted = clock;
+        self.missed = clock;
     }
 
     pub(super) fn note_suspected(&mut self, clock: Hlc) {
-        (self.repair_wanted, self.suspected) = (clock, clock);
+        self.repair_wanted = clock;
+        self.suspected = clock;
         self.note_debts_due(clock);
     }
 
     pub(super) fn note_debts_due(&mut self, clock: Hlc) {
-        (self.debts_due, self.checked) = (clock, None);
+        self.debts_due = clock;
+        self.checked = None;
     }
 
     pub(super) fn note_relayed(&mut self, time: Hlc, clock: Hlc) {
-        (self.repair_wanted, self.before_relayed) = (clock, self.before_relayed.min(just_before(time)));
+        self.repair_wanted = clock;
+        self.before_relayed = self.before_relayed.min(just_before(time));
     }
 
     pub(super) fn note_repaired(&mut self, began: Hlc) {

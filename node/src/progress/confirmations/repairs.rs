@@ -18,7 +18,8 @@ impl Confirmations {
     /// confirmations, and never count as having gained slots.
     pub(crate) fn date_first_owners(&mut self, clock: Hlc) {
         for owner in self.owners.values_mut().filter(|owner| owner.met.millis() == 0) {
-            (owner.met, owner.gained) = (clock, clock);
+            owner.met = clock;
+            owner.gained = clock;
             owner.note_missed(clock);
             owner.note_suspected(clock);
         }

@@ -97,8 +97,12 @@ pub(crate) struct Review<'a> {
 
 impl Default for RecentEvictions {
     fn default() -> Self {
-        let (waiting, settled) = Default::default();
-        Self { horizons: [Hlc::ZERO; SLOTS_PER_SHARD], waiting, settled, forgotten: Hlc::ZERO }
+        Self {
+            horizons: [Hlc::ZERO; SLOTS_PER_SHARD],
+            waiting: Default::default(),
+            settled: Default::default(),
+            forgotten: Hlc::ZERO,
+        }
     }
 }
 
@@ -130,8 +134,8 @@ impl RecentEvictions {
             self.waiting.items.iter_mut().rev().take(COALESCED).take_while(|one| one.at == Hlc::ZERO);
         match unreviewed.find(|one| (one.hash, one.writer) == (hash, writer)) {
             Some(earlier) => {
-                (earlier.write, earlier.is_delta) =
-                    (earlier.write.merged(write), earlier.is_delta && is_delta);
+                earlier.write = earlier.write.merged(write);
+                earlier.is_delta = earlier.is_delta && is_delta;
             }
             None => {
                 self.waiting.push(Eviction {
@@ -157,7 +161,8 @@ impl RecentEvictions {
 
     /// Settles confirmed writes, and turns writes that have waited too long into debts.
     pub(crate) fn review(&mut self, review: &mut Review<'_>) {
-        let (clock, mut excess) = (review.clock, self.waiting.items.len().saturating_sub(WAITING_LIMIT));
+        let clock = review.clock;
+        let mut excess = self.waiting.items.len().saturating_sub(WAITING_LIMIT);
         self.waiting.retain(|eviction| {
             if eviction.at == Hlc::ZERO {
                 eviction.at = clock;
@@ -180,7 +185,8 @@ impl RecentEvictions {
             self.settled.pop();
         }
         if self.is_empty() {
-            (self.waiting, self.settled) = Default::default();
+            self.waiting = Default::default();
+            self.settled = Default::default();
         }
     }
 

@@ -434,9 +434,12 @@ impl Watermarks {
 
     /// Returns the names of those of these incarnations that are owners, in order.
     pub(crate) fn names_of(&self, actors: &[ActorId]) -> Vec<NodeId> {
-        let name = |actor: &ActorId| match *actor == self.me {
-            true => Some(self.node.clone()),
-            false => self.owners.get(actor).map(|row| row.node.clone()),
+        let name = |actor: &ActorId| {
+            if *actor == self.me {
+                Some(self.node.clone())
+            } else {
+                self.owners.get(actor).map(|row| row.node.clone())
+            }
         };
         BTreeSet::from_iter(actors.iter().filter_map(name)).into_iter().collect()
     }

@@ -99,8 +99,14 @@ impl Permissions {
             ("resetkeys", _) => self.keys.clear(),
             ("allchannels" | "&*", _) => self.channels = vec![b"*".into()],
             ("resetchannels", _) => self.channels.clear(),
-            ("allcommands" | "+@all", _) => (self.all_commands, self.commands) = (true, Vec::new()),
-            ("nocommands" | "-@all", _) => (self.all_commands, self.commands) = (false, Vec::new()),
+            ("allcommands" | "+@all", _) => {
+                self.all_commands = true;
+                self.commands = Vec::new();
+            }
+            ("nocommands" | "-@all", _) => {
+                self.all_commands = false;
+                self.commands = Vec::new();
+            }
             // Valkey writes a rule about databases into every line.
             ("alldbs", _) => {}
             ("resetdbs", _) => return Err(RuleError::Databases),

@@ -65,7 +65,8 @@ impl User {
         mut self,
         rules: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Self, (usize, RuleError)> {
-        let (mut rules, mut bytes) = (rules.into_iter().enumerate(), self.rules().len());
+        let mut rules = rules.into_iter().enumerate();
+        let mut bytes = self.rules().len();
         let mut last = None;
         while let Some((at, rule)) = rules.next() {
             let mut rule = rule.to_vec();
@@ -99,8 +100,14 @@ impl User {
         match (rule.to_ascii_lowercase().as_slice(), rule) {
             (b"on", _) => self.is_on = true,
             (b"off", _) => self.is_on = false,
-            (b"nopass", _) => (self.is_open, self.passwords) = (true, Vec::new()),
-            (b"resetpass", _) => (self.is_open, self.passwords) = (false, Vec::new()),
+            (b"nopass", _) => {
+                self.is_open = true;
+                self.passwords = Vec::new();
+            }
+            (b"resetpass", _) => {
+                self.is_open = false;
+                self.passwords = Vec::new();
+            }
             (b"reset", _) => *self = Self::new(&self.name).in_place_of(self),
             (b"clearselectors", _) => self.selectors.clear(),
             // The sanitize flags only affect `RESTORE`, but Redis writes one into every line.

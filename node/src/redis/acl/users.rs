@@ -103,7 +103,8 @@ impl Users {
     pub fn set_password(&self, password: &Password) {
         self.change(|all| {
             if let Some(user) = all.get_mut(DEFAULT_USER).map(Arc::make_mut) {
-                (user.is_open, user.passwords) = (false, password.digests().to_vec());
+                user.is_open = false;
+                user.passwords = password.digests().to_vec();
             }
         });
     }

@@ -35,7 +35,8 @@ fn is_password(word: &str) -> bool {
 
 /// Splits a line into words. Any whitespace separates words, but only ASCII whitespace ends a password.
 fn words(line: &str) -> Vec<&str> {
-    let (mut rest, mut words) = (line.trim_start_matches(text::is_blank), Vec::new());
+    let mut rest = line.trim_start_matches(text::is_blank);
+    let mut words = Vec::new();
     while !rest.is_empty() {
         let is_exact = is_password(rest);
         let end = rest.find(|c: char| if is_exact { c.is_ascii_whitespace() } else { c.is_whitespace() });
@@ -51,9 +52,10 @@ fn user(words: &[&str]) -> Result<User, String> {
         // The character may or may not be intended, and a wrong guess would lock the user out or drop the
         // next rule.
         if let Some(name) = word.matches(text::is_blank).find_map(text::look_alike) {
-            let otherwise = match is_password(word) {
-                true => ", or give the password as # and its SHA-256 if the character belongs to it",
-                false => "",
+            let otherwise = if is_password(word) {
+                ", or give the password as # and its SHA-256 if the character belongs to it"
+            } else {
+                ""
             };
             return Err(format!("word {number} contains {name}: type it again{otherwise}"));
         }

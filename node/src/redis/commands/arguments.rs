@@ -83,7 +83,8 @@ pub(crate) fn string(view: Option<View<'_>>) -> Result<Option<Bytes>, CommandErr
 
 /// Reads `LIMIT`, the only option that may follow the keys. Zero, or no option, means no limit.
 pub(crate) fn limit_option(args: Args<'_>, from: usize) -> Result<usize, CommandError> {
-    let (mut limit, mut at) = (0, from);
+    let mut limit = 0;
+    let mut at = from;
     while let Some(option) = args.get(at) {
         let value = args.get(at + 1).filter(|_| option.eq_ignore_ascii_case(b"limit"));
         let value = parse_i64(value.ok_or(CommandError::Syntax)?);

@@ -63,15 +63,16 @@ pub(crate) fn sentinels(session: &mut Session, args: Args<'_>, reply: &mut Reply
             MemberState::Healthy | MemberState::Joining => "sentinel",
             _ => "s_down,sentinel,disconnected",
         };
-        write_record(member.node.as_str(), (addr.host(), addr.port()), &[("flags", flags)], reply);
+        write_record(member.node.as_str(), addr.host(), addr.port(), &[("flags", flags)], reply);
     }
     Ok(())
 }
 
 fn check_name(session: &Session, args: Args<'_>) -> CommandResult {
-    match args.at(2) == session.server.sentinel.name.as_str().as_bytes() {
-        true => Ok(()),
-        false => Err(CommandError::Other("No such master with that name".to_owned())),
+    if args.at(2) == session.server.sentinel.name.as_str().as_bytes() {
+        Ok(())
+    } else {
+        Err(CommandError::Other("No such master with that name".to_owned()))
     }
 }
 
@@ -97,14 +98,14 @@ pub(crate) fn address_of(master: &Master, session: &Session) -> (String, u16) {
 }
 
 fn write_master(master: &Master, session: &Session, reply: &mut Reply<'_>) {
-    let ((host, port), others) =
-        (address_of(master, session), session.engine.other_sentinels().len().to_string());
+    let (host, port) = address_of(master, session);
+    let others = session.engine.other_sentinels().len().to_string();
     let flags = if master.is_up { "master" } else { "s_down,master" };
     let fields = [("flags", flags), ("num-slaves", "0"), ("num-other-sentinels", others.as_str())];
-    write_record(session.server.sentinel.name.as_str(), (host.as_str(), port), &fields, reply);
+    write_record(session.server.sentinel.name.as_str(), host.as_str(), port, &fields, reply);
 }
 
-fn write_record(name: &str, (host, port): (&str, u16), fields: &[(&str, &str)], reply: &mut Reply<'_>) {
+fn write_record(name: &str, host: &str, port: u16, fields: &[(&str, &str)], reply: &mut Reply<'_>) {
     let port = port.to_string();
     let head = [("name", name), ("ip", host), ("port", port.as_str())];
     reply.map(head.len() + fields.len());

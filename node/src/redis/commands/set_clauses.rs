@@ -25,7 +25,8 @@ impl SetClauses {
             [&b"tags"[..], b"depends", b"token", b"stale"].into_iter().any(named)
         };
         let start = (3..args.len()).find(|at| is_clause(*at)).unwrap_or(args.len());
-        let (mut clauses, mut at) = (Self { start, ..Self::default() }, start);
+        let mut clauses = Self { start, ..Self::default() };
+        let mut at = start;
         while at < args.len() {
             let next = args.get(at + 1).ok_or(CommandError::Syntax)?;
             let list = || {

@@ -14,7 +14,8 @@ pub(crate) fn of_kind(view: Option<View<'_>>, kind: Kind) -> Result<Option<View<
 /// Calls `read` with an element of a key that must be missing or have the type `kind`.
 pub(crate) fn read_element<R>(
     session: &Session,
-    (key, kind): (&[u8], Kind),
+    key: &[u8],
+    kind: Kind,
     name: &[u8],
     read: impl Fn(ElementRef<'_>) -> R,
 ) -> Result<Option<R>, CommandError> {

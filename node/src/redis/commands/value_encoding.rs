@@ -31,10 +31,12 @@ pub(crate) fn encoding_of(view: View<'_>) -> &'static str {
         Kind::Set => {
             let Some(members) = view.members() else { return "hashtable" };
             let integers = || members.members(now_ms).all(|member| parse_i64(&member.name()).is_some());
-            match members.len() <= INTEGERS_LIMIT && integers() {
-                true => "intset",
-                false if is_compact(members, now_ms, |()| 0) => "listpack",
-                false => "hashtable",
+            if members.len() <= INTEGERS_LIMIT && integers() {
+                "intset"
+            } else if is_compact(members, now_ms, |()| 0) {
+                "listpack"
+            } else {
+                "hashtable"
             }
         }
     }

@@ -73,7 +73,8 @@ impl Request for Asked<'_> {
     }
 
     fn prefix(&self) -> Option<(&[u8], KeyAccess)> {
-        let (find, writes) = (self.command.key_prefix?, self.command.has(flag::WRITE));
+        let find = self.command.key_prefix?;
+        let writes = self.command.has(flag::WRITE);
         Some((find(self.args), KeyAccess { reads: !writes, writes }))
     }
 

@@ -129,8 +129,8 @@ impl ConnectionStats {
 
     /// Records all outstanding requests as answered, with the time since they were received.
     pub(crate) fn answered(&mut self, server: &ServerState) {
-        let (operations, took) =
-            (server.engine.operations(), self.worked.map(|(began, ended)| ended - began));
+        let operations = server.engine.operations();
+        let took = self.worked.map(|(began, ended)| ended - began);
         while let Some((group, level, count)) = self.unanswered.pop() {
             operations.observe(group, level, count, took.unwrap_or_default());
         }

@@ -12,7 +12,8 @@ use crate::redis::protocol::{Args, CommandError, OwnedArgs};
 /// Returns the request rewritten for `database`, or `None` if it needs no rewriting.
 #[inline(always)]
 pub(super) fn in_database(args: Args<'_>, database: u8) -> Result<Option<OwnedArgs>, CommandError> {
-    let (name, first) = (args.at(0), Some(&RESERVED[0]));
+    let name = args.at(0);
+    let first = Some(&RESERVED[0]);
     // Comparing the names of the commands with a target database spares all other requests a lookup.
     let may_name_another = name.len() == 4
         && (name.eq_ignore_ascii_case(b"copy") && args.len() > 3 || name.eq_ignore_ascii_case(b"move"));

@@ -72,7 +72,8 @@ impl Executor {
         guard: &mut ExecutionGuard<'_>,
         may_postpone: bool,
     ) -> bool {
-        let (start, mut needs_recall) = (output.len(), false);
+        let start = output.len();
+        let mut needs_recall = false;
         let reply = Reply::new(output, self.session.protocol);
         let error = reply.complete(|reply| match self.admit(args) {
             Ok(Some(command)) => {
@@ -247,7 +248,7 @@ impl Executor {
         self.stats.begin(&self.session.engine, command, args);
         let result = match answer {
             // An owner has just reported the key as large, so it exists.
-            Some(answer) => self.relay_reply((&answer, true), command.key_args(args).next(), reply),
+            Some(answer) => self.relay_reply(&answer, true, command.key_args(args).next(), reply),
             None if strong::is_strong(&self.session.engine, command, args) => {
                 strong::defer(&mut self.session, &self.transaction, command, args, reply)
             }
@@ -282,7 +283,8 @@ impl Executor {
         if server.monitors.has_any() && !command.has(flag::ADMIN) {
             server.monitors.show(
                 for_display(command, args).args(),
-                (client, *database),
+                client,
+                *database,
                 server.engine.now_ms(),
                 server.engine.pubsub().subscribers.limits(),
             );
@@ -347,7 +349,8 @@ impl Executor {
     /// Relays an owner's reply for `key` to the client. `is_hit` says whether the key existed.
     pub(super) fn relay_reply(
         &self,
-        (answer, is_hit): (&[u8], bool),
+        answer: &[u8],
+        is_hit: bool,
         key: Option<&[u8]>,
         reply: &mut Reply<'_>,
     ) -> CommandResult {

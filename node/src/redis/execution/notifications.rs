@@ -39,8 +39,8 @@ impl Before {
 
     /// Buffers the notifications for the keys that the command has changed.
     pub(super) fn notify(self, session: &mut Session, command: &Command, args: Args<'_>) {
-        let (setting, mut keys) =
-            (session.engine.pubsub().events(), Vec::from_iter(command.key_args(args).enumerate()));
+        let setting = session.engine.pubsub().events();
+        let mut keys = Vec::from_iter(command.key_args(args).enumerate());
         let is_rotation = command.has(flag::MOVES_ELEMENT) && args.at(1) == args.at(2);
         if command.has(flag::MOVES_ELEMENT) {
             // The element is pushed before it is popped.
@@ -87,14 +87,22 @@ fn events(
     };
     let name = command.event.map_or(command.name, |name| name(args, at));
     let removes_elements = !command.stores_result && "lshz".contains(class) && name != "sortstore";
-    let (first, second) = match exists {
-        true if name == "xadd" && has_shrunk => ((class, name), Some((class, "xtrim"))),
-        true if matches!(name, "expire" | "persist") => ((EXPIRE.0, name), None),
-        true if class == 'h' => ((class, name), (command.sets_expiry)(args).then_some((class, "hexpire"))),
-        true => ((class, name), (command.sets_expiry)(args).then_some(EXPIRE)),
-        false if name.ends_with("_from") => ((class, name), None),
-        false if removes_elements => ((class, if name == "hexpire" { "hdel" } else { name }), Some(DELETED)),
-        false => (DELETED, None),
+    let (first, second) = if exists {
+        if name == "xadd" && has_shrunk {
+            ((class, name), Some((class, "xtrim")))
+        } else if matches!(name, "expire" | "persist") {
+            ((EXPIRE.0, name), None)
+        } else if class == 'h' {
+            ((class, name), (command.sets_expiry)(args).then_some((class, "hexpire")))
+        } else {
+            ((class, name), (command.sets_expiry)(args).then_some(EXPIRE))
+        }
+    } else if name.ends_with("_from") {
+        ((class, name), None)
+    } else if removes_elements {
+        ((class, if name == "hexpire" { "hdel" } else { name }), Some(DELETED))
+    } else {
+        (DELETED, None)
     };
     std::iter::once(first).chain(second).filter(|(_, name)| !name.is_empty())
 }

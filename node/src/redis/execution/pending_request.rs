@@ -123,7 +123,9 @@ impl PendingRequest {
         let matters = |command: &Command, args: Args<'_>| {
             !command.is_blind_write(args) || level_of(command, args) > Consistency::One
         };
-        let (mut keys, mut depending, mut level) = (KeyList::new(), KeyList::new(), Consistency::One);
+        let mut keys = KeyList::new();
+        let mut depending = KeyList::new();
+        let mut level = Consistency::One;
         let mut read_intent = Intent::Read;
         let mut add = |command: &Command, args: Args<'a>| {
             read_intent = read_intent.max(command.read_intent());
@@ -309,7 +311,8 @@ pub(super) fn blind_writes<'a>(
     if !session.authenticated || transaction.open().is_some() {
         return 0;
     }
-    let (mut level, mut allowed) = (None, None);
+    let mut level = None;
+    let mut allowed = None;
     let goes_unread = |args: &Args<'_>| {
         let command = COMMANDS.find(args.at(0)).filter(|command| command.is_blind_write(*args));
         command.is_some_and(|command| {

@@ -21,11 +21,12 @@ impl Executor {
         answer: Answer<'_>,
         output: &mut BytesMut,
     ) {
-        (self.session.last_command, self.session.last_executed) = (command.name, command.name);
+        self.session.last_command = command.name;
+        self.session.last_executed = command.name;
         self.stats.begin(&self.session.engine, command, args);
         let error = Reply::new(output, self.session.protocol).complete(|out| match answer {
             Answer::Reply { reply, is_hit, .. } => {
-                self.relay_reply((reply, is_hit), command.key_args(args).next(), out)
+                self.relay_reply(reply, is_hit, command.key_args(args).next(), out)
             }
             Answer::Lost => Err(CommandError::OwnerLost),
         });
@@ -44,9 +45,10 @@ impl Executor {
     ) {
         let Some(command) = COMMANDS.named(args) else { return };
         self.session.last_command = command.name;
-        match self.transaction.open().is_some() {
-            true => self.relay_transaction(answer, tracking, reply),
-            false => reply.written(answer),
+        if self.transaction.open().is_some() {
+            self.relay_transaction(answer, tracking, reply)
+        } else {
+            reply.written(answer)
         }
         self.record_relayed(command, args, answer, tracking);
         self.session.set_caching(false);
@@ -61,7 +63,8 @@ impl Executor {
         let Some(header_end) = memchr::memchr(b'\n', answer).filter(|_| was_executed) else {
             return reply.written(answer);
         };
-        let (mut rest, lock) = (&answer[header_end + 1..], self.session.engine.execution_lock());
+        let mut rest = &answer[header_end + 1..];
+        let lock = self.session.engine.execution_lock();
         let _guard = lock.shared();
         // Every `TIME` of a transaction has the same reply.
         self.session.engine.freeze_time();

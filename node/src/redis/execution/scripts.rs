@@ -61,9 +61,10 @@ impl Program {
             return Ok((Self::Function(callee, name), flags, key_count(args)?));
         }
         let keys = key_count(args)?;
-        let script = match command.has(flag::BY_SHA) {
-            true => cached(session, args.at(1))?,
-            false => compiled(session, args.at(1), Origin::Evaluated)?,
+        let script = if command.has(flag::BY_SHA) {
+            cached(session, args.at(1))?
+        } else {
+            compiled(session, args.at(1), Origin::Evaluated)?
         };
         let flags = Flags::of(&script.source).map_err(CommandError::Answered)?;
         Ok((Self::Script(script), flags, keys))
@@ -90,7 +91,8 @@ pub(super) fn eval(
     session.engine.check_serving()?;
     let server = session.server.clone();
     let before = (session.in_transaction, session.protocol, session.database, session.select_refused);
-    (session.in_transaction, session.in_script) = (true, true);
+    session.in_transaction = true;
+    session.in_script = true;
     let declared = args.until(3 + keys).without(3);
     let is_read_only = flags.no_writes || command.has(flag::READONLY);
     let mut host = Calls {
@@ -105,11 +107,12 @@ pub(super) fn eval(
     };
     let run = |host: &mut Calls<'_, _>| {
         server.interpret(|interpreter| {
-            let (keys, argv) = (declared.from(0).map(name_of), args.from(3 + keys));
+            let argv = args.from(3 + keys);
+            let keys = declared.from(0).map(name_of);
             match &program {
                 Program::Script(script) => interpreter.run(script, keys, argv, host, reply),
                 Program::Function(callee, name) => {
-                    interpreter.call((callee, &name[..]), keys, argv, host, reply)
+                    interpreter.call(callee, &name[..], keys, argv, host, reply)
                 }
             }
         })
@@ -120,7 +123,8 @@ pub(super) fn eval(
         session.select(before.2);
     }
     (session.in_transaction, session.protocol, _, session.select_refused) = before;
-    (session.in_script, session.last_executed) = (false, command.name);
+    session.in_script = false;
+    session.last_executed = command.name;
     session.send_messages();
     result
 }
@@ -157,7 +161,8 @@ impl<T: Target> Calls<'_, T> {
 
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
         let (command, rewritten) = self.resolve(args)?;
-        let (args, session) = (rewritten.as_ref().map_or(args, OwnedArgs::args), self.target.session());
+        let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
+        let session = self.target.session();
         if command.has(flag::NOSCRIPT | flag::NO_MULTI) {
             return Err(other("This Redis command is not allowed from script"));
         }
@@ -171,9 +176,10 @@ impl<T: Target> Calls<'_, T> {
             return Err(other("Write commands are not allowed from read-only scripts."));
         }
         if command.has(flag::DENYOOM) {
-            match self.is_admitted || self.has_written {
-                true => session.engine.check_overdraft()?,
-                false => session.engine.check_memory()?,
+            if self.is_admitted || self.has_written {
+                session.engine.check_overdraft()?
+            } else {
+                session.engine.check_memory()?
             }
         }
         if command.has(flag::WRITE) && self.kill_switch.as_ref().is_some_and(|switch| !switch.disarm()) {
@@ -237,12 +243,12 @@ impl Target for Executor {
             let is_declared = || declared.from(0).any(|declared| declared == key);
             if engine.serves(key) {
                 // A script decides on what it reads. Its declared keys were recalled before it began.
-                let intent = match command.is_update(args) {
-                    true => Intent::Write,
-                    false if !command.may_write() && engine.is_state_uncertain(key) && !is_declared() => {
-                        Intent::ReadCollection
-                    }
-                    false => Intent::Read,
+                let intent = if command.is_update(args) {
+                    Intent::Write
+                } else if !command.may_write() && engine.is_state_uncertain(key) && !is_declared() {
+                    Intent::ReadCollection
+                } else {
+                    Intent::Read
                 };
                 pins.push(engine.adopt_undeclared(key, intent)?);
             } else if !is_declared() && !engine.is_strong(key) {

@@ -19,7 +19,8 @@ pub(super) fn defer(
     args: Args<'_>,
 ) -> Result<Option<DeferredReply>, CommandError> {
     // A transaction cannot wait.
-    let (engine, may_wait) = (&session.engine, !session.in_transaction);
+    let engine = &session.engine;
+    let may_wait = !session.in_transaction;
     if may_wait && let Some(read @ (SourceUse::Get | SourceUse::GetMany)) = command.source_use {
         let is_needed = args
             .from(1)

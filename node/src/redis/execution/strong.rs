@@ -97,7 +97,8 @@ fn request_for(commands: &[Queued]) -> Result<StrongRequest, CommandError> {
         if !is_supported(command) && !is_script {
             return Err(CommandError::NotForStrongKeys { command: command.name });
         }
-        let (args, may_write) = (args.args(), command.has(flag::WRITE));
+        let args = args.args();
+        let may_write = command.has(flag::WRITE);
         let keeps_expiry = (command.keeps_expiry)(args);
         request.keys.extend(command.key_args(args).map(owned));
         request.may_expire.extend(command.key_args(args).filter(|_| may_write && !keeps_expiry).map(owned));
@@ -113,14 +114,16 @@ fn run(session: &mut Session, request: StrongRequest, commands: Vec<Queued>, is_
             reads
                 .flat_map(|read| read.command.key_args(read.args.args()))
                 .for_each(|key| session.invalidate_strong(key));
-            let (engine, mut output) = (session.engine.clone(), BytesMut::new());
+            let engine = session.engine.clone();
+            let mut output = BytesMut::new();
             let attempt = |scratch: &Engine| {
                 output.clear();
                 session.outgoing.discard();
                 let own = std::mem::replace(&mut session.engine, scratch.clone());
                 session.in_transaction = true;
                 let result = call_all(session, &commands, is_transaction, &mut output);
-                (session.engine, session.in_transaction) = (own, false);
+                session.engine = own;
+                session.in_transaction = false;
                 result
             };
             let outcome = engine.run_strong(&request, attempt).await;

@@ -29,7 +29,8 @@ fn quote_request(args: Args<'_>) -> CommandError {
 }
 
 pub(super) fn unknown_subcommand(command: &Command, name: &[u8]) -> CommandError {
-    let (container, name) = (command.name.to_uppercase(), quote(name, QUOTED_BYTES_LIMIT));
+    let container = command.name.to_uppercase();
+    let name = quote(name, QUOTED_BYTES_LIMIT);
     let reason = unsupported_reason(&format!("{container}|{name}"));
     explained(reason, CommandError::UnknownSubcommand { name, container })
 }

@@ -90,7 +90,8 @@ pub(crate) struct OwnedArgs {
 impl OwnedArgs {
     /// Builds arguments from `words`.
     pub(crate) fn of(words: &[impl AsRef<[u8]>]) -> Self {
-        let (mut request, mut spans) = (Vec::new(), Vec::with_capacity(words.len()));
+        let mut request = Vec::new();
+        let mut spans = Vec::with_capacity(words.len());
         for word in words {
             let start = request.len();
             request.extend_from_slice(word.as_ref());
@@ -101,7 +102,8 @@ impl OwnedArgs {
 
     /// Removes an [encoded](Args::encode) request from `rest`. Returns `None` if it is malformed.
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let (encoded, count) = (*rest, rest.try_get_u32().ok()? as usize);
+        let encoded = *rest;
+        let count = rest.try_get_u32().ok()? as usize;
         // Each argument takes at least the bytes of its length.
         let mut spans = Vec::with_capacity(count.min(rest.len() / size_of::<u32>()));
         for _ in 0..count {

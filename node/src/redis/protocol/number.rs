@@ -57,10 +57,7 @@ pub(crate) fn format_f64(value: f64) -> String {
     // `zeros` is the number of zeros after the digits or, if negative, the number of digits after the point.
     let zeros = exponent - (digits - 1);
     let in_full = if zeros >= 0 { exponent < digits + 7 } else { zeros > -7 || exponent.abs() < 4 };
-    match in_full {
-        true => value.to_string(),
-        false => format!("{mantissa}e{exponent:+}"),
-    }
+    if in_full { value.to_string() } else { format!("{mantissa}e{exponent:+}") }
 }
 
 #[cfg(test)]

@@ -14,12 +14,14 @@ pub(crate) fn try_split_reply<'a>(replies: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 fn length_of_first(replies: &[u8]) -> Option<usize> {
-    let (mut end, mut missing) = (0, 1_usize);
+    let mut end = 0;
+    let mut missing = 1_usize;
     while missing > 0 {
         let line = replies.get(end..)?;
         let line = &line[..=memchr::memchr(b'\n', line)?];
         let count = || usize::try_from(parse_i64(line[1..].trim_ascii_end())?).ok();
-        (end, missing) = (end + line.len(), missing - 1);
+        end = end + line.len();
+        missing = missing - 1;
         match line[0] {
             b'$' | b'=' => end = end.checked_add(count().map_or(0, |bytes| bytes.saturating_add(2)))?,
             b'*' | b'~' | b'>' => missing = missing.checked_add(count().unwrap_or(0))?,

@@ -174,7 +174,8 @@ impl Budget {
     fn check(&self) -> mlua::Result<Duration> {
         let steps = self.steps.load(Relaxed);
         let state = self.state.lock();
-        let (steps_limit, time_limit) = (state.limits.steps.get(), state.limits.time);
+        let steps_limit = state.limits.steps.get();
+        let time_limit = state.limits.time;
         let elapsed = state.started.elapsed();
         let limit = match state.exceeded {
             Some(limit) => limit,

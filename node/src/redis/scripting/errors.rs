@@ -61,7 +61,8 @@ pub(super) fn normalize(lua: &Lua, error: Value, budget: &Budget) -> mlua::Resul
 
 /// Returns the text of the error reply for a script that has failed with `error`.
 pub(super) fn describe(name: &[u8], error: &Value, budget: &Budget) -> String {
-    let (text, name) = (describe_briefly(error, budget), String::from_utf8_lossy(name));
+    let text = describe_briefly(error, budget);
+    let name = String::from_utf8_lossy(name);
     match (limit_of(error, budget), error) {
         (Some(Limit::Killed), _) => format!("{text} script: {name}"),
         (Some(_), _) => format!("{text}. Its earlier writes remain. script: {name}"),

@@ -64,7 +64,8 @@ impl Interpreter {
     /// Like [`run`](Self::run), for the function whose name is `name` in lower case.
     pub(crate) fn call<'a>(
         &mut self,
-        (callee, name): (&Callee, &[u8]),
+        callee: &Callee,
+        name: &[u8],
         keys: impl Iterator<Item = &'a [u8]>,
         argv: impl Iterator<Item = &'a [u8]>,
         host: &mut dyn Host,

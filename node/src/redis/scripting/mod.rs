@@ -126,7 +126,8 @@ impl Interpreter {
 
         let mut calls = Calls::new(host, &mut self.buffers, &self.budget);
         let outcome = self.lua.scope(|scope| {
-            let (keys, argv) = (strings(&self.lua, keys)?, strings(&self.lua, argv)?);
+            let keys = strings(&self.lua, keys)?;
+            let argv = strings(&self.lua, argv)?;
             let invoke = scope.create_function_mut(|lua, request: Request| calls.handle(lua, &request))?;
             self.sandbox.run.call::<(bool, Value)>((function, keys, argv, invoke))
         });
@@ -184,7 +185,9 @@ impl Interpreter {
     /// Collects the garbage of a large script, which would count towards the limit of the next one. So would the
     /// variables of libraries, which are dropped once they take half of it.
     fn release_memory(&mut self) {
-        let (lua, limit, compiled_bytes) = (&self.lua, self.budget.memory_bytes_limit(), self.compiled_bytes);
+        let lua = &self.lua;
+        let limit = self.budget.memory_bytes_limit();
+        let compiled_bytes = self.compiled_bytes;
         let collect = || {
             if let Err(error) = lua.gc_collect() {
                 tracing::warn!(%error, "cannot collect the garbage of a script");

@@ -121,10 +121,7 @@ impl Writer<'_> {
         } else if let Value::String(text) = table.raw_get(&self.names.ok)? {
             self.line(b'+', &text.as_bytes())?;
         } else if let Some(number) = number_of(&table.raw_get(&self.names.double)?) {
-            match number.is_nan() {
-                true => self.resp3_line(b',', b"nan")?,
-                false => self.reply.double(number),
-            }
+            if number.is_nan() { self.resp3_line(b',', b"nan")? } else { self.reply.double(number) }
         } else if let Value::String(digits) = table.raw_get(&self.names.big_number)? {
             self.resp3_line(b'(', &digits.as_bytes())?;
         } else if let Value::Table(verbatim) = table.raw_get(&self.names.verbatim_string)?
@@ -172,9 +169,10 @@ impl Writer<'_> {
     /// Counts bytes towards the limit of the reply, which by itself checks only bulk strings.
     fn count(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes += bytes;
-        match self.bytes > REPLY_BYTES_LIMIT || self.reply.overflowed() {
-            true => Err(Error::runtime("The result of the script is too large for a reply")),
-            false => Ok(()),
+        if self.bytes > REPLY_BYTES_LIMIT || self.reply.overflowed() {
+            Err(Error::runtime("The result of the script is too large for a reply"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -27,9 +27,10 @@ impl Script {
 
     /// Returns the Lua code. It includes the end of the `#!` line, so that line numbers stay the same.
     pub(super) fn body(&self) -> &[u8] {
-        match self.source.starts_with(b"#!") {
-            true => &self.source[memchr::memchr(b'\n', &self.source).unwrap_or(0)..],
-            false => &self.source,
+        if self.source.starts_with(b"#!") {
+            &self.source[memchr::memchr(b'\n', &self.source).unwrap_or(0)..]
+        } else {
+            &self.source
         }
     }
 }

@@ -98,7 +98,7 @@ fn library_keeps_its_variables_until_they_take_too_much_memory() {
     let counts = ["1", "1", "12000000", "12000000", "12000000", "1"].map(|bytes| {
         let (keys, argv, mut output) = ([].into_iter(), [bytes.as_bytes()].into_iter(), BytesMut::new());
         let mut reply = Reply::new(&mut output, Protocol::Resp2);
-        lua.interpreter.call((&callee, b"f"), keys, argv, &mut lua.host, &mut reply).unwrap();
+        lua.interpreter.call(&callee, b"f", keys, argv, &mut lua.host, &mut reply).unwrap();
         output[1]
     });
     assert_eq!(&counts, b"123451");

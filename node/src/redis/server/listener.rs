@@ -204,8 +204,10 @@ impl RedisDoor {
     }
 
     fn show_in_status(&self, engine: &Engine) {
-        let (addr, users, tls, admission) =
-            (self.port.addr, self.users.clone(), self.tls.clone(), Arc::clone(&self.admission));
+        let addr = self.port.addr;
+        let users = self.users.clone();
+        let tls = self.tls.clone();
+        let admission = Arc::clone(&self.admission);
         engine.extend_status(door::status_reporter("redis", addr, admission, tls, move || {
             !users.has_open_user()
         }));
@@ -219,7 +221,9 @@ impl RedisDoor {
         if let Some(limit) = self.buffer_limit {
             limit.apply_to(&server.engine);
         }
-        (server.users, server.admission, server.log_filter) = (self.users, self.admission, self.log_filter);
+        server.users = self.users;
+        server.admission = self.admission;
+        server.log_filter = self.log_filter;
         server.has_sockets = true;
         server.lists_own_keys = self.lists_own_keys;
         server.covers_all_clients = self.covers_all_clients;
@@ -227,7 +231,8 @@ impl RedisDoor {
         server.shutdown = self.shutdown;
         server.script_limits = self.script_limits;
         server.buffer_budget = self.buffer_budget;
-        let (server, tls) = (Arc::new(server), self.tls.as_ref());
+        let server = Arc::new(server);
+        let tls = self.tls.as_ref();
         server.engine.clients().add_port(Arc::<ServerState>::downgrade(&server));
         let redis = self.port.serve(&server, tls, Box::pin(stop.cancelled()));
         let sentinel = serve_sentinel(self.sentinel, &server, tls, &stop);
@@ -277,7 +282,8 @@ async fn close_clients_when_cut_off(server: &ServerState) {
 
 /// Does the periodic work of a server.
 async fn maintain(server: &ServerState) {
-    let (mut tick, mut user_changes) = (interval(SAMPLE_INTERVAL), 0);
+    let mut tick = interval(SAMPLE_INTERVAL);
+    let mut user_changes = 0;
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         server.sample(tick.tick().await);

@@ -38,8 +38,8 @@ impl LocalServer {
     #[must_use]
     pub fn connect(&self) -> LocalConnection {
         let client = self.0.clients.unlisted(self.0.local_addr, self.0.local_addr, Instant::now());
-        let (pipeline, parser) =
-            (Pipeline::new(self.0.clone(), client.clone()), Parser::new(&self.0.buffer_budget));
+        let pipeline = Pipeline::new(self.0.clone(), client.clone());
+        let parser = Parser::new(&self.0.buffer_budget);
         LocalConnection { pipeline, parser, input: BytesMut::new(), client }
     }
 }
@@ -60,7 +60,8 @@ impl LocalConnection {
         has_left: impl Fn() -> F,
     ) -> Option<Bytes> {
         let Self { pipeline, parser, input, .. } = self;
-        let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
+        let mut output = BytesMut::new();
+        let mut replies = BytesMut::new();
         input.extend_from_slice(requests);
         loop {
             let batch = pipeline.answer(parser, input, &mut output);

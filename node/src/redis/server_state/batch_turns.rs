@@ -35,9 +35,10 @@ impl BatchTurns {
     /// set. The turn must end with the batch.
     #[inline]
     pub(crate) async fn take(&self, input: &[u8]) -> Option<MutexGuard<'_, ()>> {
-        let queue = match begins_with_script(input) {
-            true => &self.scripts,
-            false => &self.sorted_sets[usize::from(slot_of(repeated_sorted_set(input)?)) % SET_QUEUES],
+        let queue = if begins_with_script(input) {
+            &self.scripts
+        } else {
+            &self.sorted_sets[usize::from(slot_of(repeated_sorted_set(input)?)) % SET_QUEUES]
         };
         // Awaiting a free mutex can yield.
         match queue.try_lock() {
@@ -52,12 +53,15 @@ impl BatchTurns {
 fn repeated_sorted_set(input: &[u8]) -> Option<&[u8]> {
     let start = input.get(..PIPELINE_BYTES)?;
     let mut lines = start.split_inclusive(|byte| *byte == b'\n');
-    let (count, name_len, name) = (lines.next()?, lines.next()?, lines.next()?);
+    let count = lines.next()?;
+    let name_len = lines.next()?;
+    let name = lines.next()?;
     let writes: [&[u8]; 3] = [b"zadd\r\n", b"zincrby\r\n", b"zrem\r\n"];
     if !writes.iter().any(|write| name.eq_ignore_ascii_case(write)) {
         return None;
     }
-    let (key_len, key) = (lines.next()?, lines.next()?);
+    let key_len = lines.next()?;
+    let key = lines.next()?;
     let (head, rest) =
         start.split_at([count, name_len, name, key_len, key].iter().map(|line| line.len()).sum());
     key.strip_suffix(b"\r\n").filter(|_| rest.windows(head.len()).any(|next| next[0] == b'*' && next == head))

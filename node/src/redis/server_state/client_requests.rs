@@ -28,7 +28,8 @@ impl ClientPort for ServerState {
             }
             filters => (self.clients.list(), filters),
         };
-        let (now, mut reply) = (Instant::now(), ClientReply::default());
+        let now = Instant::now();
+        let mut reply = ClientReply::default();
         // To applications, the Sentinel port is another server.
         let is_chosen =
             |client: &Client| !client.update(|details| details.is_sentinel) && client.passes(filters);

@@ -265,7 +265,10 @@ impl Client {
     }
 
     pub(crate) fn end_block(&self) {
-        self.update(|details| (details.is_blocked, details.unblock) = (false, None));
+        self.update(|details| {
+            details.is_blocked = false;
+            details.unblock = None;
+        });
     }
 
     /// Ends the client's wait for an element. Returns whether it was blocked.
@@ -298,8 +301,8 @@ impl Client {
         let details = self.details.lock();
         let age = now.saturating_duration_since(self.since).as_secs();
         let idle = now.saturating_duration_since(details.last_at).as_secs();
-        let (tracking, TransactionDetails { queued, queued_bytes, watched }) =
-            (details.tracking.as_ref(), details.transaction);
+        let tracking = details.tracking.as_ref();
+        let TransactionDetails { queued, queued_bytes, watched } = details.transaction;
         let redirect = tracking.and_then(|tracking| tracking.redirect.as_ref());
         let flags = [
             (details.is_monitor, 'O'),

@@ -41,7 +41,8 @@ impl Latencies {
 
     /// Returns the lowest bucket bound, in microseconds, that covers `share` of the calls.
     pub(crate) fn quantile(&self, share: f64) -> u64 {
-        let (buckets, all) = (self.cumulative(), self.0.iter().sum::<u64>() as f64);
+        let buckets = self.cumulative();
+        let all = self.0.iter().sum::<u64>() as f64;
         buckets.iter().find(|(_, calls)| *calls as f64 >= share * all).map_or(0, |(micros, _)| *micros)
     }
 }

@@ -38,7 +38,8 @@ impl ClientLoadLeases {
 
     /// Returns when the turn for `token` began, if it is for `key`.
     pub(crate) fn began(&self, token: &[u8], key: &[u8]) -> Option<Instant> {
-        let (token, turns) = (number(token)?, self.0.lock());
+        let token = number(token)?;
+        let turns = self.0.lock();
         turns.get(&token).filter(|(_, turn)| turn.key() == key).map(|(_, turn)| turn.began())
     }
 

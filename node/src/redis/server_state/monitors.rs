@@ -58,7 +58,8 @@ impl Monitors {
     pub(crate) fn show(
         &self,
         args: Args<'_>,
-        (from, database): (&Client, u8),
+        from: &Client,
+        database: u8,
         at_ms: u64,
         limits: BacklogLimits,
     ) {

@@ -89,7 +89,8 @@ impl Sentinel {
         }
         // The first master is published too, because a subscriber may still use the one from before a restart.
         if let Some((old, new)) = before.addr.or_else(|| me.redis.clone()).zip(switched) {
-            let (name, old) = (&self.name, format!("{} {}", old.host(), old.port()));
+            let name = &self.name;
+            let old = format!("{} {}", old.host(), old.port());
             self.publish("+sdown", format!("master {name} {old}"));
             self.publish("+switch-master", format!("{name} {old} {} {}", new.host(), new.port()));
         }
@@ -110,7 +111,8 @@ impl Sentinel {
     /// Returns a master that has responded since the call. Clients ask the moment that their connection breaks,
     /// which is seconds before the members notice a crash, so this waits for the end of a failover.
     pub(crate) async fn responding_master(&self, engine: &Engine) -> Master {
-        let (asked, mut changes) = (Instant::now(), self.naming.subscribe());
+        let asked = Instant::now();
+        let mut changes = self.naming.subscribe();
         loop {
             let naming = changes.borrow_and_update().clone();
             let responded = async {
@@ -137,9 +139,10 @@ impl Sentinel {
         let mut probed = self.probed.lock().await;
         while !probed.as_ref().is_some_and(|(responder, sent)| responder == node && *sent >= asked) {
             let sent = Instant::now();
-            match engine.probe(node, FAILOVER_LIMIT).await {
-                true => *probed = Some((node.clone(), sent)),
-                false => sleep(TICK).await,
+            if engine.probe(node, FAILOVER_LIMIT).await {
+                *probed = Some((node.clone(), sent));
+            } else {
+                sleep(TICK).await
             }
         }
     }

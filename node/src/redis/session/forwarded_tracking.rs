@@ -55,9 +55,12 @@ impl Session {
         let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.skips_own) else {
             return ForwardedTracking::default();
         };
-        let version = |key: &[u8]| match self.engine.serves(key) {
-            true => Some(self.engine.shown_version(key)),
-            false => tracking.foreign_reads.get(key).copied(),
+        let version = |key: &[u8]| {
+            if self.engine.serves(key) {
+                Some(self.engine.shown_version(key))
+            } else {
+                tracking.foreign_reads.get(key).copied()
+            }
         };
         let known =
             BTreeMap::from_iter(written.filter_map(|key| Some((Bytes::copy_from_slice(key), version(key)?))));
@@ -117,7 +120,8 @@ impl Session {
     async fn track_versions(&mut self, cached: Vec<(Bytes, ShownVersion)>) {
         let (Some(tracking), engine) = (&mut self.tracking, &self.engine) else { return };
         // An owner sends change notices only for the keys that were fetched from it.
-        let (notices, keys) = (engine.notices(), Vec::from_iter(cached.iter().map(|(key, _)| &key[..])));
+        let notices = engine.notices();
+        let keys = Vec::from_iter(cached.iter().map(|(key, _)| &key[..]));
         let pins = engine.recall(keys, Access::Read).await;
         for (key, version) in cached {
             if tracking.foreign_reads.contains_key(&key) && !tracking.listening.tracks(&key) {

@@ -30,7 +30,8 @@ impl ForwardedWrites {
         deadline: Option<Instant>,
     ) -> Option<usize> {
         let ask = |(owner, known): (&u64, &usize)| {
-            let (owner, known) = (*owner, *known);
+            let owner = *owner;
+            let known = *known;
             async move {
                 if (1..=known).contains(&members) {
                     return Some(known);

@@ -12,7 +12,8 @@ impl Session {
         self.client.update(|details| details.user = Some(Arc::clone(&user)));
         // The user may have been revoked just before this client was listed as one of its clients.
         self.closing |= user.is_revoked();
-        (self.user, self.authenticated) = (user, true);
+        self.user = user;
+        self.authenticated = true;
     }
 
     /// Logs in as the default user if that is enabled and needs no password. Otherwise leaves the client
@@ -23,7 +24,8 @@ impl Session {
             return self.log_in(user);
         }
         self.client.update(|details| details.user = None);
-        (self.user, self.authenticated) = (user, false);
+        self.user = user;
+        self.authenticated = false;
     }
 
     /// Applies changes to the session's user, starting with the next request.
@@ -46,7 +48,8 @@ impl Session {
         let mut client = String::new();
         self.client.describe(Instant::now(), &mut client);
         let [object, user] = [object, user].map(|text| String::from_utf8_lossy(text).into_owned());
-        let (in_transaction, at_ms) = (self.in_transaction, self.engine.now_ms());
+        let in_transaction = self.in_transaction;
+        let at_ms = self.engine.now_ms();
         self.server.denials.lock().add(Denial {
             reason,
             object,

@@ -70,7 +70,8 @@ impl Session {
     /// Publishes a message, and replies with the number of its receivers. A script learns only of those at
     /// this node, because it cannot wait.
     pub(crate) fn publish_message(&mut self, message: Message, reply: &mut Reply<'_>) {
-        let (pubsub, start) = (self.server.engine.pubsub(), reply.position());
+        let pubsub = self.server.engine.pubsub();
+        let start = reply.position();
         if self.in_transaction {
             reply.count(pubsub.subscribers.count_receivers(&message));
             let counts = Dependence::Counts(start..reply.position());
@@ -90,7 +91,8 @@ impl Session {
 
     /// Publishes the buffered messages, unless a transaction or a script is still running.
     pub(crate) fn send_messages(&mut self) {
-        let (Outgoing { buffered, submitted }, pubsub) = (&mut self.outgoing, self.server.engine.pubsub());
+        let Outgoing { buffered, submitted } = &mut self.outgoing;
+        let pubsub = self.server.engine.pubsub();
         if self.in_transaction {
             return;
         }
@@ -105,7 +107,8 @@ impl Session {
 
     /// Waits until the other nodes have the published messages, and writes the numbers of receivers into `output`.
     pub(crate) async fn settle_messages(&mut self, output: &mut BytesMut) {
-        let (before, mut copied) = (output.split(), 0);
+        let before = output.split();
+        let mut copied = 0;
         for (receipt, dependence) in self.outgoing.submitted.drain(..) {
             let receivers = self.server.engine.pubsub().settle(&receipt).await;
             if let Dependence::Counts(place) = dependence
@@ -123,9 +126,10 @@ impl Session {
     pub(crate) fn subscriber(&mut self) -> &mut Subscriber {
         self.subscriber.get_or_insert_with(|| {
             let client = Arc::downgrade(&self.client);
-            let subscribers = match self.is_sentinel {
-                true => &self.server.sentinel.subscribers,
-                false => &self.server.engine.pubsub().subscribers,
+            let subscribers = if self.is_sentinel {
+                &self.server.sentinel.subscribers
+            } else {
+                &self.server.engine.pubsub().subscribers
             };
             Box::new(subscribers.add(self.client.inbox.clone(), move |loss| {
                 let Some(client) = client.upgrade() else { return };
@@ -150,7 +154,10 @@ impl Session {
         let counts = Topic::ALL.map(|topic| self.subscriber.as_ref().map_or(0, |it| it.names(topic).len()));
         self.subscribed = counts != [0; 3];
         let backlog = self.subscriber.as_deref().map(Subscriber::gauge).unwrap_or_default();
-        self.client.update(|details| (details.subscriptions, details.backlog) = (counts, backlog));
+        self.client.update(|details| {
+            details.subscriptions = counts;
+            details.backlog = backlog;
+        });
     }
 
     /// Returns whether the user may still subscribe to everything that the connection has subscribed to.

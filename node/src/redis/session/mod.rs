@@ -255,7 +255,8 @@ impl Session {
     pub(crate) fn publish(&self, now: Instant) {
         self.client.update(|details| {
             details.protocol = self.protocol;
-            (details.input, details.transaction) = (self.input, self.transaction);
+            details.input = self.input;
+            details.transaction = self.transaction;
             details.is_monitor = self.is_monitor;
             details.tracking = self.tracking.as_ref().map(|tracking| TrackingDetails {
                 is_broadcast: tracking.mode == TrackingMode::Broadcast,

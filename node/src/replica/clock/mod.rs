@@ -371,7 +371,8 @@ impl NodeClock {
             let before_ms = self.steady_ms();
             let wall_ms = self.wall.now_ms();
             let after_ms = self.steady_ms();
-            let (low_ms, high_ms) = (signed(wall_ms) - signed(after_ms), signed(wall_ms) - signed(before_ms));
+            let low_ms = signed(wall_ms) - signed(after_ms);
+            let high_ms = signed(wall_ms) - signed(before_ms);
             let fits = (low_ms.saturating_sub(1)..=high_ms.saturating_add(1)).contains(&current_ms);
             reading = (if fits { current_ms } else { low_ms }, before_ms);
             if after_ms - before_ms <= READING_MS_MAX {

@@ -103,7 +103,8 @@ impl AckTracker {
     /// Records which keys of the next operation differ on other replicas.
     pub(crate) fn doubt(&self, keys: BTreeSet<Bytes>, large: BTreeSet<Bytes>) {
         let mut state = self.state.lock();
-        (state.doubted, state.doubted_large) = (keys, large);
+        state.doubted = keys;
+        state.doubted_large = large;
     }
 
     /// Returns whether `key` differs on other replicas, and clears the mark because the caller then sends
@@ -183,7 +184,10 @@ impl AckTracker {
         for slot in slots {
             let acknowledged = &mut state.changes.entry(slot).or_default().acknowledged;
             match acknowledged.iter_mut().find(|by| by.incarnation == incarnation) {
-                Some(by) => (by.changes, by.progress) = (by.changes + 1, progress),
+                Some(by) => {
+                    by.changes = by.changes + 1;
+                    by.progress = progress;
+                }
                 None => acknowledged.push(Acknowledged { incarnation, changes: 1, progress }),
             }
         }

@@ -87,7 +87,8 @@ impl Awaited {
             self.waiters.retain(|waiter| !waiter.is_abandoned());
             self.kept = self.waiters.len();
         }
-        let (tracker, changes) = (Arc::downgrade(tracker), [change].into());
+        let tracker = Arc::downgrade(tracker);
+        let changes = [change].into();
         self.waiters.push_back(Waiter {
             offsets,
             tracker,

@@ -102,14 +102,16 @@ impl Buffer {
     /// Encodes a change that `writer` has made.
     #[inline]
     pub(crate) fn push(&mut self, write: KeyWrite<'_>, payload: Payload<'_>, writer: ActorId) {
-        let (key, flags) = (write.key, if write.is_foreign { FOREIGN } else { 0 });
+        let key = write.key;
+        let flags = if write.is_foreign { FOREIGN } else { 0 };
         let encoded = match payload {
             Payload::Record(record) => {
                 let tag = Form::Write as u8 | flags | if record.is_delta() { DELTA } else { 0 };
                 self.encode(Record { tag, key, payload: record.as_bytes() }, record.newest().time)
             }
             Payload::Unstored(record, routing) => {
-                let (tag, time) = (Form::Write as u8 | FOREIGN | UNSTORED, record.newest().time);
+                let tag = Form::Write as u8 | FOREIGN | UNSTORED;
+                let time = record.newest().time;
                 self.unstored = Some((self.unstored.map_or(routing, |(first, _)| first), time));
                 self.encode(Record { tag, key, payload: record.as_bytes() }, time)
             }
@@ -125,8 +127,16 @@ impl Buffer {
             }
             self.trackers.len() - 1
         });
-        let (KeyWrite { slot, priority, .. }, (is_logged, is_left_out)) = (write, Default::default());
-        self.items.push(Item { encoded, slot, priority, tracker, is_repeat: false, is_logged, is_left_out });
+        let KeyWrite { slot, priority, .. } = write;
+        self.items.push(Item {
+            encoded,
+            slot,
+            priority,
+            tracker,
+            is_repeat: false,
+            is_logged: Default::default(),
+            is_left_out: Default::default(),
+        });
     }
 
     /// Adds an attachment for the owners of `slots`. It must be the last record.
@@ -151,10 +161,12 @@ impl Buffer {
     }
 
     fn encode_entry(&mut self, key: &[u8], flags: u8, entry: &Arc<Entry>, writer: ActorId) -> Encoded {
-        let (heap_bytes, mut payload) = (entry.heap_bytes(), std::mem::take(&mut self.scratch));
-        let inline = match heap_bytes <= INLINE_BYTES_LIMIT {
-            true => Record::of_entry(key, entry, writer, &mut payload),
-            false => None,
+        let heap_bytes = entry.heap_bytes();
+        let mut payload = std::mem::take(&mut self.scratch);
+        let inline = if heap_bytes <= INLINE_BYTES_LIMIT {
+            Record::of_entry(key, entry, writer, &mut payload)
+        } else {
+            None
         };
         let record = inline.unwrap_or(Record { tag: Form::Shared as u8, key, payload: &[] });
         let mut encoded = self.encode(Record { tag: record.tag | flags, ..record }, entry.newest().time);
@@ -176,7 +188,8 @@ impl Buffer {
         if !self.has_keys {
             return;
         }
-        let (mut resolved, mut key) = (BTreeSet::new(), Vec::new());
+        let mut resolved = BTreeSet::new();
+        let mut key = Vec::new();
         for index in 0..self.items.len() {
             let record = self.pending(&self.items[index]).record();
             if record.form() != Form::Key {
@@ -225,7 +238,9 @@ impl Buffer {
         self.bytes.clear();
         self.items.clear();
         self.trackers.clear();
-        (self.shared_bytes, self.has_keys, self.unstored) = (0, false, None);
+        self.shared_bytes = 0;
+        self.has_keys = false;
+        self.unstored = None;
     }
 }
 

@@ -184,7 +184,9 @@ impl Log {
         if !follows && (self.tail.len() >= SEGMENT_BYTES || self.tail_summary.records >= SEGMENT_RECORDS) {
             self.seal();
         }
-        let (offset, at, summary) = (self.end, self.tail.len(), &mut self.tail_summary);
+        let offset = self.end;
+        let at = self.tail.len();
+        let summary = &mut self.tail_summary;
         self.tail.extend_from_slice(pending.bytes);
         if follows {
             self.tail[at] |= FOLLOWS;
@@ -211,8 +213,8 @@ impl Log {
     fn seal(&mut self) {
         if !self.tail.is_empty() {
             // The next segment is probably as long as this one.
-            let (start, next) =
-                (self.tail_start(), Vec::with_capacity(self.tail.len().min(SEGMENT_BYTES) * 9 / 8));
+            let start = self.tail_start();
+            let next = Vec::with_capacity(self.tail.len().min(SEGMENT_BYTES) * 9 / 8);
             let mut bytes = std::mem::replace(&mut self.tail, next);
             if bytes.capacity() > 2 * bytes.len() {
                 bytes.shrink_to_fit();
@@ -256,7 +258,8 @@ impl Log {
     /// Makes all records unsent again. Later ones begin a new segment.
     pub(super) fn rewind(&mut self) {
         self.seal();
-        (self.sent, self.unsent_records) = (self.acknowledged, self.records);
+        self.sent = self.acknowledged;
+        self.unsent_records = self.records;
     }
 
     /// Removes and returns the segments before `offset`, which must have been sent.

@@ -200,7 +200,8 @@ impl<'a> Iterator for Records<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let (offset, before) = (self.offset, self.bytes.len());
+        let offset = self.offset;
+        let before = self.bytes.len();
         let record = Record::take(&mut self.bytes)?;
         self.offset += (before - self.bytes.len()) as u64;
         Some((offset, record))

@@ -56,7 +56,8 @@ impl Replica {
         // The sessions that have filled a slot again have also compared it.
         self.release_former_slots(SlotSet::clone);
         let former = self.removals.state.lock().former.as_ref()?.slots.clone();
-        let (cluster, mut owner) = (self.cluster.lock(), None);
+        let cluster = self.cluster.lock();
+        let mut owner = None;
         let is_its = |slot: &u16| {
             let (sources, counting) = cluster.sources(*slot);
             // A former owner may drop the slot at any moment.

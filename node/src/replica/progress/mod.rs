@@ -132,7 +132,8 @@ impl Replica {
 
     /// Records the latest writes among entries that have arrived, so that a later agreement covers their writers.
     pub(crate) fn sight(&self, dots: impl IntoIterator<Item = Dot>) {
-        let (clock, coverage) = (self.clock.latest(), &mut self.removals.state.lock().coverage);
+        let clock = self.clock.latest();
+        let coverage = &mut self.removals.state.lock().coverage;
         dots.into_iter().for_each(|dot| coverage.sight(dot, clock));
     }
 
@@ -209,7 +210,8 @@ impl Replica {
     /// Records the members without which a node removes records.
     fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) {
         let me = ActorId::new(self.incarnation);
-        let (leaves_me, mut apart) = (left_behind.contains(&me), self.removals.apart.lock());
+        let leaves_me = left_behind.contains(&me);
+        let mut apart = self.removals.apart.lock();
         let before =
             if left_behind.is_empty() { apart.remove(&node) } else { apart.insert(node, left_behind) };
         let has_changed = apart.get(&node) != before.as_ref();

@@ -56,7 +56,8 @@ impl Default for Filling {
 
 impl Filling {
     pub(crate) fn gain(&mut self, slots: &SlotSet) {
-        (self.unfilled, self.is_active) = (&self.unfilled | slots, true);
+        self.unfilled = &self.unfilled | slots;
+        self.is_active = true;
         self.untouched = &self.untouched | slots;
     }
 
@@ -66,7 +67,8 @@ impl Filling {
 
     #[cfg(test)]
     pub(crate) fn finish(&mut self) {
-        (self.unfilled, self.is_active) = (SlotSet::none(), false);
+        self.unfilled = SlotSet::none();
+        self.is_active = false;
     }
 }
 
@@ -97,15 +99,16 @@ impl Replica {
             // synced with that owner.
             confirmed = actors.iter().map(|owner| (*owner, before)).collect();
         }
-        let (mut filling, clock) = (self.filling.lock(), self.clock.send_time());
+        let mut filling = self.filling.lock();
+        let clock = self.clock.send_time();
         if filling.started == Hlc::ZERO {
             filling.started = clock;
         }
         self.store.set_alone(owners.is_empty());
-        match is_any_alive {
-            false => filling.alone_until = agreed,
-            true if agreed > filling.alone_until => self.store.raise_floor(agreed),
-            true => {}
+        if !is_any_alive {
+            filling.alone_until = agreed;
+        } else if agreed > filling.alone_until {
+            self.store.raise_floor(agreed)
         }
         if filling.is_active && is_any_alive {
             self.progress().owners().debts.note_filling(&filling.unfilled, later(clock, NEW_OWNER_GRACE));
@@ -113,7 +116,8 @@ impl Replica {
         match (is_established, filling.is_active) {
             // A founder has no peer to copy from.
             (true, _) if !is_any_alive => {
-                (filling.unfilled, filling.is_active) = (SlotSet::none(), false);
+                filling.unfilled = SlotSet::none();
+                filling.is_active = false;
             }
             (true, _) => filling.is_active &= !has_caught_up || !(&filling.unfilled & &holds).is_empty(),
             // This node has switched to another cluster.
@@ -147,7 +151,8 @@ impl Replica {
     /// Returns the incarnations that may be owed purges, whether any of them may be running, and the watermark.
     fn other_owners(&self) -> (Vec<ActorId>, bool, Hlc) {
         // A node that has just started may know a member only from the configuration.
-        let (clock, cluster) = (self.clock.send_time(), self.cluster.lock());
+        let clock = self.clock.send_time();
+        let cluster = self.cluster.lock();
         let members = cluster.other_members();
         let alive = members.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
         let mut watermarks = self.progress().watermarks();

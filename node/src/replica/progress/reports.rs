@@ -49,9 +49,11 @@ impl Replica {
     /// Advances this node's own mark and offers it to the peers' queues.
     pub(super) fn settle_mark(&self, state: &mut State) -> Mark {
         // In this order, a transfer that has minted a stamp before the mark has also begun before it.
-        let (clock, minted, now) = (self.clock.send_time(), self.clock.minted(), Instant::now());
+        let clock = self.clock.send_time();
+        let minted = self.clock.minted();
+        let now = Instant::now();
         let oldest_transfer = || self.progress().watermarks().oldest_transfer();
-        let mark = state.marks.settle((now, clock, minted), self.store.open_writes(), oldest_transfer);
+        let mark = state.marks.settle(now, clock, minted, self.store.open_writes(), oldest_transfer);
         self.fanout.advance_marks(mark, || (self.clock.minted(), self.clock.latest()));
         mark
     }
@@ -64,11 +66,13 @@ impl Replica {
         is_waiting: bool,
     ) -> Option<(DeliveryRequest, u64)> {
         let state = self.removals.state.lock();
-        let (left_behind, changes, report) =
-            (state.unawaited.clone(), state.coverage.changes, state.reports.get(&writer));
+        let left_behind = state.unawaited.clone();
+        let changes = state.coverage.changes;
+        let report = state.reports.get(&writer);
         let received = self.progress().owners().confirmations.received_at(writer);
         let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
-        let (assigned, latest) = (self.progress().owners().confirmations.assigned_at(), self.clock.latest());
+        let assigned = self.progress().owners().confirmations.assigned_at();
+        let latest = self.clock.latest();
         let has_followed_up = |report: &Report, changed: Hlc| {
             let follow_up = later(changed, FOLLOW_UP_AFTER);
             latest < follow_up || follow_up <= report.arrived
@@ -82,7 +86,8 @@ impl Replica {
                 && framed <= report.runs.0
         };
         let runs_version = report.map_or(0, |report| report.runs.0);
-        let (clock, is_pressed) = (self.clock.send_time(), state.is_pressed);
+        let clock = self.clock.send_time();
+        let is_pressed = state.is_pressed;
         let holds_any = |slots: &SlotSet| slots.iter().any(|slot| !self.store.is_foreign_slot(slot));
         let is_overfull = state.overfull.is_some()
             && report.and_then(|report| report.copied.as_ref()).is_some_and(holds_any);
@@ -95,7 +100,8 @@ impl Replica {
     /// Answers a peer. The confirmations must be up to date.
     pub(crate) fn delivery_report(
         &self,
-        (node, asker): (&NodeId, ActorId),
+        node: &NodeId,
+        asker: ActorId,
         mut request: DeliveryRequest,
     ) -> DeliveryReport {
         request.left_behind.truncate(MEMBERS_LIMIT);
@@ -129,7 +135,8 @@ impl Replica {
         let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
         let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
         let confirmed = self.progress().own_report();
-        let (minted, clock) = (self.clock.minted(), self.clock.send_time());
+        let minted = self.clock.minted();
+        let clock = self.clock.send_time();
         debug_assert!(delivered <= settled, "a peer can acknowledge only marks that have settled");
         debug_assert!(settled.seq <= minted, "a mark covers only writes that were made");
         DeliveryReport { clock, minted, settled, delivered, released, copied, runs, confirmed, overflows }

@@ -133,7 +133,7 @@ impl Replica {
         state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
         if let Some(since) = state.waiting_since {
             let lag_ms = if urgency.tombstones_lack_room() { PRESSED_LAG_MS } else { SLOW_MS };
-            self.repair_around_broken_links(&awaited, (since, lag_ms), clock);
+            self.repair_around_broken_links(&awaited, since, lag_ms, clock);
         }
 
         let until = state.removable_until(floor, urgency.tombstones_lack_room());
@@ -229,10 +229,9 @@ impl Replica {
             let absent = Vec::from_iter(absent.map(|owner| (*owner, watermarks.reported_at(*owner))));
             (owners, absent)
         };
-        let (me, clock, is_owner) =
-            (ActorId::new(self.incarnation), self.clock.send_time(), |actor: &ActorId| {
-                owners.contains(actor)
-            });
+        let me = ActorId::new(self.incarnation);
+        let clock = self.clock.send_time();
+        let is_owner = |actor: &ActorId| owners.contains(actor);
         let were_left_behind = state.absences.left_behind();
         if absent.iter().any(|(member, _)| !state.absences.is_absent(*member)) {
             self.progress().merged().begin_absence(absent.iter().map(|(member, _)| *member));
@@ -292,11 +291,11 @@ impl Replica {
 
     /// Requests a repair with the members that keep up with this node but not with another writer, because the link
     /// between those two may be broken for good. Lag counts only from `since`, because idle writers were not asked before.
-    fn repair_around_broken_links(&self, awaited: &[ActorId], (since, lag_ms): (Hlc, u64), clock: Hlc) {
+    fn repair_around_broken_links(&self, awaited: &[ActorId], since: Hlc, lag_ms: u64, clock: Hlc) {
         let confirmations = &mut self.progress().owners().confirmations;
         for member in awaited.iter().copied() {
-            let (all, own) =
-                (confirmations.delivered_until(member).max(since), confirmations.own_until(member));
+            let all = confirmations.delivered_until(member).max(since);
+            let own = confirmations.own_until(member);
             if !confirmations.needs_repair(member) && all.millis().saturating_add(lag_ms) < own.millis() {
                 confirmations.request_repair(member, clock);
             }
@@ -305,9 +304,11 @@ impl Replica {
 
     /// Counts this node's own writes as merged, and those that all members agree on. Returns the agreed time.
     fn cover(&self, state: &mut State, owners: &[ActorId], now: Instant) -> Hlc {
-        let (me, settled, mut stored) =
-            (ActorId::new(self.incarnation), self.settle_mark(state), SlotRuns::default());
-        let (agreed, clock) = (self.advance_watermarks(now), self.clock.send_time());
+        let me = ActorId::new(self.incarnation);
+        let settled = self.settle_mark(state);
+        let mut stored = SlotRuns::default();
+        let agreed = self.advance_watermarks(now);
+        let clock = self.clock.send_time();
         stored.start(&SlotSet::all(), 0);
         state.coverage.note_minted(me, self.clock.minted());
         let mut layers = state.coverage.delivered(me, &stored, settled.seq);
@@ -352,7 +353,8 @@ impl Replica {
     }
 
     fn advance_watermarks(&self, now: Instant) -> Hlc {
-        let (clock, mut watermarks) = (self.clock.send_time(), self.progress().watermarks());
+        let clock = self.clock.send_time();
+        let mut watermarks = self.progress().watermarks();
         // Checked here because both sides of a session collect before they report what they have seen.
         if self.store.has_evicted_keys() {
             watermarks.stop_sharing_progress();
@@ -398,10 +400,8 @@ impl Replica {
     /// Returns the time up to which every member has this node's dead records, and the members that delay removal.
     pub(crate) fn removal_status(&self) -> (Hlc, Vec<NodeId>) {
         let state = self.removals.state.lock();
-        let (is_waiting, watermarks) = (
-            self.store.tombstones() > 0 || self.store.invalidations().has_any(),
-            self.progress().watermarks(),
-        );
+        let is_waiting = self.store.tombstones() > 0 || self.store.invalidations().has_any();
+        let watermarks = self.progress().watermarks();
         let mut delaying = Vec::from_iter(state.absences.absent());
         if delaying.is_empty() && is_waiting {
             delaying.clone_from(&state.slowest);

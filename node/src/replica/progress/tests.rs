@@ -42,7 +42,7 @@ fn pressed() -> DeliveryRequest {
 
 /// Returns the slots that the writer reports as copied.
 fn ask(writer: &Replica, owner: &Replica, request: DeliveryRequest) -> Option<SlotSet> {
-    writer.delivery_report((&owner.node, ActorId::new(owner.incarnation)), request).copied
+    writer.delivery_report(&owner.node, ActorId::new(owner.incarnation), request).copied
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn idle_writer_is_asked_once_more_after_the_owners_have_changed() {
     let (actor, at) = (ActorId::new(writer.incarnation), |ms| Hlc::from_parts(ms, 0));
     let ask_at = |ms| {
         let asked = node.delivery_request(actor, true).expect("a waiting node always asks");
-        let report = writer.delivery_report((&node.node, ActorId::new(node.incarnation)), asked.0.clone());
+        let report = writer.delivery_report(&node.node, ActorId::new(node.incarnation), asked.0.clone());
         node.handle_delivery_report(actor, asked, report, at(ms));
     };
     let is_due = || node.delivery_request(actor, false).is_some();

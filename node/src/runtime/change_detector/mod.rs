@@ -88,7 +88,8 @@ impl ChangeDetector {
 
     fn slots(&mut self, reading: &Reading) -> Vec<Event> {
         let Reading { number, owned, slot_state, caught_up, .. } = reading;
-        let (number, stays) = (*number, owned | &slot_state.holds);
+        let number = *number;
+        let stays = owned | &slot_state.holds;
         let gained = (owned & &!&self.mine).len();
         let given_up = (&self.mine & &!&stays).len();
         self.mine = &(&self.mine | owned) & &stays;

@@ -43,7 +43,8 @@ impl Runtime {
         self.start_decided().await;
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut change_detector, mut queues) = (ChangeDetector::default(), LaggingPeers::default());
+        let mut change_detector = ChangeDetector::default();
+        let mut queues = LaggingPeers::default();
         for ticks in 0_u64.. {
             tokio::select! {
             biased;
@@ -55,7 +56,8 @@ impl Runtime {
                 let alive = view.peers().filter(|member| member.state != MemberState::Down);
                 alive.map(|member| member.incarnation).collect()
             };
-            let (now, now_ms) = (Instant::now(), self.replica.clock.wall_ms());
+            let now = Instant::now();
+            let now_ms = self.replica.clock.wall_ms();
             let (requests, heard) = {
                 let mut rng = self.peers.rng.lock();
                 self.replica.cluster.lock().tick(&alive, now, now_ms, &mut *rng)
@@ -109,9 +111,10 @@ impl Runtime {
         if !peer.is_open() {
             return Err(PeerError::Disconnected);
         }
-        let standing = match self.awaits_snapshot() {
-            true => Standing { configuration: None, caught_up: None, moved_on: None, ..standing },
-            false => standing,
+        let standing = if self.awaits_snapshot() {
+            Standing { configuration: None, caught_up: None, moved_on: None, ..standing }
+        } else {
+            standing
         };
         let heard = self.replica.cluster.lock().met(standing, self.replica.clock.wall_ms());
         match heard {
@@ -302,7 +305,8 @@ impl Runtime {
                 let reply = request.send(&peer, REQUEST_TIMEOUT).await;
                 // An unanswered request is retried.
                 let Ok(reply) = reply else { return };
-                let (now, now_ms) = (Instant::now(), runtime.replica.clock.wall_ms());
+                let now = Instant::now();
+                let now_ms = runtime.replica.clock.wall_ms();
                 let (next, heard) = {
                     let mut rng = runtime.peers.rng.lock();
                     runtime.replica.cluster.lock().hear(&request, reply, now, now_ms, &mut *rng)

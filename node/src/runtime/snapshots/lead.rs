@@ -35,7 +35,8 @@ impl Runtime {
     pub(super) async fn schedule_loop(self: Arc<Self>) {
         let (Ok(snapshots), Ok(())) = (self.snapshots(), self.ready().await) else { return };
         let Some(every) = snapshots.archive.settings().every else { return };
-        let (mut pause, mut has_failed) = (every, false);
+        let mut pause = every;
+        let mut has_failed = false;
         loop {
             let mut since = Instant::now();
             tokio::select! {
@@ -81,7 +82,8 @@ impl Runtime {
             return Ok(());
         }
         self.replica.phase.close();
-        let (runtime, closed) = (self.clone(), Instant::now());
+        let runtime = self.clone();
+        let closed = Instant::now();
         tracing::info!("taking a snapshot before the node stops");
         // Flush first, because a cold start replays the queued writes in the snapshot even if the source has
         // changed since. The flush is short because peers that are also stopping do not wait long. The rest
@@ -136,7 +138,8 @@ impl Runtime {
             SnapshotReason::Stop => &snapshots.latest_round,
         };
         let _leading = snapshots.leading.lock().await;
-        let (asked, mut failing_since) = (Instant::now(), None);
+        let asked = Instant::now();
+        let mut failing_since = None;
         let error = loop {
             let is_there = latest_round.lock().is_some_and(|(joined, _)| joined > since);
             if let Some(latest) = snapshots.status.lock().latest.clone().filter(|_| is_there) {
@@ -195,8 +198,10 @@ impl Leader<'_> {
 
     /// Instructs all parties to write their parts, and returns the manifest.
     async fn write(&mut self) -> Outcome<Manifest> {
-        let (snapshots, replica) = (self.runtime.snapshots()?, &self.runtime.replica);
-        let (began, began_ms) = (Instant::now(), replica.clock.now_ms());
+        let snapshots = self.runtime.snapshots()?;
+        let replica = &self.runtime.replica;
+        let began = Instant::now();
+        let began_ms = replica.clock.now_ms();
         let owners = replica.cluster.lock().owners().cloned();
         let owners = owners.ok_or_else(|| SnapshotError::unavailable(NotReady::NoCluster))?;
         let dead = replica.cluster.lock().dead_members();
@@ -207,7 +212,8 @@ impl Leader<'_> {
             try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Prepare(id.number)))).await?;
         let is_shared = prepared.iter().all(|reply| *reply == Reply::Prepared { shares_place: true });
 
-        let (mut offers, mut clocks) = (BTreeMap::new(), Vec::new());
+        let mut offers = BTreeMap::new();
+        let mut clocks = Vec::new();
         let offered = try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Offer))).await?;
         for (party, reply) in self.parties.iter().zip(offered) {
             let Reply::Offered { slots, clock } = reply else { return Err(party.unexpected_reply()) };

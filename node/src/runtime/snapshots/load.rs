@@ -84,7 +84,8 @@ impl Runtime {
         located: Located,
         configuration: Configuration,
     ) -> Outcome<impl Future<Output = Outcome<Reply>> + use<>> {
-        let (snapshots, id) = (self.snapshots()?, located.manifest.id);
+        let snapshots = self.snapshots()?;
+        let id = located.manifest.id;
         let refused = || SnapshotError::Unavailable(format!("{} already has other data", self.me.node));
         let mut start = snapshots.start.lock();
         if snapshots.decided.is_cancelled() || start.follows.is_some() {
@@ -121,7 +122,8 @@ impl Runtime {
         configuration: Configuration,
         loaded: Arc<tokio::sync::Mutex<SlotSet>>,
     ) -> Outcome<Reply> {
-        let (snapshots, manifest) = (self.snapshots()?, &located.manifest);
+        let snapshots = self.snapshots()?;
+        let manifest = &located.manifest;
         // An operator may choose an older snapshot. Sources may have forgotten the deletes since then, and would accept its
         // queued writes.
         let is_latest = self.is_latest_of_waiting(manifest).await;
@@ -133,7 +135,8 @@ impl Runtime {
         // All owners load the same entries, so none is owed a purge for those that do not fit here.
         self.replica.store.raise_floor(manifest.until());
         self.replica.filling.lock().record_filled(&wanted);
-        let (total, mut done) = (readings.len(), 0);
+        let total = readings.len();
+        let mut done = 0;
         // Invalidations must be loaded before the entries.
         let stages: (Vec<_>, Vec<_>) = readings.into_iter().partition(|reading| reading.file.slots.is_none());
         for readings in <[_; 2]>::from(stages) {
@@ -173,8 +176,8 @@ impl Runtime {
             if let Some(subject) = journal::subject_of(key).filter(|_| journal::unwritten(entry).is_some()) {
                 // The cached value has the same stamp. Delete it too, because the source may never have
                 // received it.
-                (*key, *entry) =
-                    (Bytes::copy_from_slice(subject), Entry::tombstone(entry.stamp(), None).invalidated());
+                *key = Bytes::copy_from_slice(subject);
+                *entry = Entry::tombstone(entry.stamp(), None).invalidated();
                 writes += 1;
             }
         }
@@ -195,7 +198,8 @@ impl Runtime {
 
     /// Reads a file from this node's storage, or from the peer that has it.
     pub(super) async fn read_part(&self, id: SnapshotId, reading: &Reading) -> Outcome<Part> {
-        let (archive, Reading { writer, file, holder, .. }) = (&self.snapshots()?.archive, reading);
+        let archive = &self.snapshots()?.archive;
+        let Reading { writer, file, holder, .. } = reading;
         let Some(holder) = holder else {
             return archive.open_part(
                 id,
@@ -248,7 +252,8 @@ impl Runtime {
         self.emit(Event::SnapshotLoaded { number: snapshot.number, keys: snapshot.keys });
         {
             let mut status = snapshots.status.lock();
-            (status.latest, status.progress) = (Some(snapshot), None);
+            status.latest = Some(snapshot);
+            status.progress = None;
         }
         let heard =
             self.replica.cluster.lock().found_with_config(&configuration, self.replica.clock.wall_ms());

@@ -161,7 +161,8 @@ impl Runtime {
     }
 
     pub(super) fn start_snapshot(self: &Arc<Self>) -> BoxFuture<'static, Outcome<SnapshotInfo>> {
-        let (runtime, asked) = (self.clone(), Instant::now());
+        let runtime = self.clone();
+        let asked = Instant::now();
         let waiting = self.snapshots().map(|snapshots| snapshots.leading.clone());
         self.detached(async move {
             let _waiting = waiting;
@@ -180,9 +181,10 @@ impl Runtime {
             // A round ends by removing the oldest snapshot, which may be the one to restore. No new round can
             // begin now.
             snapshots.round_ended().await;
-            let restored = match runtime.awaits_snapshot() {
-                true => runtime.bootstrap_from(&options).await,
-                false => runtime.rewrite(&options).await,
+            let restored = if runtime.awaits_snapshot() {
+                runtime.bootstrap_from(&options).await
+            } else {
+                runtime.rewrite(&options).await
             };
             snapshots.status.lock().progress = None;
             restored

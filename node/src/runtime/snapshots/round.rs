@@ -80,7 +80,8 @@ impl Runtime {
 
     fn join_round(self: &Arc<Self>, leader: u64, round: u64) -> Outcome<()> {
         let snapshots = self.snapshots()?;
-        let (mut present, now) = (snapshots.round.lock(), Instant::now());
+        let mut present = snapshots.round.lock();
+        let now = Instant::now();
         if present.as_ref().is_some_and(|present| present.leader != leader) {
             return Err(SnapshotError::Busy);
         }
@@ -145,7 +146,8 @@ impl Runtime {
     }
 
     async fn commit_round(&self, round: u64, manifest: &Manifest) -> Outcome<()> {
-        let (snapshots, joined) = (self.snapshots()?, self.in_round(round, |present| present.joined)?);
+        let snapshots = self.snapshots()?;
+        let joined = self.in_round(round, |present| present.joined)?;
         if !manifest.is_shared {
             self.store_manifest(manifest).await?;
         }
@@ -159,7 +161,8 @@ impl Runtime {
         self.emit(Event::SnapshotTaken { number: snapshot.number, keys: snapshot.keys });
         {
             let mut status = snapshots.status.lock();
-            (status.latest, status.error) = (Some(snapshot), None);
+            status.latest = Some(snapshot);
+            status.error = None;
             status.taken += 1;
         }
         let times = Some((joined, Instant::now()));

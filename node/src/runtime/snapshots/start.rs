@@ -231,7 +231,9 @@ impl Runtime {
     }
 
     async fn survey(&self, snapshots: &Snapshots) -> Outcome<()> {
-        let (mut latest, mut unfinished, archive) = (None, None, &snapshots.archive);
+        let mut latest = None;
+        let mut unfinished = None;
+        let archive = &snapshots.archive;
         for (id, folder) in archive.folders().await?.into_iter().rev() {
             if folder.has_manifest {
                 latest = Some(Box::new(archive.manifest(id).await?));
@@ -294,9 +296,10 @@ impl Runtime {
     pub(in crate::runtime) fn check_cluster_survived(&self, has_caught_up: bool) {
         let Some(snapshots) = &self.snapshots else { return };
         let Some(living) = snapshots.start.lock().follows.clone() else { return };
-        let has_ended = match has_caught_up {
-            true => !self.parties().iter().any(|party| living.contains(&party.incarnation)),
-            false => living.iter().all(|peer| self.replica.cluster.lock().has_ended(*peer)),
+        let has_ended = if has_caught_up {
+            !self.parties().iter().any(|party| living.contains(&party.incarnation))
+        } else {
+            living.iter().all(|peer| self.replica.cluster.lock().has_ended(*peer))
         };
         if has_ended {
             self.start_again("the cluster stopped before this node had received its data");

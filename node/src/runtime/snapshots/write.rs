@@ -62,7 +62,8 @@ impl PortionWriter {
     /// Starts the portion with this node's foreign copies. They may not have reached their owners, and no
     /// sync session transfers them.
     pub(super) async fn begin(runtime: &Runtime, id: SnapshotId) -> Outcome<Self> {
-        let (store, clock) = (&runtime.replica.store, &runtime.replica.clock);
+        let store = &runtime.replica.store;
+        let clock = &runtime.replica.clock;
         let invalidated = store.invalidations().last();
         let mut writer = Self {
             id,
@@ -99,7 +100,8 @@ impl PortionWriter {
         slots: SlotSet,
         clocks: Vec<(u64, Hlc)>,
     ) -> Outcome<Reply> {
-        let (snapshots, store) = (runtime.snapshots()?, &runtime.replica.store);
+        let snapshots = runtime.snapshots()?;
+        let store = &runtime.replica.store;
         if !slots.is_empty() {
             runtime.sync_until(&clocks).await?;
         }
@@ -144,11 +146,14 @@ impl PortionWriter {
     /// Copies entries until the part is full. Returns the keys found to be on disk, and stops early once they
     /// fill a batch of reads.
     fn copy_from_memory(&mut self, replica: &Replica, walk: &mut Walk) -> Vec<VersionItem> {
-        let (store, now_ms, mut on_disk) = (&replica.store, replica.clock.due_ms(), Vec::new());
+        let store = &replica.store;
+        let now_ms = replica.clock.due_ms();
+        let mut on_disk = Vec::new();
         while !walk.is_done() && self.part_bytes < PART_BYTES && on_disk.len() < CONCURRENT_READS {
             let Some(item) = walk.items.pop() else {
                 let slot = walk.slots[walk.next];
-                (walk.items, walk.next) = (store.versions(slot, 0, now_ms), walk.next + 1);
+                walk.items = store.versions(slot, 0, now_ms);
+                walk.next = walk.next + 1;
                 if !walk.items.is_empty() && store.invalidations().is_unswept() {
                     store.sweep_slot(usize::from(slot), now_ms);
                 }
@@ -196,7 +201,8 @@ impl PortionWriter {
     }
 
     async fn close_part(&mut self, runtime: &Runtime) -> Outcome<()> {
-        let (archive, name) = (&runtime.snapshots()?.archive, (&runtime.me.node, self.files.len() as u32));
+        let archive = &runtime.snapshots()?.archive;
+        let name = (&runtime.me.node, self.files.len() as u32);
         self.files.push(archive.write_part(self.id, name, self.part_slots.take(), &self.part).await?);
         worker::occupy(|| self.part.entries.clear());
         self.part_bytes = 0;

@@ -76,7 +76,8 @@ impl EvictionService {
             if owned.is_empty() {
                 continue;
             }
-            let (service, peer) = (Arc::clone(self), peer.clone());
+            let service = Arc::clone(self);
+            let peer = peer.clone();
             self.jobs.spawn(&self.peers, EvictionJob::SendHints(actor_of(&peer)), async move {
                 let hints = Hints(owned);
                 let lacking = hints.send(&peer, REQUEST_TIMEOUT).await.unwrap_or_default();
@@ -108,7 +109,9 @@ impl Serve<HotKeysRequest> for EvictionService {
         if !self.replica.store.has_evicted_keys() && self.replica.store.memory_use().used_bytes <= max_bytes {
             return Ok(Vec::new());
         }
-        let (mut hot, mut next, now_ms) = (HotKeys::new(max_bytes / 2), 0, self.replica.clock.now_ms());
+        let mut hot = HotKeys::new(max_bytes / 2);
+        let mut next = 0;
+        let now_ms = self.replica.clock.now_ms();
         while let Some(slot) = self.replica.store.find_hot(next, &mut hot, now_ms) {
             next = slot;
             worker::yield_between_steps().await;

@@ -43,7 +43,8 @@ pub(crate) trait EvictionHost {
 
 impl EvictionService {
     pub(crate) async fn run(self: Arc<Self>, host: impl EvictionHost) {
-        let (store, mut sessions) = (&self.replica.store, BTreeMap::new());
+        let store = &self.replica.store;
+        let mut sessions = BTreeMap::new();
         for round in 0_usize.. {
             let is_needed = store.has_evicted_keys() || store.is_eviction_enabled();
             sleep(if is_needed { TICK } else { IDLE_TICK }).await;
@@ -75,7 +76,8 @@ impl EvictionService {
     fn send_debts(&self, peers: &[Peer]) {
         let is_due = |peer: &&Peer| self.replica.progress().must_send_debts(actor_of(peer));
         for peer in peers.iter().filter(is_due) {
-            let (sync, link) = (Arc::clone(&self.sync), peer.clone());
+            let sync = Arc::clone(&self.sync);
+            let link = peer.clone();
             let job = EvictionJob::SendDebts(actor_of(peer));
             self.jobs.spawn(&self.peers, job, async move { sync.send_debts(&link).await });
         }
@@ -89,7 +91,8 @@ impl EvictionService {
         watched: &mut BTreeMap<ActorId, Watched>,
     ) {
         watched.retain(|owner, _| peers.iter().any(|peer| actor_of(peer) == *owner));
-        let (now, now_ms) = (Instant::now(), self.replica.clock.send_time().millis());
+        let now = Instant::now();
+        let now_ms = self.replica.clock.send_time().millis();
         for peer in peers.iter().filter(|_| self.replica.phase.is_serving()) {
             let owner = actor_of(peer);
             let watched = watched.entry(owner).or_insert(Watched { kept_up: now, synced: None });
@@ -105,12 +108,13 @@ impl EvictionService {
             if watched.synced.is_some_and(|synced| now - synced < SESSION_PAUSE) {
                 continue;
             }
-            let care =
-                match now - watched.kept_up > LAG_TIMEOUT || self.replica.progress().needs_repair(owner) {
-                    true => Thoroughness::Everything,
-                    false if self.replica.progress().owes_purge(owner) => Thoroughness::Settled,
-                    false => continue,
-                };
+            let care = if now - watched.kept_up > LAG_TIMEOUT || self.replica.progress().needs_repair(owner) {
+                Thoroughness::Everything
+            } else if self.replica.progress().owes_purge(owner) {
+                Thoroughness::Settled
+            } else {
+                continue;
+            };
             watched.synced = Some(now);
             host.start_session(peer.node().clone(), care);
         }

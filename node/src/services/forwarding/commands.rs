@@ -83,7 +83,8 @@ impl ForwardedCommands {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(key);
         encode(&mut self.bytes);
-        let (key, request) = (start..start + key.len(), start + key.len()..self.bytes.len());
+        let request = start + key.len()..self.bytes.len();
+        let key = start..start + key.len();
         self.commands.push(Command { slot, is_update, has_copy: false, key, request, part: None, index: 0 });
         self.commands.len() - 1
     }

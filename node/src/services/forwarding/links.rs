@@ -96,7 +96,8 @@ impl Links {
             link.member = member.and_then(|member| u8::try_from(member).ok());
             self.all.push(link);
         }
-        (self.owners, self.ranked_at) = (owners, Some(now));
+        self.owners = owners;
+        self.ranked_at = Some(now);
     }
 
     pub(super) fn to(&mut self, incarnation: u64) -> Option<&mut Link> {

@@ -91,7 +91,7 @@ impl ForwardingService {
             Box::pin(self.deliver_own_writes(forwarded)).await;
         }
         let asked_at = Instant::now();
-        let earlier = self.submit(forwarded, (resp3, takes_turn), asked_at);
+        let earlier = self.submit(forwarded, resp3, takes_turn, asked_at);
         for part in &mut forwarded.parts {
             self.await_result(part, asked_at).await;
         }
@@ -143,7 +143,8 @@ impl ForwardingService {
             links = self.links.lock();
         }
         for at in (0..commands.len()).filter(|at| is_large.get(*at) != Some(&true)) {
-            let (slot, is_update) = (commands[at].slot, commands[at].is_update);
+            let slot = commands[at].slot;
+            let is_update = commands[at].is_update;
             let index = match commands[..at].iter().rfind(|earlier| earlier.slot == slot) {
                 Some(earlier) => earlier.part,
                 None => links.choose(slot, now).map(|link| {
@@ -177,7 +178,8 @@ impl ForwardingService {
         ForwardedCommands { bytes, commands, parts, .. }: &mut ForwardedCommands,
     ) {
         let copies = |index: usize| commands.iter().filter(move |it| it.has_copy && it.part == Some(index));
-        let (replica, began) = (&self.replica, Instant::now());
+        let replica = &self.replica;
+        let began = Instant::now();
         let affected = parts.iter_mut().enumerate().filter(|(index, _)| copies(*index).next().is_some());
         let queued = affected.map(|(index, part)| (index, replica.fanout.track_queued(&part.owner), part));
         for (index, tracker, part) in Vec::from_iter(queued) {
@@ -200,10 +202,12 @@ impl ForwardingService {
     fn submit(
         self: &Arc<Self>,
         ForwardedCommands { bytes, commands, parts, turn }: &mut ForwardedCommands,
-        (resp3, takes_turn): (bool, bool),
+        resp3: bool,
+        takes_turn: bool,
         now: Instant,
     ) -> Option<EarlierTurns> {
-        let (mut links, mut new_senders) = (self.links.lock(), Vec::new());
+        let mut links = self.links.lock();
+        let mut new_senders = Vec::new();
         for (index, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.count > 0) {
             let Some(link) = links.to(part.incarnation) else { continue };
             let batch = link.queue.open(resp3, part.count, now);
@@ -253,7 +257,8 @@ impl ForwardingService {
 
     /// Records which owners have executed updates.
     fn note_updates(&self, forwarded: &ForwardedCommands) {
-        let (now, mut links) = (Instant::now(), self.links.lock());
+        let now = Instant::now();
+        let mut links = self.links.lock();
         for (at, command) in forwarded.commands.iter().enumerate().filter(|(_, command)| command.is_update) {
             match (forwarded.answer(at), command.part) {
                 (Some(Answer::Lost), _) => self.replica.counters.unconfirmed.add(1),
@@ -284,7 +289,8 @@ impl ForwardingService {
     async fn request_spread(&self, wanted: u64) {
         let _turn = self.spreading.lock().await;
         let (owners, updates) = {
-            let (now, links) = (Instant::now(), self.links.lock());
+            let now = Instant::now();
+            let links = self.links.lock();
             if links.spread >= wanted {
                 return;
             }
@@ -320,9 +326,10 @@ impl ForwardingService {
 
     /// Sends an owner the invalidations that it lacks, because it would return invalidated data otherwise.
     async fn prepare_to_forward(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
-        match self.invalidation.bring_up_to_date(owner, deadline).await {
-            true => Ok(()),
-            false => Err(PeerError::Protocol("the owner has not acknowledged all invalidations")),
+        if self.invalidation.bring_up_to_date(owner, deadline).await {
+            Ok(())
+        } else {
+            Err(PeerError::Protocol("the owner has not acknowledged all invalidations"))
         }
     }
 

@@ -47,7 +47,7 @@ impl ForwardingService {
             let ask = async |owner: NodeId, keys: Vec<Bytes>| -> Answered {
                 let asked = keys.iter().flat_map(|key| &about[key]);
                 let commands = asked.map(|at| queries[*at].command.clone()).collect();
-                let replies = self.forward_large_to(&owner, (&keys, commands), resp3, deadline).await;
+                let replies = self.forward_large_to(&owner, &keys, commands, resp3, deadline).await;
                 let replies = replies.inspect_err(|error| {
                     tracing::debug!(peer = %owner, %error, "an owner did not answer queries");
                 });
@@ -78,13 +78,16 @@ impl ForwardingService {
     async fn forward_large_to(
         &self,
         owner: &NodeId,
-        (keys, commands): (&[Bytes], Vec<Bytes>),
+        keys: &[Bytes],
+        commands: Vec<Bytes>,
         resp3: bool,
         deadline: Instant,
     ) -> Result<Vec<Option<Bytes>>, PeerError> {
-        let (peer, asked) = (self.peers.by_name(owner).ok_or(PeerError::Disconnected)?, commands.len());
+        let peer = self.peers.by_name(owner).ok_or(PeerError::Disconnected)?;
+        let asked = commands.len();
         self.prepare_to_forward(&peer, deadline).await?;
-        let (clock, flushed) = (self.replica.clock.send_time(), self.replica.store.flushed());
+        let clock = self.replica.clock.send_time();
+        let flushed = self.replica.store.flushed();
         let request = QueryRequest { clock, flushed, resp3, commands };
         let asked_at = Instant::now();
         let patience = deadline.saturating_duration_since(asked_at);

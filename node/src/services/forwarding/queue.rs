@@ -66,7 +66,8 @@ impl BatchResult {
     ) -> Option<Self> {
         let mut end = 0_usize;
         let places = Vec::from_iter(outcomes.into_iter().map(|outcome| {
-            let (start, outcome) = (end, outcome?);
+            let start = end;
+            let outcome = outcome?;
             end = start.saturating_add(outcome.reply_bytes as usize);
             Some((start..end, outcome.is_hit))
         }));

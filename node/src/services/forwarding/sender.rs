@@ -64,8 +64,10 @@ impl Sender {
 
     /// Sends a batch and resolves it. After a failure, keeps the owner suspended until it answers a probe.
     async fn deliver(&self, mut batch: Batch, probe: Option<Duration>, taken_at: Instant) {
-        let (result, owner) = (self.exchange(&mut batch, probe).await, self.peer.node());
-        let (now, paces) = (Instant::now(), &self.service.reads.paces);
+        let result = self.exchange(&mut batch, probe).await;
+        let owner = self.peer.node();
+        let now = Instant::now();
+        let paces = &self.service.reads.paces;
         match &result {
             Ok(_) => paces.lock().answered(owner, now - batch.opened_at),
             Err(_) => paces.lock().missed(owner, now),
@@ -89,18 +91,21 @@ impl Sender {
 
     /// If `probe` is set, the owner must answer a probe within that time before it is sent updates.
     async fn exchange(&self, batch: &mut Batch, probe: Option<Duration>) -> Result<BatchResult, PeerError> {
-        let (replica, peer) = (&self.service.replica, &self.peer);
+        let replica = &self.service.replica;
+        let peer = &self.peer;
         if let Some(patience) = probe.filter(|_| batch.has_updates) {
             Probe.send(peer, patience).await?;
         }
         self.service.prepare_to_forward(peer, Instant::now() + ANSWER_TIMEOUT).await?;
-        let (clock, flushed) = (replica.clock.send_time(), replica.store.flushed());
+        let clock = replica.clock.send_time();
+        let flushed = replica.store.flushed();
         let commands = std::mem::take(&mut batch.commands).freeze();
         let request = Forward { clock, flushed, resp3: batch.resp3, commands };
         batch.is_sent = true;
-        let reply = match batch.has_updates {
-            true => ForwardUpdates(request).send(peer, replica.clock.timeouts.update_timeout).await,
-            false => request.send(peer, ANSWER_TIMEOUT).await.map(|reply| (reply, Hlc::ZERO)),
+        let reply = if batch.has_updates {
+            ForwardUpdates(request).send(peer, replica.clock.timeouts.update_timeout).await
+        } else {
+            request.send(peer, ANSWER_TIMEOUT).await.map(|reply| (reply, Hlc::ZERO))
         };
         batch.is_sent = !matches!(&reply, Err(PeerError::Request(error)) if !error.may_have_run());
         let (reply, written) = reply?;

@@ -40,7 +40,8 @@ impl ForwardedUpdates for ForwardingService {
     }
 
     fn await_updates_at(self: Arc<Self>, source: &NodeId, keys: &[Bytes]) -> Option<BoxFuture<'static, ()>> {
-        let (now, links) = (Instant::now(), self.links.lock());
+        let now = Instant::now();
+        let links = self.links.lock();
         let elsewhere = keys.iter().filter(|_| links.updates > 0).filter_map(|key| {
             let slot = slot_of(key);
             let (owner, affinity) = updated_owner(&links, slot, now)?;

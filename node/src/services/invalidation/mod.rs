@@ -77,7 +77,8 @@ pub(crate) struct InvalidationService {
 
 impl InvalidationService {
     pub(super) fn new(peers: &Arc<Peers>) -> Self {
-        let (peers, replica) = (peers.clone(), peers.replica.clone());
+        let replica = peers.replica.clone();
+        let peers = peers.clone();
         Self { peers, replica, told: Mutex::default(), told_changed: Notify::new() }
     }
 
@@ -93,7 +94,8 @@ impl InvalidationService {
     /// Sends invalidations to each peer that lacks them, when the [`SendSchedule`] says so. One request to a peer is in flight at a time.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut schedule = SendSchedule::new(Instant::now());
-        let (mut sending, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut sending = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
         loop {
             // The future receives notifications from the moment it is created.
             let invalidated = self.replica.invalidated.notified();
@@ -140,7 +142,8 @@ impl InvalidationService {
 
     /// Sends the invalidations that wait for their batch, before the node stops.
     pub(crate) async fn flush_invalidations(&self) {
-        let (peers, deadline) = (self.peers.met(), Instant::now() + FLUSH_TIMEOUT);
+        let peers = self.peers.met();
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
         join_all(peers.iter().map(|peer| self.bring_up_to_date(peer, deadline))).await;
     }
 
@@ -148,7 +151,8 @@ impl InvalidationService {
     /// Concurrent callers share the requests.
     #[cfg(feature = "tower")]
     pub(crate) async fn await_connected(&self) {
-        let (last, deadline) = (self.replica.store.invalidations().last(), Instant::now() + FLUSH_TIMEOUT);
+        let last = self.replica.store.invalidations().last();
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
         self.replica.store.invalidations().mark_awaited(last);
         self.replica.invalidated.notify_waiters();
         loop {
@@ -181,7 +185,8 @@ impl InvalidationService {
         if self.replica.has_left_behind(crate::peers::actor_of(peer)) {
             self.replica.apply_local_invalidations(&self.replica.store.invalidations().take_owed());
         }
-        let (incarnation, last) = (peer.info().incarnation, self.replica.store.invalidations().last());
+        let incarnation = peer.info().incarnation;
+        let last = self.replica.store.invalidations().last();
         let is_new = !self.told.lock().contains_key(&incarnation);
         let mut floors = if is_new { self.replica.store.invalidations().floors() } else { Vec::new() };
         while self.lacks(peer, last) || !floors.is_empty() {
@@ -223,9 +228,10 @@ impl InvalidationService {
         level: Consistency,
     ) -> BoxFuture<'a, Result<(), CacheError>> {
         Box::pin(async move {
-            let patience = match self.may_reach(level, &BTreeMap::new()) {
-                true => self.replica.consistency_patience,
-                false => self.replica.consistency_patience.min(TALLY_PATIENCE),
+            let patience = if self.may_reach(level, &BTreeMap::new()) {
+                self.replica.consistency_patience
+            } else {
+                self.replica.consistency_patience.min(TALLY_PATIENCE)
             };
             let deadline = Instant::now() + patience;
             let peers = self.peers.connected();
@@ -264,8 +270,8 @@ impl InvalidationService {
             self.replica.store.invalidations().mark_awaited(number);
             self.replica.invalidated.notify_waiters();
             loop {
-                let (told, progress) =
-                    (self.told_changed.notified(), self.replica.progress_changed.notified());
+                let told = self.told_changed.notified();
+                let progress = self.replica.progress_changed.notified();
                 tokio::pin!(told, progress);
                 // Register before checking the tally, so that no notification is missed.
                 told.as_mut().enable();
@@ -306,7 +312,8 @@ impl InvalidationService {
 
     /// Returns the tally of these incarnations for the slot that is furthest from reaching `level`.
     fn tally_slots(&self, level: Consistency, by: &BTreeMap<u64, ConfigProgress>) -> Tally {
-        let (steady_ms, cluster) = (self.replica.clock.steady_ms(), self.replica.cluster.lock());
+        let steady_ms = self.replica.clock.steady_ms();
+        let cluster = self.replica.cluster.lock();
         let slots = cluster.representative_slots();
         Tally::least(slots.into_iter().map(|slot| cluster.tally_write(level, slot, by, steady_ms)))
     }

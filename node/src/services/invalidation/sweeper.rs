@@ -61,7 +61,8 @@ impl Sweeper {
     /// Reclaims everything that the invalidations up to this number hide.
     async fn pass(&mut self, number: u64) {
         let replica = Arc::clone(&self.replica);
-        let (store, invalidations) = (&replica.store, replica.store.invalidations());
+        let store = &replica.store;
+        let invalidations = replica.store.invalidations();
         self.sweep_tags().await;
 
         let mut next = invalidations.has_unswept_keys().then_some(0);
@@ -106,7 +107,8 @@ impl Sweeper {
     }
 
     async fn sweep_tags(&mut self) {
-        let (store, clock) = (&self.replica.store, &self.replica.clock);
+        let store = &self.replica.store;
+        let clock = &self.replica.clock;
         let (batch, number) = store.invalidations().after(self.tags_swept, usize::MAX);
         if number == self.tags_swept {
             return;

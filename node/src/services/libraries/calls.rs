@@ -21,7 +21,8 @@ pub(super) type Callees = BTreeMap<Vec<u8>, Callee>;
 
 /// If concurrent loads have registered one name twice, the later library wins.
 pub(super) fn index(catalog: &Catalog) -> Callees {
-    let (mut libraries, mut callees) = (Vec::from_iter(catalog.libraries()), Callees::new());
+    let mut libraries = Vec::from_iter(catalog.libraries());
+    let mut callees = Callees::new();
     libraries.sort_unstable_by_key(|(stamp, _)| *stamp);
     for (version, Library { source, functions, .. }) in libraries {
         for function in functions {

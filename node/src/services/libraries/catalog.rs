@@ -108,7 +108,8 @@ impl Catalog {
     pub(crate) fn loadable(&self) -> Vec<Library> {
         let mut by_age = Vec::from_iter(self.libraries());
         by_age.sort_unstable_by_key(|(stamp, _)| Reverse(*stamp));
-        let (mut taken, mut loadable) = (BTreeSet::new(), Vec::new());
+        let mut taken = BTreeSet::new();
+        let mut loadable = Vec::new();
         for (_, library) in by_age {
             let names = library.functions.iter().map(|function| function.name.to_ascii_lowercase());
             if names.clone().any(|name| taken.contains(&name)) {
@@ -134,7 +135,8 @@ impl Catalog {
         policy: Policy,
         mut mint: impl FnMut(Option<Stamp>) -> Stamp,
     ) -> Result<(), Refusal> {
-        let (before, mut next) = (self.latest(), self.clone());
+        let before = self.latest();
+        let mut next = self.clone();
         if policy == Policy::Flush {
             next = Self { flushed: Some(mint(before)), records: BTreeMap::new() };
         }

@@ -121,7 +121,8 @@ impl LibraryService {
     pub(crate) fn offer(self: &Arc<Self>, peer: &Peer) {
         let has_any = !self.state.read().catalog.is_empty();
         if has_any && self.peers.is_met(peer.node()) {
-            let (service, peer) = (self.clone(), peer.clone());
+            let service = self.clone();
+            let peer = peer.clone();
             self.peers.spawn(async move { service.compare(&peer, false).await });
         }
     }

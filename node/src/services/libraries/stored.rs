@@ -18,7 +18,8 @@ fn key() -> Bytes {
 impl Catalog {
     /// Removes the libraries from the entries of a snapshot's file.
     pub(crate) fn take_from(entries: &mut Vec<(Bytes, Entry)>) -> Result<Self, CodecError> {
-        let (own, mut catalog) = (key(), Self::default());
+        let own = key();
+        let mut catalog = Self::default();
         for (_, entry) in entries.extract_if(.., |(key, _)| *key == own) {
             if let Body::Value(value) = entry.body()
                 && let [MARK, encoded @ ..] = &value[..]

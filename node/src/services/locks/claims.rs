@@ -105,9 +105,11 @@ impl LockService {
 
     /// Waits for a lock. Returns the claim that holds it, and its fencing token.
     pub(crate) async fn acquire(self: &Arc<Self>, wanted: Wanted) -> Result<(Claim, u64), LockError> {
-        let (began, wait) = (Instant::now(), wanted.wait);
+        let began = Instant::now();
+        let wait = wanted.wait;
         let request = self.validate(wanted)?;
-        let (waits_until, tries_until) = (after(began, wait), after(began, wait.max(PATIENCE)));
+        let waits_until = after(began, wait);
+        let tries_until = after(began, wait.max(PATIENCE));
         let mut quarantine_ends = None;
         let result = loop {
             let attempt = self.attempt(request.clone(), waits_until, tries_until).await;
@@ -153,7 +155,8 @@ impl LockService {
         if !(LEASE_MIN..=limit).contains(&lease) {
             return Err(LockError::InvalidLease { lease, least: LEASE_MIN, limit });
         }
-        let (lease_ms, quarantine_ms) = (lease.as_millis() as u64, with_margin(cluster.longest_lease_ms()));
+        let lease_ms = lease.as_millis() as u64;
+        let quarantine_ms = with_margin(cluster.longest_lease_ms());
         Ok(Acquire { name, owner, is_shared, lease_ms, may_wait: true, info, quarantine_ms })
     }
 

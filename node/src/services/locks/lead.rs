@@ -19,9 +19,10 @@ impl LockService {
         if !voter.leads() {
             return;
         }
-        match voter.has_state() {
-            true => _ = timeout(PATIENCE, self.steer(record, voter)).await,
-            false => while self.import_part(record, voter).await.is_some() {},
+        if voter.has_state() {
+            _ = timeout(PATIENCE, self.steer(record, voter)).await;
+        } else {
+            while self.import_part(record, voter).await.is_some() {}
         }
     }
 

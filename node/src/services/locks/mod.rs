@@ -136,19 +136,20 @@ impl LockService {
             self.peers.spawn(self.clone().poll_loop());
         }
         let before = before.filter(|before| before.series == record.series)?;
-        let (generation, is_complete) = (record.generation, record.losses == before.losses);
-        match is_complete {
-            true => tracing::info!(generation, "the lock group has recovered all its state"),
-            false => {
-                tracing::warn!(generation, "the lock group has lost its locks, and strong keys may be older");
-            }
+        let generation = record.generation;
+        let is_complete = record.losses == before.losses;
+        if is_complete {
+            tracing::info!(generation, "the lock group has recovered all its state")
+        } else {
+            tracing::warn!(generation, "the lock group has lost its locks, and strong keys may be older");
         }
         Some(Event::LocksRecovered { generation, is_complete })
     }
 
     /// Looks after this node's part in the group for as long as there is one.
     async fn group_loop(self: Arc<Self>) {
-        let (mut records, mut watch) = (self.record.subscribe(), recover::Watch::default());
+        let mut records = self.record.subscribe();
+        let mut watch = recover::Watch::default();
         let mut attendance = Attendance::default();
         loop {
             let record = records.borrow_and_update().clone();

@@ -86,7 +86,8 @@ impl LockService {
         voters: &BTreeSet<u64>,
     ) -> BTreeMap<u64, Sealed> {
         let seal = |node| async move {
-            let (voter, ask) = (Target { group: record.id, node }, Ask::Seal { recoveries: view.recoveries });
+            let voter = Target { group: record.id, node };
+            let ask = Ask::Seal { recoveries: view.recoveries };
             let Ok(Reply::Sealed(report)) = self.call(voter, ask, PATIENCE).await else { return None };
             Some((node, report))
         };
@@ -122,8 +123,8 @@ impl LockService {
         let is_needed = |held: &Option<(HeritageId, Image)>| {
             held.as_ref().is_none_or(|(held, _)| *held != id && held.generation < record.generation)
         };
-        let (view, others) =
-            (self.view(), Vec::from_iter(record.voters.iter().map(|voter| voter.incarnation)));
+        let view = self.view();
+        let others = Vec::from_iter(record.voters.iter().map(|voter| voter.incarnation));
         for node in [id.holder].into_iter().chain(others).filter(|node| !view.dead.contains(node)) {
             if !is_needed(&self.seat.lock().heritage) {
                 return;

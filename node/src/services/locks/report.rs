@@ -35,7 +35,8 @@ impl LockService {
         let Some(record) = self.record() else {
             return Some(status).filter(|status| !status.disputed.is_empty());
         };
-        let (view, voter) = (self.view(), self.voter(record.id).filter(|_| record.includes(self.me())));
+        let view = self.view();
+        let voter = self.voter(record.id).filter(|_| record.includes(self.me()));
         let names = |nodes: &[Share]| Vec::from_iter(nodes.iter().map(|node| node.node.clone()));
         let is_silent = |node: &&Share| {
             !view.present.contains(&node.incarnation) && !view.dead.contains(&node.incarnation)
@@ -51,8 +52,8 @@ impl LockService {
         let state = voter.and_then(|voter| {
             voter.machine(|machine, now_ms| {
                 let state = machine.state()?;
-                let (quiet_ms, may_lack_guards) =
-                    (state.quiet_ms(now_ms), state.may_lack_guards(has_all_nodes));
+                let quiet_ms = state.quiet_ms(now_ms);
+                let may_lack_guards = state.may_lack_guards(has_all_nodes);
                 Some(LockStatus {
                     quarantine_ms: if may_lack_guards { quarantine_ms.saturating_sub(quiet_ms) } else { 0 },
                     quarantined: strong.in_quarantine(quiet_ms),
@@ -130,14 +131,13 @@ impl LockService {
     fn is_placed(&self, record: &GroupRecord) -> bool {
         let view = self.view();
         let mut voters = record.voters.iter().map(|voter| voter.incarnation);
-        let is_done = match record.includes(view.me) {
-            true => self.voter(record.id).is_some_and(|voter| {
+        let is_done = if record.includes(view.me) {
+            self.voter(record.id).is_some_and(|voter| {
                 voter.machine(|machine, _| machine.state().is_some_and(State::has_compared_timers))
-            }),
-            false => {
-                record.voters.len() == VOTERS_LIMIT
-                    && voters.all(|voter| view.is_member(voter) && !view.dead.contains(&voter))
-            }
+            })
+        } else {
+            record.voters.len() == VOTERS_LIMIT
+                && voters.all(|voter| view.is_member(voter) && !view.dead.contains(&voter))
         };
         is_done && record.next.is_none() && record.doubt == Doubt::None
     }

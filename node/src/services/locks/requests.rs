@@ -60,7 +60,8 @@ impl LockService {
         if self.record.borrow().is_some() {
             return Ok(deadline);
         }
-        let (mut records, mut failure) = (self.record.subscribe(), LockError::NoQuorum);
+        let mut records = self.record.subscribe();
+        let mut failure = LockError::NoQuorum;
         let founding = async {
             while records.borrow_and_update().is_none() {
                 match self.found() {
@@ -84,7 +85,8 @@ impl LockService {
         let id = self.random_id();
         // One lock covers both steps, because the evidence holds only for one configuration.
         let mut cluster = self.peers.replica.cluster.lock();
-        let (quiet, view) = (cluster.may_found_group()?, cluster.group_view());
+        let quiet = cluster.may_found_group()?;
+        let view = cluster.group_view();
         let record = || GroupRecord::founded(id, quiet, voters::first(&view, &[view.me].into()));
         if view.can_amend && cluster.amend_group(None, Some(record())) {
             self.amended.notify_one();
@@ -106,7 +108,8 @@ impl LockService {
         if let Some(leader) = self.known_leader() {
             return leader;
         }
-        let (_searching, mut records) = (self.search.lock().await, self.record.subscribe());
+        let _searching = self.search.lock().await;
+        let mut records = self.record.subscribe();
         loop {
             if let Some(leader) = self.known_leader() {
                 return leader;
@@ -207,7 +210,8 @@ impl LockService {
 
     /// Sends a batch until its outcome is known, or no caller waits for it. Returns whether the session is valid.
     async fn deliver(self: &Arc<Self>, batch: InFlight, session: u64, mut leader: Target) -> bool {
-        let (mut is_in_doubt, mut has_session) = (false, true);
+        let mut is_in_doubt = false;
+        let mut has_session = true;
         loop {
             let sent =
                 Batch { node: self.me(), session, sequence: batch.sequence, operations: batch.operations() };

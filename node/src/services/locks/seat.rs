@@ -41,7 +41,8 @@ impl LockService {
     /// Stops the Raft node of an ended generation, and starts one if the record lists this node.
     pub(super) async fn follow_record(self: &Arc<Self>, record: Option<&GroupRecord>) -> Option<Arc<Voter>> {
         {
-            let (mut seat, latest) = (self.seat.lock(), self.record());
+            let mut seat = self.seat.lock();
+            let latest = self.record();
             let ended =
                 seat.voter.take_if(|voter| latest.as_ref().is_none_or(|latest| latest.id != voter.group));
             ended.iter().for_each(|voter| voter.stop.cancel());

@@ -64,7 +64,8 @@ impl LockService {
                 }
                 Ask::Probe => Reply::Probed(self.probed(group)?),
                 Ask::Open => {
-                    let (node, name) = (from.incarnation, from.node.clone());
+                    let node = from.incarnation;
+                    let name = from.node.clone();
                     write(&*leader()?, Command::Open { node, name, now_us: self.now_us() }).await
                 }
                 Ask::Submit(batch) => self.propose(&*leader()?, batch).await?,

@@ -63,7 +63,8 @@ impl ProgressService {
             return;
         }
         let minted = self.replica.clock.minted();
-        let (end, deadline) = (self.replica.clock.send_time(), Instant::now() + LAST_REPORT_TIMEOUT);
+        let end = self.replica.clock.send_time();
+        let deadline = Instant::now() + LAST_REPORT_TIMEOUT;
         let peers = loop {
             // Confirmations stay a moment behind the clock.
             sleep(RECHECK_INTERVAL).await;

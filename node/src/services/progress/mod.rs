@@ -110,7 +110,7 @@ impl Serve<DeliveryRequest> for ProgressService {
     ) -> Result<DeliveryReport, RequestRefused> {
         self.replica.follow(request.clock, Stamp::ZERO);
         self.peers.track_owners();
-        Ok(self.replica.delivery_report((&from.node, ActorId::new(from.incarnation)), request))
+        Ok(self.replica.delivery_report(&from.node, ActorId::new(from.incarnation), request))
     }
 }
 

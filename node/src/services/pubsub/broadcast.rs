@@ -66,7 +66,8 @@ pub(crate) enum Receipt {
 impl PubSubService {
     /// Publishes a message after all earlier ones of this node, once the peers have this node's writes so far.
     pub(crate) fn submit(self: &Arc<Self>, message: Message) -> Receipt {
-        let (message, mut log) = (Arc::new(message), self.log.lock());
+        let message = Arc::new(message);
+        let mut log = self.log.lock();
         if !self.peers.replica.fanout.has_peers() && log.is_idle() {
             log.skip(Instant::now());
             // The lock keeps all subscribers to one order.
@@ -112,8 +113,11 @@ impl PubSubService {
     /// Disconnects the subscribers of all nodes, because a failed primary may not have sent a message.
     #[cfg(feature = "redis")]
     pub(crate) async fn announce_loss(self: &Arc<Self>) {
-        let (channel, payload) = Default::default();
-        let receipt = self.submit(Message { audience: Audience::Loss, channel, payload });
+        let receipt = self.submit(Message {
+            audience: Audience::Loss,
+            channel: Default::default(),
+            payload: Default::default(),
+        });
         self.settle(&receipt).await;
     }
 
@@ -131,7 +135,9 @@ impl PubSubService {
     }
 
     async fn run(self: Arc<Self>) {
-        let (replica, mut next_review, mut relayed_since) = (&self.peers.replica, Instant::now(), None);
+        let replica = &self.peers.replica;
+        let mut next_review = Instant::now();
+        let mut relayed_since = None;
         loop {
             self.submit_signals();
             if Instant::now() >= next_review {

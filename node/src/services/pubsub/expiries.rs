@@ -52,7 +52,8 @@ impl Delivered {
     pub(super) fn forget_old(&mut self, now: Instant) {
         if self.newer.len() >= REMEMBERED_LIMIT || *self.newer_since.get_or_insert(now) + self.lifetime <= now
         {
-            (self.older, self.newer_since) = (std::mem::take(&mut self.newer), Some(now));
+            self.older = std::mem::take(&mut self.newer);
+            self.newer_since = Some(now);
         }
     }
 }

@@ -24,7 +24,8 @@ pub(crate) fn notifications<'a>(
     event: &'a str,
     key: &'a [u8],
 ) -> impl Iterator<Item = Message> {
-    let (database, name) = (database_of(key), name_of(key));
+    let database = database_of(key);
+    let name = name_of(key);
     let forms = [('K', "keyspace", name, event.as_bytes()), ('E', "keyevent", event.as_bytes(), name)];
     let is_wanted = setting.has(class) && database < DATABASES;
     forms.into_iter().filter(move |(form, ..)| is_wanted && setting.has(*form)).map(

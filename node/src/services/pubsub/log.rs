@@ -83,8 +83,11 @@ impl Log {
     pub(super) fn skip(&mut self, now: Instant) {
         let end = self.end() + 1;
         self.messages.clear();
-        (self.first, self.released, self.complete) = (end, end, end);
-        (self.complete_bytes, self.completed_at) = (0, Some(now));
+        self.first = end;
+        self.released = end;
+        self.complete = end;
+        self.complete_bytes = 0;
+        self.completed_at = Some(now);
     }
 
     /// Starts tracking a connection, unless it is tracked. Returns whether it is new.
@@ -124,7 +127,8 @@ impl Log {
         let bytes: usize = self.between(self.complete, self.released).map(|it| it.message.bytes()).sum();
         self.open_bytes -= bytes;
         self.complete_bytes += bytes;
-        (self.complete, self.completed_at) = (self.released, Some(now));
+        self.complete = self.released;
+        self.completed_at = Some(now);
         self.trim();
         self.complete
     }
@@ -132,7 +136,8 @@ impl Log {
     /// Returns what a peer must be sent next. A batch may be empty, to reveal the messages that it has missed.
     pub(super) fn next_batch(&self, peer: &NodeId, connected_at: Instant) -> Option<Batch> {
         let cursor = self.cursor(peer, connected_at)?;
-        let (first, mut bytes) = (cursor.next.max(self.first), 0);
+        let first = cursor.next.max(self.first);
+        let mut bytes = 0;
         let has_room = |published: &&Arc<Published>| {
             let before = bytes;
             bytes += published.message.bytes();

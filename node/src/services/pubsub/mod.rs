@@ -74,7 +74,8 @@ impl PubSubService {
         }
         self.report_progress(vec![peer.clone()], |sender| self.peers.by_incarnation(sender).is_none());
         if self.setting.lock().stamp > Stamp::ZERO {
-            let (service, peer) = (self.clone(), peer.clone());
+            let service = self.clone();
+            let peer = peer.clone();
             self.peers.spawn(async move { service.send_setting(&peer).await });
         }
     }

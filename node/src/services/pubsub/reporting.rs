@@ -111,7 +111,8 @@ impl PubSubService {
     }
 
     fn is_delivered(&self, key: &[u8], expiry: Expiry) -> bool {
-        let (id, events) = (id_of(key, expiry), self.events());
+        let id = id_of(key, expiry);
+        let events = self.events();
         let count = if events.has('x') { u64::from(events.has('K')) + u64::from(events.has('E')) } else { 0 };
         let delivered = self.delivered.lock();
         (0..count).all(|at| delivered.contains(id.wrapping_add(at)))
@@ -124,7 +125,8 @@ impl PubSubService {
     }
 
     fn report(self: &Arc<Self>, key: &[u8], signal: Signal) {
-        let (replica, events) = (&self.peers.replica, self.events());
+        let replica = &self.peers.replica;
+        let events = self.events();
         let submit =
             |class, event| notifications(events, class, event, key).for_each(|it| drop(self.submit(it)));
         match signal {

@@ -185,7 +185,8 @@ impl Subscribers {
 
     /// Queues a message for its subscribers, and returns their number.
     pub(crate) fn deliver(&self, message: &Arc<Message>) -> usize {
-        let (table, mut count) = (self.table.read(), 0);
+        let table = self.table.read();
+        let mut count = 0;
         table.for_each_receiver(message, |pattern, mailbox| {
             count += 1;
             let delivery = Delivery { pattern: pattern.cloned(), message: message.clone() };
@@ -319,7 +320,8 @@ impl Subscriber {
 
     /// Passes the oldest messages to `receive`, until they exceed `bytes_limit`. The inbox announces any that remain.
     pub(crate) fn take(&self, bytes_limit: usize, mut receive: impl FnMut(Delivery)) {
-        let (mut backlog, mut taken) = (self.mailbox.backlog.lock(), 0);
+        let mut backlog = self.mailbox.backlog.lock();
+        let mut taken = 0;
         while taken <= bytes_limit
             && let Some(delivery) = backlog.deliveries.pop_front()
         {
@@ -327,10 +329,11 @@ impl Subscriber {
             receive(delivery);
         }
         backlog.bytes -= taken;
-        match backlog.deliveries.is_empty() {
+        if backlog.deliveries.is_empty() {
             // A burst must not leave a large buffer with each of thousands of subscribers.
-            true => backlog.deliveries.shrink_to(64),
-            false => self.mailbox.inbox.arrive(),
+            backlog.deliveries.shrink_to(64)
+        } else {
+            self.mailbox.inbox.arrive()
         }
     }
 }

@@ -101,7 +101,8 @@ impl ReadService {
         wanted: Wanted,
         deadline: Instant,
     ) -> Result<Given, PeerError> {
-        let ((answer, answered), target) = (oneshot::channel(), (peer.info().incarnation, wanted));
+        let (answer, answered) = oneshot::channel();
+        let target = (peer.info().incarnation, wanted);
         self.enqueue(target, Question { peer: peer.clone(), keys: keys.clone(), deadline, answer });
         tokio::select! {
             biased;
@@ -192,7 +193,7 @@ impl ReadService {
         }
         let mut keys = Vec::with_capacity(questions.iter().map(|question| question.keys.len()).sum());
         questions.iter().for_each(|question| keys.extend(question.keys.iter()));
-        let given = self.request_states(&last.peer, &keys, (wanted, LargeKeys::ByPositions), until).await;
+        let given = self.request_states(&last.peer, &keys, wanted, LargeKeys::ByPositions, until).await;
         // A caller may already have enough answers.
         match (given, <[Question; 1]>::try_from(questions)) {
             (given, Ok([only])) => _ = only.answer.send(given),

@@ -72,7 +72,8 @@ impl RecallState {
         replica: &Replica,
         ends: impl Fn(Verdict) -> bool,
     ) -> Vec<(Bytes, Verdict, Vec<ActorId>)> {
-        let (mut ended, now_ms) = (Vec::new(), replica.clock.due_ms());
+        let mut ended = Vec::new();
+        let now_ms = replica.clock.due_ms();
         let mut evidence = Evidence { until: self.until, ..Evidence::default() };
         self.open.retain(|(Key { name: key, at }, answers)| {
             let copy = |(owner, answer): &(ActorId, KeyAnswer)| {
@@ -162,8 +163,10 @@ impl ReadService {
         };
         let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
         let late_at = Instant::now() + patience;
-        let (parts, mut until) = (&self.replica.counters.replication_parts_received, late_at);
-        let (mut parts_before, mut answers) = (parts.get(), 0);
+        let parts = &self.replica.counters.replication_parts_received;
+        let mut until = late_at;
+        let mut parts_before = parts.get();
+        let mut answers = 0;
         while !state.open.is_empty() {
             match timeout_at(until.min(deadline), asking.next()).await {
                 Ok(Some((index, given))) => {
@@ -210,7 +213,8 @@ impl ReadService {
 
     /// Probes an owner until it answers. Recalls skip the owner until then.
     fn probe(self: &Arc<Self>, peer: &Peer) {
-        let (service, peer) = (Arc::clone(self), peer.clone());
+        let service = Arc::clone(self);
+        let peer = peer.clone();
         self.probes.spawn(&self.peers, actor_of(&peer), async move {
             service.await_probe(peer.info().incarnation).await;
             // Keys that the owner holds may have been recreated from empty in the meantime.

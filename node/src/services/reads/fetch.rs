@@ -114,7 +114,8 @@ impl ReadService {
             let (foreign, mut fetched) =
                 tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
             fetched.join(foreign.unwrap_or_default());
-            let (answer, others) = (asking.answer.clone(), std::mem::take(&mut asking.others));
+            let answer = asking.answer.clone();
+            let others = std::mem::take(&mut asking.others);
             // Unregister first, so that other requests do not wait while this one waits for other fetches.
             drop(asking);
             if !answer.is_closed() {
@@ -159,7 +160,8 @@ impl ReadService {
         asked: Hlc,
         deadline: Instant,
     ) -> Fetched {
-        let (store, keys) = (&self.replica.store, BTreeSet::from_iter(keys.into_iter().map(|key| key.name)));
+        let store = &self.replica.store;
+        let keys = BTreeSet::from_iter(keys.into_iter().map(|key| key.name));
         let (mut fetched, mut evicted) = self.fetch_from_owners(keys.clone(), wanted, deadline).await;
         if intent != Intent::Read {
             // In a slot that this node is still copying, an owner's copy is stored only once a recall has found it
@@ -184,7 +186,8 @@ impl ReadService {
 
     /// Waits until this node serves those of the keys that it holds itself.
     async fn wait_until_serving(&self, keys: &BTreeSet<Bytes>, until: Instant) {
-        let (store, cluster) = (&self.replica.store, &self.replica.cluster);
+        let store = &self.replica.store;
+        let cluster = &self.replica.cluster;
         while keys.iter().any(|key| !store.is_foreign(key) && !store.serves(key))
             && Instant::now() < until
             && !cluster.lock().has_caught_up()

@@ -95,21 +95,21 @@ pub(crate) struct ReadService {
 
 impl ReadService {
     pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
-        let (fetches, batches, paces, large, probes, prompts, turns) = Default::default();
-        let (peers, replica) = (peers.clone(), peers.replica.clone());
+        let replica = peers.replica.clone();
+        let peers = peers.clone();
         Self {
             peers,
             replica,
             invalidation,
-            fetches,
-            batches,
+            fetches: Default::default(),
+            batches: Default::default(),
             forwarded: OnceLock::new(),
-            paces,
-            large,
-            probes,
+            paces: Default::default(),
+            large: Default::default(),
+            probes: Default::default(),
             late_owners: Jobs::default(),
-            prompts,
-            turns,
+            prompts: Default::default(),
+            turns: Default::default(),
             scans: scan::Scans::default(),
         }
     }
@@ -125,10 +125,11 @@ impl ReadService {
     /// or may lack this node's writes. Among equals each node starts with its successor by name, which spreads
     /// the load and still lets a node's reads share their batches.
     pub(super) fn sort_by_preference<T>(&self, peers: &mut [T], peer: impl Fn(&T) -> &Peer) {
-        let (now, me) = (Instant::now(), &self.peers.me.node);
+        let now = Instant::now();
+        let me = &self.peers.me.node;
         peers.sort_by_cached_key(|one| {
-            let (node, distance) =
-                (peer(one).node(), peer(one).rtt().as_millis() / DISTANCE_UNIT.as_millis());
+            let node = peer(one).node();
+            let distance = peer(one).rtt().as_millis() / DISTANCE_UNIT.as_millis();
             let is_late = self.paces.lock().is_penalized(node, now);
             (is_late, self.may_lack_writes(node), distance, node < me)
         });

@@ -56,7 +56,7 @@ impl ReadService {
         let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline);
         let mut evicted = BTreeSet::new();
         let take = |answered, search: &mut Search| {
-            self.record_answer(answered, search, (&mut fetched, &mut evicted));
+            self.record_answer(answered, search, &mut fetched, &mut evicted);
         };
         let ended = self.run_search(self.search(keys), deadline, ask, take).await;
         for (key, in_doubt) in ended {
@@ -75,15 +75,14 @@ impl ReadService {
         ask: impl Fn(NodeId, Vec<Bytes>) -> Asked,
         mut take: impl FnMut(A, &mut Search),
     ) -> Vec<(Bytes, bool)> {
-        let (mut asking, mut ended) = (FuturesUnordered::new(), Vec::new());
+        let mut asking = FuturesUnordered::new();
+        let mut ended = Vec::new();
         loop {
             let next = search.next(&mut self.paces.lock(), Instant::now());
             ended.extend(next.ended);
             asking.extend(next.questions.into_iter().map(|(source, keys)| {
-                let (updated, asked) = (
-                    self.forwarded().and_then(|updates| updates.await_updates_at(&source, &keys)),
-                    ask(source, keys),
-                );
+                let updated = self.forwarded().and_then(|updates| updates.await_updates_at(&source, &keys));
+                let asked = ask(source, keys);
                 OptionFuture::from(updated).then(|_| asked)
             }));
             if search.is_over() {
@@ -120,7 +119,8 @@ impl ReadService {
         &self,
         (source, keys, given): Answered,
         search: &mut Search,
-        (fetched, evicted): (&mut Fetched, &mut BTreeSet<Bytes>),
+        fetched: &mut Fetched,
+        evicted: &mut BTreeSet<Bytes>,
     ) {
         let Some(given) = given else {
             return self.record_no_answer(&source, &keys, search);
@@ -153,7 +153,8 @@ impl ReadService {
             Vec::from_iter(connected.iter().map(Peer::node).filter(|node| self.may_lack_writes(node)));
         let mut by_slot: BTreeMap<u16, Sources> = BTreeMap::new();
         {
-            let (mut rng, cluster) = (self.peers.rng.lock(), self.replica.cluster.lock());
+            let mut rng = self.peers.rng.lock();
+            let cluster = self.replica.cluster.lock();
             let mut everybody: Vec<&Peer> =
                 connected.iter().filter(|peer| cluster.is_met(peer.node())).collect();
             everybody.shuffle(&mut *rng);
@@ -170,7 +171,9 @@ impl ReadService {
                 });
             }
         }
-        let (paces, now, mut search) = (self.paces.lock(), Instant::now(), Search::default());
+        let paces = self.paces.lock();
+        let now = Instant::now();
+        let mut search = Search::default();
         for key in keys {
             let sources = by_slot.get(&slot_of(&key)).cloned().unwrap_or_default();
             search.add(key, sources, &paces, now);

@@ -71,7 +71,7 @@ impl ReadService {
             loop {
                 let (tally, answers) = self.ask_owners(keys, level, deadline, pause).await;
                 if tally.is_reached() {
-                    let fetched = match self.doubtful_copies(keys, &answers, (asked, intent)) {
+                    let fetched = match self.doubtful_copies(keys, &answers, asked, intent) {
                         // Boxed, so that it does not enlarge the future of every read.
                         Some(state) => Box::pin(self.check_copies_current(state, intent, deadline)).await,
                         None => Fetched { asked, ..Fetched::default() },
@@ -136,7 +136,8 @@ impl ReadService {
         &self,
         keys: &Keys,
         answers: &[Answer],
-        (asked, intent): (Hlc, Intent),
+        asked: Hlc,
+        intent: Intent,
     ) -> Option<RecallState> {
         let store = &self.replica.store;
         if !store.has_evicted_keys() {
@@ -182,7 +183,8 @@ impl ReadService {
     /// Returns whether enough owners of each key can still answer to reach `level`. Owners that are down
     /// cannot.
     fn can_reach_level(&self, keys: &[Key], level: Consistency) -> bool {
-        let (steady_ms, cluster) = (self.replica.clock.steady_ms(), self.replica.cluster.lock());
+        let steady_ms = self.replica.clock.steady_ms();
+        let cluster = self.replica.cluster.lock();
         let distinct = cluster.distinct(keys.iter().map(|key| (key.at.slot, ())), |(), ()| true);
         distinct.iter().all(|(slot, ())| cluster.may_answer(level, *slot, steady_ms))
     }
@@ -203,18 +205,18 @@ impl ReadService {
         if tally.is_reached() {
             return (tally, answers);
         }
-        let ((needed, mut spare), replies) = (self.choose_owners(keys, tallies), AtomicUsize::new(0));
+        let (needed, mut spare) = self.choose_owners(keys, tallies);
+        let replies = AtomicUsize::new(0);
         let late_after = needed.iter().map(|(peer, _)| self.paces.lock().late_after(peer.node())).max();
         let late_at = Instant::now() + late_after.unwrap_or_default();
         let mut awaited = Vec::from_iter(needed.iter().map(|(peer, _)| peer.node().clone()));
         let ask = |(peer, keys)| self.ask_owner(peer, keys, &replies, deadline);
         let mut asking: FuturesUnordered<_> = needed.into_iter().map(ask).collect();
-        let (first_asked, mut hedge_at) = (asking.len(), late_at);
+        let first_asked = asking.len();
+        let mut hedge_at = late_at;
         // If the level is out of reach, the answers serve only read repair and the error's tally.
-        let mut until = match self.can_reach_level(keys, level) {
-            true => deadline,
-            false => deadline.min(Instant::now() + pause),
-        };
+        let mut until =
+            if self.can_reach_level(keys, level) { deadline } else { deadline.min(Instant::now() + pause) };
         loop {
             match timeout_at(if spare.is_empty() { until } else { hedge_at.min(until) }, asking.next()).await
             {
@@ -291,7 +293,8 @@ impl ReadService {
     /// has dropped a slot is left out: its answer would not count, and read repair would send it the keys
     /// again.
     pub(super) fn connected_holders(&self, keys: &Keys) -> Vec<Holder> {
-        let (peers, cluster) = (self.peers.connected(), self.replica.cluster.lock());
+        let peers = self.peers.connected();
+        let cluster = self.replica.cluster.lock();
         let peers = peers.into_iter().filter(|peer| cluster.is_met(peer.node()));
         let asked = peers.filter_map(|peer| {
             let place = cluster.place_of(peer.info().incarnation);
@@ -351,7 +354,9 @@ impl ReadService {
         replies: &AtomicUsize,
         deadline: Instant,
     ) -> Option<Answer> {
-        let (node, incarnation, asked_at) = (peer.node().clone(), peer.info().incarnation, Instant::now());
+        let node = peer.node().clone();
+        let incarnation = peer.info().incarnation;
+        let asked_at = Instant::now();
         let mut given = self.request_batched(&peer, &keys, Wanted::Latest, deadline).await;
         if let Ok(reply) = &given {
             replies.fetch_add(1, Relaxed);
@@ -375,7 +380,8 @@ impl ReadService {
     /// Queues the merged state for owners that answered with a different version. Returns the keys on which
     /// any owner differed.
     fn repair(&self, answers: &[Answer]) -> BTreeSet<Bytes> {
-        let (store, mut differing) = (&self.replica.store, BTreeSet::new());
+        let store = &self.replica.store;
+        let mut differing = BTreeSet::new();
         let held = answers.iter().flat_map(|by| by.given.held.iter().enumerate().map(move |one| (by, one)));
         for (answer, (index, held)) in held {
             // Another thread may have sent the request. The commands that follow need these records too.
@@ -383,7 +389,8 @@ impl ReadService {
                 Key::prefetch(store, &answer.keys[index..]);
             }
             let key = &answer.keys[index];
-            let (at, key) = (key.at, &key.name);
+            let at = key.at;
+            let key = &key.name;
             if store.version_at(at).or_else(|| store.disk().and_then(|_| store.version(key))) == held.version
             {
                 continue;

@@ -71,7 +71,8 @@ impl ReadService {
         &self,
         peer: &Peer,
         keys: &[&Key],
-        (wanted, large): (Wanted, LargeKeys),
+        wanted: Wanted,
+        large: LargeKeys,
         deadline: Instant,
     ) -> Result<Given, PeerError> {
         let mut given = Given { held: Vec::with_capacity(keys.len()), ..Given::default() };
@@ -89,7 +90,8 @@ impl ReadService {
                 self.take_reply(reply, open, &mut given)?;
                 continue;
             }
-            let (asked, first) = (self.replica.store.compared.next_number(), given.held.len());
+            let asked = self.replica.store.compared.next_number();
+            let first = given.held.len();
             let sent = Vec::from_iter(read.keys.iter().map(|key| key.held));
             let PositionsReply { read, positions } =
                 self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit).await?;
@@ -111,14 +113,16 @@ impl ReadService {
 
     /// Builds the request for as many of the first keys as fit.
     fn next_request(&self, keys: &[&Key], wanted: Wanted, takes_positions: bool) -> PositionsRequest {
-        let (store, mut bytes) = (&self.replica.store, 0);
+        let store = &self.replica.store;
+        let mut bytes = 0;
         let fits = |key: &&&Key| {
             let fits = bytes < REQUEST_BYTES_LIMIT;
             bytes += key.name.len();
             fits
         };
         let count = keys.iter().take(KEYS_LIMIT).take_while(fits).count();
-        let (mut requested, mut large) = (Vec::with_capacity(count), Vec::new());
+        let mut requested = Vec::with_capacity(count);
+        let mut large = Vec::new();
         for keys in keys[..count].chunks(PREFETCH_LIMIT) {
             Key::prefetch(store, keys.iter().copied());
             for key in keys {
@@ -144,7 +148,8 @@ impl ReadService {
         }
         self.check_age(reply.clock)?;
         self.replica.follow(reply.clock, Stamp::ZERO);
-        let (mut values, omitted) = (BTreeSet::new(), BTreeSet::from_iter(reply.large));
+        let mut values = BTreeSet::new();
+        let omitted = BTreeSet::from_iter(reply.large);
         for (key, entry) in reply.entries {
             values.extend(entry.contents().is_none().then(|| key.clone()));
             self.replica.apply_reply(&key, entry).ok_or(PeerError::ClockAhead)?;
@@ -154,7 +159,8 @@ impl ReadService {
         let first = if given.held.is_empty() { reply.progress } else { given.progress };
         given.progress = ConfigProgress { caught_up: first.caught_up, ..reply.progress };
         for (index, (KeyState { version, whole }, key)) in reply.held.into_iter().zip(asked).enumerate() {
-            let (doubts, is_omitted) = (reply.evicted.remove(&(index as u32)), omitted.contains(&key.name));
+            let doubts = reply.evicted.remove(&(index as u32));
+            let is_omitted = omitted.contains(&key.name);
             let has_contents = whole && version.is_some() && !is_omitted && !values.contains(&key.name);
             let read = reply.clock;
             given.held.push(KeyAnswer {
@@ -173,9 +179,10 @@ impl ReadService {
 
     /// Refuses entries that a peer has read so long ago that they may have been deleted and removed since.
     pub(super) fn check_age(&self, read: Hlc) -> Result<(), PeerError> {
-        match self.replica.is_stale(read) {
-            true => Err(PeerError::Protocol("the reply was sent too long ago")),
-            false => Ok(()),
+        if self.replica.is_stale(read) {
+            Err(PeerError::Protocol("the reply was sent too long ago"))
+        } else {
+            Ok(())
         }
     }
 }

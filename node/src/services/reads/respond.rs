@@ -95,7 +95,8 @@ fn give(
         progress: replica.cluster.lock().progress(),
         evicted: BTreeMap::new(),
     };
-    let (mut bytes, mut located) = (0, SmallVec::<[Position; PREFETCH_LIMIT]>::new());
+    let mut bytes = 0;
+    let mut located = SmallVec::<[Position; PREFETCH_LIMIT]>::new();
     let whole_bytes = replica.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
     let bytes_limit = replica.store.fault_points().limit(Limit::ReadReplyBytes, REPLY_BYTES_LIMIT);
     for (index, RequestedKey { key, held: theirs }) in request.keys.iter().take(KEYS_LIMIT).enumerate() {
@@ -116,8 +117,8 @@ fn give(
             reply.held.push(KeyState { version: Some(version), whole: true });
             continue;
         }
-        let (mut version, mut whole) =
-            (replica.store.version_at(at), replica.store.serves_slot(at.slot.into()));
+        let mut version = replica.store.version_at(at);
+        let mut whole = replica.store.serves_slot(at.slot.into());
         if theirs.is_some() && *theirs == version {
             reply.held.push(KeyState { version, whole });
             continue;
@@ -178,7 +179,8 @@ impl ReadService {
         mut request: ReadRequest,
         add_positions: AddPositions<'_>,
     ) -> Result<ReadReply, RequestRefused> {
-        let (replica, store) = (&self.replica, &self.replica.store);
+        let replica = &self.replica;
+        let store = &self.replica.store;
         let _pinned = replica.load_for_peer(&mut request.keys, |asked| store.position(&asked.key)).await;
         self.invalidation.send_before_reply(from).await?;
         let keys = request.keys.iter().map(|asked| &asked.key[..]);
@@ -203,7 +205,8 @@ impl Serve<PositionsRequest> for ReadService {
         from: &PeerInfo,
         PositionsRequest { read, large }: PositionsRequest,
     ) -> Result<PositionsReply, RequestRefused> {
-        let (is_connected, mut positions) = (self.connected_writers(), Vec::new());
+        let is_connected = self.connected_writers();
+        let mut positions = Vec::new();
         let mut add = |index: usize, at: Position| {
             large.binary_search(&(index as u32)).ok()?;
             let (version, of_key) = Positions::of(&self.replica, at, &is_connected)?;

@@ -78,8 +78,10 @@ impl RemovalService {
 
     /// Never returns. `emit` receives the events about removals without some members.
     pub(crate) async fn run_rounds(self: &Arc<Self>, has_seeds: bool, emit: impl Fn(Event)) {
-        let (mut synced, mut reported) = (BTreeMap::new(), None);
-        let (mut floor, mut pause) = (Hlc::ZERO, PRESSED_TICK);
+        let mut synced = BTreeMap::new();
+        let mut reported = None;
+        let mut floor = Hlc::ZERO;
+        let mut pause = PRESSED_TICK;
         loop {
             let peers = self.peers.track_owners();
             let round = self.replica.begin_round(
@@ -142,12 +144,14 @@ impl RemovalService {
         pressure: Pressure,
         synced: &mut BTreeMap<ActorId, Instant>,
     ) {
-        let (replica, now) = (&self.replica, Instant::now());
+        let replica = &self.replica;
+        let now = Instant::now();
         synced.retain(|_, at| now - *at < SESSION_PAUSE);
         // A session also brings the peer's merged writes, which may release the records that were kept.
         let has_kept = pressure == Pressure::Overfull;
         for peer in peers.iter().filter(|_| replica.phase.is_serving()) {
-            let (node, owner) = (peer.node(), actor_of(peer));
+            let node = peer.node();
+            let owner = actor_of(peer);
             // Sync would send the queued keys again.
             let is_ready = pressure >= Pressure::High || !replica.fanout.has_backlog(node);
             let is_needed =
@@ -168,15 +172,17 @@ impl RemovalService {
         }
         let service = Arc::clone(self);
         self.jobs.spawn(&self.peers, RemovalJob::CompareFormerSlots, async move {
-            let (replica, mut failures) = (&service.replica, 0);
+            let replica = &service.replica;
+            let mut failures = 0;
             let hold = replica.hold_for_former_slots();
             while let Some(patience) = FORMER_PATIENCE.get(failures)
                 && let Some((owner, slots)) = replica.next_former_slots()
                 && let Some(link) = service.peers.by_name(&owner)
             {
-                match service.sync.compare_former(&link, &slots, *patience).await {
-                    true => replica.release_former_slots(|_| slots),
-                    false => failures += 1,
+                if service.sync.compare_former(&link, &slots, *patience).await {
+                    replica.release_former_slots(|_| slots)
+                } else {
+                    failures += 1;
                 }
             }
             drop(hold);

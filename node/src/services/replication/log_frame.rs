@@ -57,7 +57,8 @@ impl LogHeader {
     /// Every write through `logged_until` lies before the offset `log_end`.
     pub(super) fn new(
         frame: FrameEnd,
-        (clock, flushed): (Hlc, Stamp),
+        clock: Hlc,
+        flushed: Stamp,
         (logged_until, log_end): (Hlc, u64),
     ) -> Self {
         let FrameEnd { end, acknowledged, complete, is_awaited, has_units, may_reject, runs_version } = frame;
@@ -129,7 +130,8 @@ impl LogProgress {
 
     /// Takes the attachments of the frame that was handled last. Returns those whose units are now complete.
     pub(super) fn release(&mut self, attachments: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
-        let (end, complete) = (self.end, self.complete);
+        let end = self.end;
+        let complete = self.complete;
         if self.attachments.iter().map(|(_, held)| held.len()).sum::<usize>() <= HELD_BYTES_LIMIT {
             self.attachments.extend(attachments.into_iter().map(|attachment| (end, attachment)));
         }
@@ -143,7 +145,7 @@ mod tests {
 
     /// Handles a frame whose time equals the end of the log, and returns the time that is reached.
     fn step(progress: &mut LogProgress, frame: FrameEnd, log_end: u64, is_merged: bool) -> Option<u64> {
-        let header = LogHeader::new(frame, (Hlc::ZERO, Stamp::ZERO), (Hlc::from_bits(log_end), log_end));
+        let header = LogHeader::new(frame, Hlc::ZERO, Stamp::ZERO, (Hlc::from_bits(log_end), log_end));
         progress.handle_frame(frame.end, is_merged, Some(&header)).map(|logged| logged.until.bits())
     }
 
@@ -184,7 +186,7 @@ mod tests {
 
     #[test]
     fn attachments_behind_a_gap_wait_for_a_header_and_take_bounded_memory() {
-        let header = LogHeader::new(frame(40, 30, 40), (Hlc::ZERO, Stamp::ZERO), (Hlc::ZERO, 40));
+        let header = LogHeader::new(frame(40, 30, 40), Hlc::ZERO, Stamp::ZERO, (Hlc::ZERO, 40));
         for (bytes, kept) in [(HELD_BYTES_LIMIT / 2, 3), (HELD_BYTES_LIMIT / 2 + 1, 2)] {
             let mut progress = LogProgress::default();
             let frames = [(10, true, None), (20, false, None), (30, true, None), (40, true, Some(&header))];

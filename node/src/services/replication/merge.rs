@@ -155,7 +155,9 @@ impl<'a> Merger<'a> {
     fn merge_records(&mut self, bytes: &Bytes) -> Result<bool, CodecError> {
         /// A guess that avoids most reallocations.
         const RECORD_BYTES: usize = 48;
-        let (replica, from, mut records) = (self.replica, self.sender.actor, Records::new(0, bytes));
+        let replica = self.replica;
+        let from = self.sender.actor;
+        let mut records = Records::new(0, bytes);
         let mut received = Vec::with_capacity((bytes.len() / RECORD_BYTES).min(4096));
         for (_, record) in records.by_ref() {
             let write = match record.form() {
@@ -173,7 +175,8 @@ impl<'a> Merger<'a> {
             return Ok(false);
         }
         let are_observed = self.observe(received.iter().map(Received::newest));
-        let (due_ms, mut rest) = (replica.clock.due_ms(), received.into_iter());
+        let due_ms = replica.clock.due_ms();
+        let mut rest = received.into_iter();
         while rest.len() > 0 {
             replica.store.prefetch(rest.as_slice().iter().map(|one| one.key));
             for one in rest.by_ref().take(PREFETCH_LIMIT) {
@@ -201,9 +204,10 @@ impl<'a> Merger<'a> {
             let are_observed = !is_refused && self.observe(entries.iter().map(|(_, entry)| entry.newest()));
             let due_ms = self.replica.clock.due_ms();
             for (key, entry) in entries.drain(..) {
-                match are_observed || self.accepts(entry.newest()) {
-                    true => self.merge_entry(&key, entry, due_ms),
-                    false => self.refuse(entry.newest()),
+                if are_observed || self.accepts(entry.newest()) {
+                    self.merge_entry(&key, entry, due_ms)
+                } else {
+                    self.refuse(entry.newest())
                 }
             }
         }
@@ -218,11 +222,13 @@ impl<'a> Merger<'a> {
         outline: &dyn Fn(usize) -> Outline<'k>,
         expires_at_ms: &dyn Fn(usize) -> Option<u64>,
     ) -> bool {
-        let (replica, store) = (self.replica, &self.replica.store);
+        let replica = self.replica;
+        let store = &self.replica.store;
         let deltas = (0..count).filter_map(|at| Some((at, outline(at).0, outline(at).1?)));
         // A node that evicts lacks many keys, and has parts of units anyway.
         if self.flags.has(Flags::MAY_REJECT) && !store.has_evicted_keys() {
-            let (deltas, due_ms) = (Vec::from_iter(deltas), replica.clock.due_ms());
+            let deltas = Vec::from_iter(deltas);
+            let due_ms = replica.clock.due_ms();
             for side_by_side in deltas.chunks(PREFETCH_LIMIT) {
                 store.prefetch(side_by_side.iter().map(|(_, key, _)| *key));
                 let lacking = side_by_side.iter().filter(|(at, key, epoch)| {
@@ -265,7 +271,8 @@ impl<'a> Merger<'a> {
         if newest.actor == self.sender.actor && !newest.is_derived() {
             self.newest = self.newest.max(newest.time);
             if newest.time > self.confirmed {
-                (self.oldest, self.last_seq) = (self.oldest.min(newest.time), self.last_seq.max(newest.seq));
+                self.oldest = self.oldest.min(newest.time);
+                self.last_seq = self.last_seq.max(newest.seq);
             }
         }
     }
@@ -288,8 +295,10 @@ impl<'a> Merger<'a> {
     }
 
     fn merge_entry(&mut self, key: &[u8], entry: Entry, due_ms: u64) {
-        let (replica, from) = (self.replica, self.sender.actor);
-        let (newest, whole) = (entry.newest(), !entry.is_delta());
+        let replica = self.replica;
+        let from = self.sender.actor;
+        let newest = entry.newest();
+        let whole = !entry.is_delta();
         if !whole && self.needs_bases && replica.store.lacks_base_of(key, &entry) {
             self.wanted.insert(Bytes::copy_from_slice(key));
             return;

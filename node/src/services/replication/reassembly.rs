@@ -108,7 +108,8 @@ impl Reassembler {
         }
         let at = piece.len().checked_sub(2 * size_of::<u64>()).ok_or(JoinError::Incomplete)?;
         let mut trailer = piece.split_off(at);
-        let (clock, bytes) = (trailer.get_u64_le(), trailer.get_u64_le());
+        let clock = trailer.get_u64_le();
+        let bytes = trailer.get_u64_le();
         self.part(piece)?;
         let Self { pieces, bytes: arrived, .. } = std::mem::take(self);
         if arrived as u64 != bytes {
@@ -161,7 +162,8 @@ impl Incoming {
         let header: LogHeader = codec::decode_next(&mut rest)?;
         bytes.advance(bytes.len() - rest.len());
         let LogHeader { end: number, clock, flushed, flags, .. } = header;
-        let (attachments, entries) = (Vec::new(), Entries::Logged { writer, bytes });
+        let attachments = Vec::new();
+        let entries = Entries::Logged { writer, bytes };
         Ok(Self { number, clock, read: clock, flushed, header: Some(header), flags, attachments, entries })
     }
 

@@ -16,12 +16,14 @@ use crate::replica::Replica;
 
 /// Applies the frames of the peer `from` until it closes the channel.
 pub(crate) async fn receive(
-    (replica, lock): (&Replica, &ExecutionLock),
-    (from, source): (&NodeId, ActorId),
+    replica: &Replica,
+    lock: &ExecutionLock,
+    from: &NodeId,
+    source: ActorId,
     tx: FrameSender,
     rx: FrameReceiver,
 ) -> Result<(), ChannelError> {
-    let ended = serve((replica, lock), (from, source), tx, rx).await;
+    let ended = serve(replica, lock, from, source, tx, rx).await;
     if matches!(ended, Err(ChannelError::Rejected(_))) {
         // The peer continues on a new channel.
         return Ok(());
@@ -31,12 +33,16 @@ pub(crate) async fn receive(
 }
 
 async fn serve(
-    (replica, lock): (&Replica, &ExecutionLock),
-    (from, source): (&NodeId, ActorId),
+    replica: &Replica,
+    lock: &ExecutionLock,
+    from: &NodeId,
+    source: ActorId,
     mut tx: FrameSender,
     mut rx: FrameReceiver,
 ) -> Result<(), ChannelError> {
-    let (mut joiner, mut progress, mut spans) = (Reassembler::default(), LogProgress::default(), None);
+    let mut joiner = Reassembler::default();
+    let mut progress = LogProgress::default();
+    let mut spans = None;
     while let Some(frame) = rx.recv().await? {
         let (kind, body) = match frame.kind {
             kind::TRACE => {

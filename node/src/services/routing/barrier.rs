@@ -58,13 +58,15 @@ impl RoutingService {
     /// whether it has.
     async fn confirm_removals(&self, mandate: Mandate) -> bool {
         let replica = &self.peers.replica;
-        let (flushed, last) = (replica.shared_flush(), replica.store.invalidations().last());
+        let flushed = replica.shared_flush();
+        let last = replica.store.invalidations().last();
         let confirmed = self.barrier.majority_removals.lock().unwrap_or((Stamp::ZERO, 0));
         let sends_flush = flushed > confirmed.0;
         if !sends_flush && last <= confirmed.1 || !self.needs_majority() {
             return true;
         }
-        let (peers, mut holders) = (self.state.read().connected.clone(), Vec::new());
+        let peers = self.state.read().connected.clone();
+        let mut holders = Vec::new();
         let mut deliveries = FuturesUnordered::new();
         for peer in peers.iter() {
             deliveries.push(self.deliver_removals(peer, sends_flush));
@@ -89,7 +91,8 @@ impl RoutingService {
     /// the incarnations that count towards a majority for those writes, if this node asks for one.
     pub(crate) async fn await_members(self: &Arc<Self>) -> Vec<u64> {
         self.activate();
-        let (peers, flushed) = (self.state.read().connected.clone(), self.peers.replica.shared_flush());
+        let peers = self.state.read().connected.clone();
+        let flushed = self.peers.replica.shared_flush();
         let sends_flush = flushed > self.barrier.flushed.lock().unwrap_or(Stamp::ZERO);
         let are_delivered = join_all(peers.iter().map(|peer| self.await_peer(peer, sends_flush))).await;
         if sends_flush {
@@ -103,12 +106,14 @@ impl RoutingService {
 
     /// Waits until a majority has this node's writes, however slow its members are. Returns whether it has.
     async fn await_majority(&self, mandate: Mandate) -> bool {
-        let (replica, deadline) = (&self.peers.replica, Instant::now() + HOLD_LIMIT);
+        let replica = &self.peers.replica;
+        let deadline = Instant::now() + HOLD_LIMIT;
         let mut trackers = BTreeMap::new();
         while self.state.read().primaries.tenure.honours(mandate, replica.clock.steady_ms())
             && Instant::now() < deadline
         {
-            let (peers, mut holders) = (self.state.read().connected.clone(), Vec::new());
+            let peers = self.state.read().connected.clone();
+            let mut holders = Vec::new();
             for peer in peers.iter() {
                 let incarnation = peer.info().incarnation;
                 let tracker =
@@ -195,7 +200,8 @@ impl RoutingService {
 
     /// Returns the connected members that are not awaited, or whose missing writes only sync can deliver.
     pub(super) fn lagging_peers(&self) -> Vec<NodeId> {
-        let (peers, fanout) = (self.state.read().connected.clone(), &self.peers.replica.fanout);
+        let peers = self.state.read().connected.clone();
+        let fanout = &self.peers.replica.fanout;
         let lagging = peers.iter().filter(|peer| self.is_lagging(peer) || fanout.overflowed(peer.node()));
         lagging.map(|peer| peer.node().clone()).collect()
     }

@@ -117,7 +117,8 @@ impl RoutingService {
     }
 
     fn apply_surroundings(&self) {
-        let (replica, peers) = (&self.peers.replica, self.peers.met());
+        let replica = &self.peers.replica;
+        let peers = self.peers.met();
         let is_serving = replica.phase.is_serving();
         let is_eligible = !self.has_resigned.load(SeqCst) && is_serving && replica.clock.check().is_ok();
         let servable = if is_eligible { replica.slot_state.lock().serves.clone() } else { SlotSet::none() };
@@ -126,7 +127,8 @@ impl RoutingService {
             (cluster.owners().cloned(), cluster.voters())
         };
         let connected = peers.iter().map(|peer| (peer.node().clone(), connection_of(peer))).collect();
-        let (evicts, writes) = (replica.store.has_evicted_keys(), self.writes.load(Relaxed));
+        let evicts = replica.store.has_evicted_keys();
+        let writes = self.writes.load(Relaxed);
         let surroundings = Surroundings { connected, owners, voters, servable, is_serving, evicts, writes };
         self.retain_lagging(&peers);
         self.state.write().connected = peers.into();
@@ -137,7 +139,8 @@ impl RoutingService {
 
     /// Passes the time and then an input to the election, and applies its effects on the clock.
     pub(super) fn update<R>(&self, input: impl FnOnce(&mut Primaries) -> R) -> R {
-        let (replica, primaries) = (&self.peers.replica, &mut self.state.write().primaries);
+        let replica = &self.peers.replica;
+        let primaries = &mut self.state.write().primaries;
         let had_lease = primaries.tenure.has_lease();
         let has_changed = primaries.handle_time(replica.clock.steady_ms());
         let result = input(primaries);

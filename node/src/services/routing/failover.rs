@@ -46,7 +46,8 @@ impl RoutingService {
 
     /// Returns whether this node is connected to a majority of the members.
     pub(crate) fn has_majority(&self) -> bool {
-        let (peers, voters) = (self.peers.met(), self.peers.replica.cluster.lock().voters());
+        let peers = self.peers.met();
+        let voters = self.peers.replica.cluster.lock().voters();
         voters.is_majority(|voter| {
             voter == self.peers.me.incarnation || peers.iter().any(|peer| peer.info().incarnation == voter)
         })
@@ -110,9 +111,12 @@ impl RoutingService {
         let Some(heartbeat) = self.update(|primaries| primaries.poll_heartbeat(clock.now_ms())) else {
             return;
         };
-        let (peers, next) = (self.state.read().connected.clone(), Instant::now() + BEAT_PAUSE);
+        let peers = self.state.read().connected.clone();
+        let next = Instant::now() + BEAT_PAUSE;
         for peer in peers.iter() {
-            let (service, peer, incarnation) = (self.clone(), peer.clone(), peer.info().incarnation);
+            let service = self.clone();
+            let incarnation = peer.info().incarnation;
+            let peer = peer.clone();
             self.heartbeats.spawn(&self.peers, incarnation, async move {
                 if ask_or_close(&peer, heartbeat).await == Some(true) {
                     service.update(|primaries| primaries.handle_grant(incarnation, &heartbeat));
@@ -134,8 +138,8 @@ impl RoutingService {
 
     /// Lets go of the slots that this node has ceased to lead, once the members have its last writes.
     async fn release(self: Arc<Self>) {
-        let (slots, deadline) =
-            (self.state.read().primaries.releasing().clone(), Instant::now() + TERM_LIMIT);
+        let slots = self.state.read().primaries.releasing().clone();
+        let deadline = Instant::now() + TERM_LIMIT;
         if slots.is_empty()
             || !self.end_term(deadline).await
             || timeout_at(deadline, self.peers.replica.await_logged()).await.is_err()

@@ -170,15 +170,17 @@ impl RoutingService {
         let state = self.state.read();
         match state.primaries.choose_for(slot, needed) {
             Choice::Here => {
-                let (tenure, mandate) = (&state.primaries.tenure, state.primaries.tenure.mandate());
-                match tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
-                    true => Primary::Here(TermGuard {
+                let tenure = &state.primaries.tenure;
+                let mandate = state.primaries.tenure.mandate();
+                if tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
+                    Primary::Here(TermGuard {
                         _term: state.term.clone(),
                         mandate,
                         #[cfg(feature = "redis")]
                         has_all_slots: state.primaries.leads().is_all(),
-                    }),
-                    false => Primary::Undecided,
+                    })
+                } else {
+                    Primary::Undecided
                 }
             }
             Choice::Other(node) => {
@@ -223,8 +225,8 @@ impl RoutingService {
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
     pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
-        let (link, (done, outcome)) =
-            (self.link(primary, job.extension.waiter.is_some()), oneshot::channel());
+        let link = self.link(primary, job.extension.waiter.is_some());
+        let (done, outcome) = oneshot::channel();
         if link.queue.send((job, done)).is_err() {
             return Ok(JobResult::default());
         }
@@ -232,7 +234,8 @@ impl RoutingService {
     }
 
     fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool) -> Arc<Link> {
-        let (mut links, name) = (self.links.0.lock(), (peer.node().clone(), is_for_waiters));
+        let mut links = self.links.0.lock();
+        let name = (peer.node().clone(), is_for_waiters);
         if let Some(link) = links.get(&name).filter(|link| link.since == peer.since()) {
             return link.clone();
         }
@@ -244,7 +247,8 @@ impl RoutingService {
     }
 
     async fn send_loop(self: Arc<Self>, peer: Peer, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
-        let (requests, probing) = (Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT)), Arc::new(Semaphore::new(1)));
+        let requests = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT));
+        let probing = Arc::new(Semaphore::new(1));
         let answered_at = Arc::new(Mutex::new(None::<Instant>));
         while let Some(first) = submitted.recv().await {
             let Ok(permit) = requests.clone().acquire_owned().await else { return };
@@ -258,11 +262,13 @@ impl RoutingService {
             }
             let rest = std::iter::from_fn(|| submitted.try_recv().ok());
             let (jobs, waiting): (Vec<_>, Vec<_>) = [first].into_iter().chain(rest).take(JOBS_LIMIT).unzip();
-            let (service, peer, probing) = (self.clone(), peer.clone(), probing.clone());
+            let service = self.clone();
+            let peer = peer.clone();
+            let probing = probing.clone();
             let answered_at = answered_at.clone();
             self.peers.spawn(async move {
-                let (exchange, probe) =
-                    (pin!(service.exchange(&peer, jobs)), pin!(close_if_silent(&peer, &probing)));
+                let exchange = pin!(service.exchange(&peer, jobs));
+                let probe = pin!(close_if_silent(&peer, &probing));
                 let outcomes = match select(exchange, probe).await {
                     Either::Left((outcomes, _)) => outcomes,
                     Either::Right(((), exchange)) => exchange.await,
@@ -276,7 +282,9 @@ impl RoutingService {
     }
 
     async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<Job>) -> Vec<Outcome> {
-        let (replica, count, mut room) = (&self.peers.replica, jobs.len(), INLINE_BYTES_LIMIT);
+        let replica = &self.peers.replica;
+        let count = jobs.len();
+        let mut room = INLINE_BYTES_LIMIT;
         let extensions = jobs.iter().map(|job| job.extension).collect();
         let packed = |mut job: Job| {
             let commands = self.pack(std::mem::take(&mut job.commands), &mut room);
@@ -311,7 +319,8 @@ impl RoutingService {
         RoutedRequest { clock, flushed, mut jobs, extensions }: RoutedRequest,
         execute: impl Fn(Job) -> F,
     ) -> Result<RoutedReply, RequestRefused> {
-        let (replica, peer) = (&self.peers.replica, &self.peers.sender(from).map_err(unavailable)?);
+        let replica = &self.peers.replica;
+        let peer = &self.peers.sender(from).map_err(unavailable)?;
         if jobs.len() > JOBS_LIMIT
             || jobs.iter().any(|(job, _)| usize::from(job.slot) >= crate::cluster::slot::SLOTS)
         {

@@ -99,7 +99,8 @@ impl RoutingService {
         forwarding: Arc<ForwardingService>,
         invalidation: Arc<InvalidationService>,
     ) -> Self {
-        let (me, replica) = ((peers.me.node.clone(), peers.me.incarnation), &peers.replica);
+        let me = (peers.me.node.clone(), peers.me.incarnation);
+        let replica = &peers.replica;
         let primaries = Primaries::new(me, Capability::OWN, replica.partition, replica.clock.steady_ms());
         Self {
             peers: peers.clone(),

@@ -49,7 +49,8 @@ impl RoutingService {
         }
         let (latest, kept) = &mut *self.payloads.0.lock();
         *latest += 1;
-        let (number, service) = (*latest, self.clone());
+        let number = *latest;
+        let service = self.clone();
         if kept.values().map(Bytes::len).sum::<usize>() + bytes.len() <= KEPT_BYTES_LIMIT {
             kept.insert(number, bytes);
             self.peers.spawn(async move {
@@ -67,7 +68,8 @@ impl Payload {
             Self::Inline(bytes) => return Ok(bytes),
             Self::Kept(number) => number,
         };
-        let (mut whole, deadline) = (BytesMut::new(), Instant::now() + KEPT_FOR);
+        let mut whole = BytesMut::new();
+        let deadline = Instant::now() + KEPT_FOR;
         while whole.len() <= KEPT_BYTES_LIMIT {
             let (part, is_last) = PayloadPart(number).send(from, deadline - Instant::now()).await?;
             whole.extend_from_slice(&part);
@@ -87,7 +89,8 @@ impl Serve<PayloadPart> for RoutingService {
     ) -> Result<(Bytes, bool), RequestRefused> {
         let (_, kept) = &mut *self.payloads.0.lock();
         let mut rest = kept.remove(&number).ok_or_else(|| unavailable("the payload is no longer kept"))?;
-        let (part, is_last) = (rest.split_to(rest.len().min(PART_BYTES)), rest.is_empty());
+        let part = rest.split_to(rest.len().min(PART_BYTES));
+        let is_last = rest.is_empty();
         if !is_last {
             kept.insert(number, rest);
         }

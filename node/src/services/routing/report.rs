@@ -45,7 +45,8 @@ impl RoutingService {
             return None;
         }
         let lagging = self.lagging_peers();
-        let (primaries, counts) = (&self.state.read().primaries, &self.counts);
+        let primaries = &self.state.read().primaries;
+        let counts = &self.counts;
         let seconds_since = |time: Instant| time.elapsed().as_secs_f64();
         Some(RoutingStatus {
             route: self.peers.replica.route.to_string(),

@@ -157,7 +157,8 @@ impl Exchange {
     /// in every session, nearly always by changes in flight. It still needs repair, because those are lost if their
     /// writer crashes.
     fn want_recent(&mut self, replica: &Replica, at: Position, settled_before_ms: u64) {
-        let (store, bytes) = (&replica.store, replica.store.message_bytes_at(at));
+        let store = &replica.store;
+        let bytes = replica.store.message_bytes_at(at);
         if bytes < LARGE_ENTRY_BYTES || !replica.cluster.lock().has_caught_up() {
             return self.want(at);
         }
@@ -234,9 +235,10 @@ impl Exchange {
             return Err(OUT_OF_ORDER);
         };
         let Asked { at, mut want, given } = self.asked.remove(&number).ok_or(OUT_OF_ORDER)?;
-        match now.saturating_duration_since(at) <= QUICK && !self.is_slow {
-            true => self.limit = IN_FLIGHT_LIMIT,
-            false => self.slow_down(),
+        if now.saturating_duration_since(at) <= QUICK && !self.is_slow {
+            self.limit = IN_FLIGHT_LIMIT;
+        } else {
+            self.slow_down()
         }
         let answered = answered as usize;
         // A reply that answers none of the requested positions would keep the session running forever.
@@ -275,7 +277,8 @@ impl Exchange {
 
     /// Limits the rest of the session to one request in flight.
     pub(super) fn slow_down(&mut self) {
-        (self.is_slow, self.limit) = (true, 1);
+        self.is_slow = true;
+        self.limit = 1;
     }
 
     /// Merges a batch of the received entries. Returns whether there were any.

@@ -90,7 +90,9 @@ fn collect(
     is_left_out: impl Fn(usize) -> bool,
 ) -> Collected {
     let mut collected = Collected::default();
-    let (mut bytes, now_ms, mut copies) = (0, replica.clock.due_ms(), Copies::new(CHUNK_BYTES));
+    let mut bytes = 0;
+    let now_ms = replica.clock.due_ms();
+    let mut copies = Copies::new(CHUNK_BYTES);
     let bytes_limit = replica.store.fault_points().limit(Limit::SyncMessageBytes, ENTRIES_BYTES_LIMIT);
     'full: for side_by_side in positions.chunks(PREFETCH_LIMIT) {
         replica.store.prefetch_at(side_by_side);
@@ -141,9 +143,11 @@ struct Taken {
 /// Merges entries received by anti-entropy.
 fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (Bytes, Entry)>) -> Taken {
     let mut taken = Taken::default();
-    let (is_full, floor) = (replica.capacity().is_full, replica.store.floor_time());
+    let is_full = replica.capacity().is_full;
+    let floor = replica.store.floor_time();
     let settled_ms = replica.clock.now_ms().saturating_sub(SETTLED_AFTER.as_millis() as u64);
-    let (mut side_by_side, mut writers) = (Vec::with_capacity(PREFETCH_LIMIT), VersionVector::new());
+    let mut side_by_side = Vec::with_capacity(PREFETCH_LIMIT);
+    let mut writers = VersionVector::new();
     loop {
         side_by_side.extend(entries.by_ref().take(PREFETCH_LIMIT));
         if side_by_side.is_empty() {

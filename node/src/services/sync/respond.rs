@@ -58,14 +58,14 @@ pub(crate) fn respond(
 ) -> Result<Answer, &'static str> {
     let reply = match request {
         SyncRequest::Root { clock, terms, compared } => {
-            return root(replica, from, (clock, terms), &compared, now);
+            return root(replica, from, clock, terms, &compared, now);
         }
         SyncRequest::Compare { common, compared } => {
             if common != seen_by(replica, from, &common) {
                 return Ok(Answer::Ready(SyncReply::Moved));
             }
             let slots = slots(replica, from, &common);
-            return Comparing::begin(replica, (from, common), &slots, &compared, None);
+            return Comparing::begin(replica, from, common, &slots, &compared, None);
         }
         SyncRequest::Versions { slots, from } => {
             if slots.len() > SLOTS || slots.iter().any(|slot| usize::from(*slot) >= SLOTS) {
@@ -127,7 +127,8 @@ pub(crate) fn respond(
 fn root(
     replica: &Replica,
     from: ActorId,
-    (theirs, terms): (Hlc, Terms),
+    theirs: Hlc,
+    terms: Terms,
     compared: &[u8],
     now: Instant,
 ) -> Result<Answer, &'static str> {
@@ -144,7 +145,8 @@ fn root(
     };
     let Some(common) = common else {
         let common = replica.cluster.lock().common(from.get(), replica.incarnation);
-        let (clock, flushed) = (replica.clock.send_time(), replica.store.flushed());
+        let clock = replica.clock.send_time();
+        let flushed = replica.store.flushed();
         return Ok(Answer::Ready(SyncReply::Terms { clock, flushed, common }));
     };
     let is_told = told.is_some();
@@ -169,13 +171,14 @@ fn root(
     if compared.is_empty() {
         return Ok(Answer::Ready(root.reply(replica, from, Bytes::new(), true)));
     }
-    Comparing::begin(replica, (from, common), &slots, compared, Some(root))
+    Comparing::begin(replica, from, common, &slots, compared, Some(root))
 }
 
 impl Comparing {
     fn begin(
         replica: &Replica,
-        (from, common): (ActorId, Common),
+        from: ActorId,
+        common: Common,
         slots: &[u16],
         compared: &[u8],
         root: Option<Root>,

@@ -91,8 +91,10 @@ impl SyncService {
         kicks: mpsc::Sender<NodeId>,
         bytes_a_second: usize,
     ) -> Self {
-        let (turns, pace) = (Semaphore::new(SESSIONS_LIMIT), pace(bytes_a_second));
-        let (peers, replica) = (peers.clone(), peers.replica.clone());
+        let turns = Semaphore::new(SESSIONS_LIMIT);
+        let pace = pace(bytes_a_second);
+        let replica = peers.replica.clone();
+        let peers = peers.clone();
         Self { peers, replica, invalidation, reads, syncing: Mutex::default(), kicks, turns, pace }
     }
 
@@ -151,7 +153,9 @@ impl SyncService {
 
     async fn session(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<Report, PeerError> {
         self.invalidation.send_all(link).await?;
-        let (salt, node, owner) = (self.peers.rng.lock().random(), &link.info().node, actor_of(link));
+        let salt = self.peers.rng.lock().random();
+        let node = &link.info().node;
+        let owner = actor_of(link);
         let epoch = self.replica.cluster.lock().configuration().map(Configuration::epoch);
         let scope = self.prepare_session(link, care).await?;
         let is_routine = matches!(scope, Some(Scope::Routine(_)));
@@ -164,7 +168,8 @@ impl SyncService {
             None
         };
         let mut session = SyncSession::new(
-            (node.clone(), owner),
+            node.clone(),
+            owner,
             salt,
             is_routine || scope.is_none() && care == Thoroughness::Settled,
         );
@@ -193,7 +198,7 @@ impl SyncService {
     /// Large ones may take `patience` more than the session.
     pub(crate) async fn compare_former(&self, link: &Peer, slots: &SlotSet, patience: Duration) -> bool {
         let salt = self.peers.rng.lock().random();
-        let mut session = SyncSession::new((link.node().clone(), actor_of(link)), salt, false)
+        let mut session = SyncSession::new(link.node().clone(), actor_of(link), salt, false)
             .over_former(&self.replica, slots);
         let compared = async {
             self.drive(&mut session, link, Some(Scope::Former), Hlc::ZERO).await.ok()?;
@@ -219,7 +224,8 @@ impl SyncService {
         began: Hlc,
     ) -> Result<Report, PeerError> {
         let mut capacity = self.replica.capacity();
-        let (mut replies, mut owed) = (FuturesUnordered::new(), 0);
+        let mut replies = FuturesUnordered::new();
+        let mut owed = 0;
         loop {
             if !self.pace.try_acquire(owed) {
                 session.slow_down();
@@ -273,7 +279,8 @@ impl SyncService {
 
     /// Settles with the peer if either may evict. Returns the scope of the session if any node has evicted.
     async fn prepare_session(&self, link: &Peer, care: Thoroughness) -> Result<Option<Scope>, PeerError> {
-        let (store, owner) = (&self.replica.store, actor_of(link));
+        let store = &self.replica.store;
+        let owner = actor_of(link);
         if !store.is_eviction_enabled() && !store.has_evicted_keys() {
             self.peers.track_owners();
             return Ok(None);
@@ -301,7 +308,8 @@ impl SyncService {
     /// Returns the turn that selects which slots a routine session lists, or `None` if nothing was written
     /// since the last session.
     fn next_routine_turn(&self, peer: ActorId) -> Option<usize> {
-        let (counters, owners) = (&self.replica.counters, self.replica.progress().known_owners());
+        let counters = &self.replica.counters;
+        let owners = self.replica.progress().known_owners();
         let writes = counters.replication_sent.get() + counters.replication_applied.get();
         let routines = &mut self.syncing.lock().routines;
         routines.retain(|known, _| owners.contains(known));
@@ -316,7 +324,8 @@ impl SyncService {
     fn finish_comparison(self: &Arc<Self>, link: &Peer, report: Report, began: Hlc) {
         self.note_repaired(link, report, began);
         if report.handed > 0 && !report.left_out {
-            let (service, link) = (Arc::clone(self), link.clone());
+            let service = Arc::clone(self);
+            let link = link.clone();
             self.peers.spawn(async move {
                 if service.await_handover(&link).await.is_ok() {
                     service.replica.progress().handle_repaired(actor_of(&link), began);
@@ -428,7 +437,8 @@ struct SessionGuard<'a> {
 impl<'a> SessionGuard<'a> {
     /// Returns `None` if another session with the peer is in progress.
     fn begin(service: &'a SyncService, peer: &'a NodeId, care: Thoroughness) -> Option<Self> {
-        let (mut syncing, now) = (service.syncing.lock(), Instant::now());
+        let mut syncing = service.syncing.lock();
+        let now = Instant::now();
         let Entry::Vacant(place) = syncing.under_way.entry(peer.clone()) else { return None };
         place.insert(UnderWay { care, begun: now, heard: now });
         Some(Self { service, peer })

@@ -127,7 +127,7 @@ impl SyncSession {
     /// Creates a session with the given node and incarnation. `salt` should differ between sessions, so that
     /// fingerprint collisions do not repeat. With `skip_young`, the session skips recent entries, which
     /// replication is already delivering.
-    pub(crate) fn new((node, peer): (NodeId, ActorId), salt: u64, skip_young: bool) -> Self {
+    pub(crate) fn new(node: NodeId, peer: ActorId, salt: u64, skip_young: bool) -> Self {
         Self {
             peer,
             salt,
@@ -315,7 +315,8 @@ impl SyncSession {
         let held = replica.progress().seen_times();
         self.exchange.begin(replica, Side::new(clock, held));
         self.slots = {
-            let (cluster, peer) = (replica.cluster.lock(), self.peer.get());
+            let cluster = replica.cluster.lock();
+            let peer = self.peer.get();
             let common = cluster.common(replica.incarnation, peer);
             let answerer_moved_on = self.peer_moved_on.unwrap_or(common.answerer_moved_on);
             self.common = Common { answerer_moved_on, ..common };
@@ -366,9 +367,10 @@ impl SyncSession {
                 }
                 self.exchange.theirs = Side::new(clock, owners.held);
                 self.exchange.theirs.until = given.unwrap_or(clock);
-                match compared.is_empty() {
-                    true => Ok(()),
-                    false => self.comparison.answer(&compared).map_err(|_| INVALID_COMPARISON),
+                if compared.is_empty() {
+                    Ok(())
+                } else {
+                    self.comparison.answer(&compared).map_err(|_| INVALID_COMPARISON)
                 }
             }
             (Latest::Compare, SyncReply::Compare { compared }) => {

@@ -57,7 +57,8 @@ impl SyncService {
     }
 
     fn settlement(&self, stage: Stage) -> Settlement {
-        let (store, capacity) = (&self.replica.store, self.replica.capacity());
+        let store = &self.replica.store;
+        let capacity = self.replica.capacity();
         let has_evicted = store.has_evicted_keys();
         let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
         let mut reports = Vec::new();
@@ -65,7 +66,8 @@ impl SyncService {
             reports = store.progress().reports_of_absent();
             reports.push((store.actor(), store.progress().own_report()));
         }
-        let (clock, floor) = (self.replica.clock.send_time(), store.floor_time());
+        let clock = self.replica.clock.send_time();
+        let floor = store.floor_time();
         Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
     }
 
@@ -101,14 +103,15 @@ impl SyncService {
 
     /// Sends a peer the debts that concern it.
     async fn pay(&self, peer: &Peer, stage: Stage) -> Result<(), PeerError> {
-        let (store, owner) = (&self.replica.store, actor_of(peer));
+        let store = &self.replica.store;
+        let owner = actor_of(peer);
         if stage == Stage::Repaired {
             self.await_handover(peer).await?;
         }
         if stage == Stage::Repaired && store.has_evicted_keys() {
             // Keys that were evicted before the repair reached them were not sent in any message.
-            let (until, deadline) =
-                (self.replica.clock.send_time(), Instant::now() + CONFIRMATION_TIMEOUT + 2 * peer.rtt());
+            let until = self.replica.clock.send_time();
+            let deadline = Instant::now() + CONFIRMATION_TIMEOUT + 2 * peer.rtt();
             while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
                 sleep(RECHECK_INTERVAL).await;
             }
@@ -139,7 +142,8 @@ impl SyncService {
     /// Takes over a debt and drops this node's copies that the debt marks as possibly stale. Returns this
     /// node's clock afterwards.
     async fn apply_purge(&self, purge: Purge) -> Result<Hlc, PeerError> {
-        let (store, counters) = (&self.replica.store, &self.replica.counters);
+        let store = &self.replica.store;
+        let counters = &self.replica.counters;
         let clock = self.peers.advance_clock_past(purge.clock)?;
         let handover =
             Handover { creditor: purge.creditor, debt: Arc::new(purge.debt), is_paid: purge.is_paid };
@@ -149,7 +153,8 @@ impl SyncService {
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
             let applied = store.progress().applied_part(&handover, until);
-            let (debt, mut purged) = ((&*handover.debt, applied.as_deref()), Purged::default());
+            let debt = (&*handover.debt, applied.as_deref());
+            let mut purged = Purged::default();
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {
                 slots.iter().for_each(|slot| store.purge_slot(*slot, debt, until, &mut purged));
@@ -192,7 +197,8 @@ impl SyncService {
 
     /// Adopts a peer's horizon for the unfilled slots that this node is about to copy from that peer.
     pub(super) async fn inherit_horizon(&self, peer: ActorId, horizon: Hlc) {
-        let (me, peer) = (self.peers.me.incarnation, peer.get());
+        let me = self.peers.me.incarnation;
+        let peer = peer.get();
         let common = {
             let cluster = self.replica.cluster.lock();
             cluster.slots_in_common(&cluster.common(me, peer), me, peer)
@@ -208,12 +214,14 @@ impl SyncService {
             for slot in slots {
                 let is_served =
                     self.replica.phase.is_serving() && self.replica.store.serves_slot(usize::from(*slot));
-                let contents = match untouched.contains(*slot) {
-                    _ if is_served => SlotContents::Served,
-                    true => SlotContents::Unchecked,
-                    false => SlotContents::PartlyCopied,
+                let contents = if is_served {
+                    SlotContents::Served
+                } else if untouched.contains(*slot) {
+                    SlotContents::Unchecked
+                } else {
+                    SlotContents::PartlyCopied
                 };
-                self.replica.store.inherit_horizon(*slot, (horizon, clock), contents);
+                self.replica.store.inherit_horizon(*slot, horizon, clock, contents);
             }
             worker::yield_between_steps().await;
         }
@@ -222,7 +230,8 @@ impl SyncService {
     /// Waits until a peer has the entries that sync has left to replication. A later session cannot check that, because the peer may
     /// have evicted them again.
     pub(super) async fn await_handover(&self, peer: &Peer) -> Result<(), PeerError> {
-        let (queue, deadline) = (self.replica.fanout.queue(peer.node()), Instant::now() + HANDOVER_TIMEOUT);
+        let queue = self.replica.fanout.queue(peer.node());
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
         loop {
             let handing = queue.outbox.lock().take_handoff_status();
             match handing {

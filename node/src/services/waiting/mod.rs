@@ -124,7 +124,8 @@ impl WaitingService {
     }
 
     fn host_of(&self, key: &[u8]) -> Host {
-        let (here, slot) = (Host::Node(self.peers.me.incarnation), slot_of(key));
+        let here = Host::Node(self.peers.me.incarnation);
+        let slot = slot_of(key);
         match self.peers.replica.needs_primary().then(|| self.routing.primary(slot)) {
             None | Some(Primary::Here(_)) => here,
             Some(Primary::Other(peer)) if !self.routing.needs_relay(slot) => {
@@ -164,11 +165,13 @@ impl WaitingService {
 
     async fn run(self: Arc<Self>) {
         let waiters = &self.peers.replica.waiters;
-        let (mut next_tick, mut next_renewal) = (Instant::now() + TICK, Instant::now() + RENEWAL_INTERVAL);
+        let mut next_tick = Instant::now() + TICK;
+        let mut next_renewal = Instant::now() + RENEWAL_INTERVAL;
         loop {
             let now = Instant::now();
             if now >= next_tick {
-                let (limit, renews) = (PATIENCE + self.round_trips(), now >= next_renewal);
+                let limit = PATIENCE + self.round_trips();
+                let renews = now >= next_renewal;
                 self.place_all(renews);
                 waiters.update(|queues| queues.expire_turns(now, limit));
                 if renews {
@@ -186,7 +189,8 @@ impl WaitingService {
     /// Ends a pause that is over, and adds the new turns to the reports. Returns when the task must wake next, or
     /// `None` if it is no longer needed.
     fn collect_calls(&self, now: Instant, next_tick: Instant) -> Option<Instant> {
-        let (waiters, mut state) = (&self.peers.replica.waiters, self.state.lock());
+        let waiters = &self.peers.replica.waiters;
+        let mut state = self.state.lock();
         if state.paused_until.take_if(|until| *until <= now).is_some() {
             waiters.update(|queues| queues.set_paused(false));
         }
@@ -225,8 +229,11 @@ impl WaitingService {
 
     /// Applies a report of `node`, which may be this one. Returns the waiters that are not queued.
     fn handle_report(self: &Arc<Self>, node: u64, report: &WaiterReport) -> BTreeSet<u64> {
-        let (replica, me, now) = (&self.peers.replica, self.peers.me.incarnation, Instant::now());
-        let (ticket, mut refused) = (|number: &u64| Ticket { node, number: *number }, BTreeSet::new());
+        let replica = &self.peers.replica;
+        let me = self.peers.me.incarnation;
+        let now = Instant::now();
+        let ticket = |number: &u64| Ticket { node, number: *number };
+        let mut refused = BTreeSet::new();
         for number in &report.left {
             replica.waiters.update(|queues| queues.leave(ticket(number)));
         }

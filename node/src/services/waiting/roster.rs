@@ -90,8 +90,14 @@ impl Roster {
     /// Adds a waiter that is not queued anywhere, and returns its number.
     pub(super) fn add(&mut self, wait: Wait, woken: Arc<Notify>) -> u64 {
         self.latest += 1;
-        let (hosts, standings, callers) = Default::default();
-        let member = Member { wait, hosts, standings, is_called: false, callers, woken };
+        let member = Member {
+            wait,
+            hosts: Default::default(),
+            standings: Default::default(),
+            is_called: false,
+            callers: Default::default(),
+            woken,
+        };
         self.members.insert(self.latest, member);
         self.latest
     }
@@ -119,7 +125,8 @@ impl Roster {
             host => host,
         };
         let hosts = Vec::from_iter(member.wait.sources.iter().enumerate().map(host));
-        let (has_moved, mut former) = (hosts != member.hosts, BTreeMap::new());
+        let has_moved = hosts != member.hosts;
+        let mut former = BTreeMap::new();
         if has_moved {
             former = std::mem::take(&mut member.standings);
             for host in &hosts {

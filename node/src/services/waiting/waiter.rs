@@ -134,15 +134,17 @@ impl Waiter {
         let state = self.service.state.lock();
         let takes =
             state.roster.members.get(&self.number).is_some_and(|it| it.wait.interest != Interest::Read);
-        match state.is_closed {
-            true => Some(now + CHECK_INTERVAL),
-            false => state.paused_until.filter(|until| takes && *until > now),
+        if state.is_closed {
+            Some(now + CHECK_INTERVAL)
+        } else {
+            state.paused_until.filter(|until| takes && *until > now)
         }
     }
 
     /// Returns when to look again, or `None` if an attempt is due now.
     fn next_check(&mut self, now: Instant, lacks: impl Fn(&[u8]) -> bool) -> Option<Instant> {
-        let (replica, mut state) = (&self.service.peers.replica, self.service.state.lock());
+        let replica = &self.service.peers.replica;
+        let mut state = self.service.state.lock();
         let member = state.roster.members.get_mut(&self.number)?;
         let interval = if member.must_poll() { POLL_INTERVAL } else { CHECK_INTERVAL };
         let may_have_element = |(key, seen): &(Bytes, u64)| {

@@ -6,7 +6,8 @@ use crate::base::text;
 /// number and the problem.
 pub fn clean(pasted: &str) -> Result<String, (usize, String)> {
     let all = text::lines(pasted).collect::<Vec<_>>().join("\n");
-    let (mut rest, mut clean) = (all.as_str(), String::with_capacity(all.len()));
+    let mut rest = all.as_str();
+    let mut clean = String::with_capacity(all.len());
     while let Some(first) = rest.chars().next() {
         let wrong = |problem| (1 + clean.matches('\n').count(), problem);
         let line = || rest.split('\n').next().unwrap_or_default();

@@ -103,7 +103,9 @@ impl<'de> Visitor<'de> for Rules {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut table: A) -> Result<NamespaceTable, A::Error> {
-        let (mut name, mut prefix, mut rules) = (None, None, Vec::new());
+        let mut name = None;
+        let mut prefix = None;
+        let mut rules = Vec::new();
         while let Some(key) = table.next_key::<String>()? {
             match key.to_ascii_lowercase().as_str() {
                 "name" => name = Some(table.next_value::<String>()?),

@@ -18,7 +18,8 @@ pub(super) async fn select(
     keys: &[&[u8]],
     skip: impl Fn(&[u8], &Failure),
 ) -> Result<Found, Failure> {
-    let (mut found, mut batches) = (Found::new(), vec![keys]);
+    let mut found = Found::new();
+    let mut batches = vec![keys];
     while let Some(batch) = batches.pop() {
         match (database.select(layout, batch).await, batch) {
             (Ok(rows), _) => found.extend(rows),

@@ -73,7 +73,8 @@ impl Layout {
                 Failure::Setup(format!("it has no {role} column {name}: add it, or name one of {all}"))
             })
         };
-        let (key, value) = (find("key", &names.key)?, find("value", &names.value)?);
+        let key = find("key", &names.key)?;
+        let value = find("value", &names.value)?;
         let stamp = names.stamp.as_ref().map(|name| find("stamp", name)).transpose()?;
         if key.kind == Kind::Other {
             let Column { name, type_name, .. } = key;
@@ -91,7 +92,8 @@ impl Layout {
     }
 
     pub(super) fn check_writable(&self) -> Result<(), Failure> {
-        let (key, value) = (&self.key.name, &self.value.name);
+        let key = &self.key.name;
+        let value = &self.value.name;
         if key == value || self.stamp.as_ref().is_some_and(|stamp| [key, value].contains(&&stamp.name)) {
             return unfit("name different columns for key, value and stamp");
         }
@@ -138,8 +140,8 @@ impl Layout {
 
     /// An `INSERT` up to the end of its `select` list, which gets expressions for key, value and stamp.
     pub(super) fn insert(&self, select: &str, [key, value, stamp]: [&str; 3]) -> String {
-        let (column, stamp) =
-            (self.with_stamp(|column| format!(", {column}")), self.with_stamp(|_| format!(", {stamp}")));
+        let column = self.with_stamp(|column| format!(", {column}"));
+        let stamp = self.with_stamp(|_| format!(", {stamp}"));
         let columns = format!("{}, {}{column}", self.key.name, self.value.name);
         format!("INSERT INTO {} AS t ({columns}) {select} {key}, {value}{stamp}", self.table)
     }
@@ -153,7 +155,9 @@ impl Layout {
 
     /// A query from its `FROM` on, for the oldest delete markers below the stamp `$1` after the first `skip`.
     pub(super) fn marker_page(&self, skip: usize) -> String {
-        let (table, key, is_due) = (&self.table, &self.key.name, self.is_marker_below("$1"));
+        let table = &self.table;
+        let key = &self.key.name;
+        let is_due = self.is_marker_below("$1");
         let stamp = self.with_stamp(|column| format!("t.{column}, "));
         format!(
             "FROM {table} AS t WHERE {is_due} ORDER BY {stamp}t.{key} LIMIT {PURGE_ROWS_MAX} OFFSET {skip}"

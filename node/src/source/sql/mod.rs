@@ -184,7 +184,8 @@ impl SqlTable {
         self.unreadable.add(1);
         let so_far = self.unreadable.get();
         if so_far.is_power_of_two() {
-            let (table, key) = (self.names.quoted_table(), key.escape_ascii());
+            let table = self.names.quoted_table();
+            let key = key.escape_ascii();
             tracing::warn!(
                 table,
                 %key,
@@ -201,7 +202,8 @@ impl SqlTable {
             // Without this check, a node that started during an outage would drop writes because of a
             // misconfigured table.
             layout.check_writable()?;
-            let (mut results, mut taken) = (Vec::new(), Vec::new());
+            let mut results = Vec::new();
+            let mut taken = Vec::new();
             for change in changes {
                 let result = change.value.map_or(Ok(()), |value| layout.check_row(change.key, value));
                 if result.is_ok() && layout.key.kind.spells(change.key) {

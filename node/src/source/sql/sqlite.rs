@@ -103,7 +103,8 @@ impl Sqlite {
         let file = self.file_identity();
         let mut session = self.open().await?;
         let written = async {
-            let (mut transaction, mut rows) = (session.connection.begin_with("BEGIN IMMEDIATE").await?, 0);
+            let mut transaction = session.connection.begin_with("BEGIN IMMEDIATE").await?;
+            let mut rows = 0;
             for statement in statements {
                 for change in changes {
                     let arguments = arguments(layout, change).map_err(sqlx::Error::Encode)?;

@@ -23,16 +23,11 @@ impl LastWrites {
 
     /// Records a change. Writes up to `floor` are confirmed everywhere, so they are dropped to save space.
     pub(in crate::store) fn note(&mut self, writer: ActorId, entry: &Entry, floor: Hlc) {
-        self.note_stamps(writer, (entry.stamp(), entry.newest()), floor);
+        self.note_stamps(writer, entry.stamp(), entry.newest(), floor);
     }
 
     /// Like [`note`](Self::note), given the entry's epoch and its newest stamp.
-    pub(in crate::store) fn note_stamps(
-        &mut self,
-        writer: ActorId,
-        (epoch, newest): (Stamp, Stamp),
-        floor: Hlc,
-    ) {
+    pub(in crate::store) fn note_stamps(&mut self, writer: ActorId, epoch: Stamp, newest: Stamp, floor: Hlc) {
         self.0.retain(|(other, time)| {
             *other != writer && *time > epoch.time && (*time > floor || *other == ANY_WRITER)
         });
@@ -43,7 +38,8 @@ impl LastWrites {
 
     /// Each writer with its latest write in the entry.
     pub(in crate::store) fn of(&self, entry: &Entry) -> impl Iterator<Item = (ActorId, Hlc)> {
-        let (stamp, newest) = (entry.stamp(), entry.newest());
+        let stamp = entry.stamp();
+        let newest = entry.newest();
         // The epoch that follows an expiry is not a write. One that follows a write of another type stands for it.
         let follows_expiry = stamp.writer() != stamp.actor;
         let epoch = (!follows_expiry || entry.contents().is_none()).then(|| (stamp.writer(), stamp.time));
@@ -70,13 +66,13 @@ mod tests {
         let stamp = |time| Stamp { time: at(time), ..Stamp::ZERO };
         let mut writes = LastWrites::default();
         for (writer, time) in [(ANY_WRITER, 20), (one, 25), (one, 30), (other, 40)] {
-            writes.note_stamps(writer, (stamp(10), stamp(time)), Hlc::ZERO);
+            writes.note_stamps(writer, stamp(10), stamp(time), Hlc::ZERO);
         }
         assert_eq!(writes.as_slice(), [(ANY_WRITER, at(20)), (one, at(30)), (other, at(40))]);
-        writes.note_stamps(other, (stamp(10), stamp(50)), at(30));
+        writes.note_stamps(other, stamp(10), stamp(50), at(30));
         assert_eq!(writes.as_slice(), [(ANY_WRITER, at(20)), (other, at(50))]);
         assert!(writes.has_merged_state());
-        writes.note_stamps(one, (stamp(50), stamp(50)), at(30));
+        writes.note_stamps(one, stamp(50), stamp(50), at(30));
         assert!(writes.as_slice().is_empty() && !writes.has_merged_state());
     }
 }

@@ -81,7 +81,8 @@ impl Pins {
     }
 
     fn remove(&self, hashes: impl Iterator<Item = u64>) -> Vec<EndedPin> {
-        let (mut pins, mut ended) = (self.pins.lock(), Vec::new());
+        let mut pins = self.pins.lock();
+        let mut ended = Vec::new();
         for (index, hash) in hashes.enumerate() {
             if let Ok(mut pin) = pins.find_entry(hash, |pin| pin.hash == hash) {
                 pin.get_mut().users -= 1;

@@ -117,7 +117,8 @@ impl Store {
                         && !applied.is_some_and(|applied| applied.covers((slot, hash), epoch, write))
                 })
         };
-        let (slot, index) = (usize::from(slot), usize::from(slot) % SLOTS_PER_SHARD);
+        let index = usize::from(slot) % SLOTS_PER_SHARD;
+        let slot = usize::from(slot);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if self.is_eviction_enabled() {
             shard.recent.raise_horizon(slot, debt.until());
@@ -131,7 +132,7 @@ impl Store {
         }
         for hash in stale {
             let may_go = |record: &Record, _: &_| self.may_drop(slot, record);
-            let has_gone = self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, may_go);
+            let has_gone = self.remove_record_if(&mut shard, slot, hash, Cause::Stale, may_go);
             *if has_gone { &mut purged.dropped } else { &mut purged.kept } += 1;
         }
         if !shard.slot(index).on_disk.all().is_empty() {
@@ -151,8 +152,9 @@ impl Store {
 
     /// Prepares a slot to be filled from a peer that has evicted entries up to the epoch `horizon`, and so
     /// may lack keys that other owners hold. `clock` is this node's clock.
-    pub(crate) fn inherit_horizon(&self, slot: u16, (horizon, clock): (Hlc, Hlc), contents: SlotContents) {
-        let (slot, index) = (usize::from(slot), usize::from(slot) % SLOTS_PER_SHARD);
+    pub(crate) fn inherit_horizon(&self, slot: u16, horizon: Hlc, clock: Hlc, contents: SlotContents) {
+        let index = usize::from(slot) % SLOTS_PER_SHARD;
+        let slot = usize::from(slot);
         if !self.is_eviction_enabled() {
             return;
         }
@@ -169,7 +171,7 @@ impl Store {
         let suspects =
             shard.slot(index).records().filter(|record| is_suspect(record) && self.may_drop(slot, record));
         for hash in Vec::from_iter(suspects.map(|record| self.digest_key.key_hash(record.key()))) {
-            self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, |_, _| true);
+            self.remove_record_if(&mut shard, slot, hash, Cause::Stale, |_, _| true);
         }
         shard.recent.raise_horizon(slot, horizon);
         // This node has no record of the peer's evictions, so it must doubt every copy that was read before

@@ -94,7 +94,8 @@ impl DiskTier {
     /// that have not been swept yet.
     pub(crate) fn offer(
         &self,
-        (key, hash): (&[u8], u64),
+        key: &[u8],
+        hash: u64,
         entry: &Entry,
         was_used: bool,
         invalidations: &Invalidations,
@@ -109,9 +110,10 @@ impl DiskTier {
             return;
         }
         let record = Record { key: Bytes::copy_from_slice(key), entry: entry.clone(), outlived };
-        match self.queue.lock().push(number, record, was_used, Instant::now()) {
-            true => self.queued.notify_one(),
-            false => self.counts.dropped.add(1),
+        if self.queue.lock().push(number, record, was_used, Instant::now()) {
+            self.queued.notify_one()
+        } else {
+            self.counts.dropped.add(1)
         }
     }
 
@@ -214,8 +216,8 @@ impl DiskTier {
                 .iter()
                 .filter_map(|(number, record)| Some((*number, record.encode(*number)?)))
                 .collect();
-            let (mut written, bytes) =
-                (encoded.len(), encoded.iter().map(|(_, bytes)| bytes.len() as u64).sum());
+            let mut written = encoded.len();
+            let bytes = encoded.iter().map(|(_, bytes)| bytes.len() as u64).sum();
             match self.storage.write(encoded).await {
                 Ok(()) => self.counts.written_bytes.add(bytes),
                 Err(error) => {

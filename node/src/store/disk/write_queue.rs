@@ -50,7 +50,8 @@ impl WriteQueue {
         if self.records.contains_key(&number) {
             return true;
         }
-        let (bytes, burst) = (record.memory_bytes(), self.rate * BURST_S);
+        let bytes = record.memory_bytes();
+        let burst = self.rate * BURST_S;
         self.budget =
             burst.min(self.budget + self.rate * now.saturating_duration_since(self.budget_at).as_secs_f64());
         self.budget_at = now;
@@ -77,7 +78,8 @@ impl WriteQueue {
 
     /// Returns the next records to write. They stay readable in the queue until they are [done](Self::done).
     pub(super) fn batch(&self) -> Vec<(u64, Arc<Record>)> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for (number, record) in self.in_order.iter().filter_map(|number| Some((*number, self.get(*number)?)))
         {
             bytes += record.memory_bytes();

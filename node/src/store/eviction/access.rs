@@ -128,12 +128,7 @@ impl Usage {
     /// Returns the access bits of a record that was just created, or has returned after an eviction.
     /// `records` is the shard's record count. Creation counts as an access, or all records created since the
     /// last read would look equally old.
-    pub(in crate::store) fn created(
-        &mut self,
-        (slot, hash): (usize, u64),
-        records: usize,
-        now_ms: u64,
-    ) -> u16 {
+    pub(in crate::store) fn created(&mut self, slot: usize, hash: u64, records: usize, now_ms: u64) -> u16 {
         match self.policy {
             EvictionPolicy::AllKeysLru => self.used(0, true, records, now_ms),
             EvictionPolicy::AllKeysLfu => match self.ghosts.take(hash) {
@@ -182,7 +177,8 @@ impl Usage {
     pub(in crate::store) fn read(
         &mut self,
         access: u16,
-        (slot, hash): (usize, u64),
+        slot: usize,
+        hash: u64,
         records: usize,
         now_ms: u64,
     ) -> u16 {
@@ -331,7 +327,7 @@ mod tests {
         for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileTtl] {
             let mut usage = usage(policy);
             let start_ms = 1_700_000_000_123;
-            let created = usage.created((0, 0), 1, start_ms);
+            let created = usage.created(0, 0, 1, start_ms);
             for later_ms in [0, 1, 2_999, 86_400_000, 30 * 86_400_000] {
                 assert_eq!(idle_ms(&usage, created, start_ms, start_ms + later_ms), later_ms);
             }
@@ -351,7 +347,7 @@ mod tests {
         let policy = EvictionPolicy::AllKeysLru;
         let mut usage = usage(policy);
         let start_ms = 1_700_000_000_000;
-        let created = usage.created((0, 0), 1, start_ms);
+        let created = usage.created(0, 0, 1, start_ms);
         assert_eq!(idle_ms(&usage, created, start_ms, start_ms + 60_000), 0, "nothing else was used");
         let mut latest = created;
         for second in 1..=100 {

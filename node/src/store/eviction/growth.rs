@@ -21,8 +21,12 @@ pub(crate) struct Growth {
 
 impl Default for Growth {
     fn default() -> Self {
-        let (bytes_low, ran_low, granted) = Default::default();
-        Self { bytes_left: AtomicI64::new(UNLIMITED), bytes_low, ran_low, granted }
+        Self {
+            bytes_left: AtomicI64::new(UNLIMITED),
+            bytes_low: Default::default(),
+            ran_low: Default::default(),
+            granted: Default::default(),
+        }
     }
 }
 

@@ -73,7 +73,8 @@ impl Store {
         for hints in hints.chunks(PREFETCH_LIMIT) {
             self.prefetch_at(&hints.iter().map(|hint| hint.at).collect::<Vec<_>>());
             for hint @ Hint { at, uses } in hints {
-                let (slot, mut shard) = (usize::from(at.slot), self.shard(usize::from(at.slot)));
+                let slot = usize::from(at.slot);
+                let mut shard = self.shard(usize::from(at.slot));
                 let bytes = shard.counts().bytes;
                 let is_held = shard.apply_hint(&self.digest_key, slot % SLOTS_PER_SHARD, *hint, now_ms);
                 self.memory.grew(bytes, shard.counts().bytes);

@@ -23,8 +23,11 @@ impl Store {
     /// was searched. The store's total would also count data that other threads have written since and are
     /// about to evict.
     pub(super) fn search_evictable(&self, first: usize) -> Search {
-        let (policy, limit) = (self.memory.limit.policy, self.memory.bytes_limit());
-        let (mut bytes, mut pinned_bytes, mut dead_bytes) = (0, 0, 0);
+        let policy = self.memory.limit.policy;
+        let limit = self.memory.bytes_limit();
+        let mut bytes = 0;
+        let mut pinned_bytes = 0;
+        let mut dead_bytes = 0;
         for index in (0..SHARDS).map(|step| (first + step) % SHARDS) {
             let shard = self.lock_shard_for_read(index);
             bytes += shard.counts().bytes;
@@ -36,7 +39,8 @@ impl Store {
                 let mut pinned_keys = 0;
                 let live = records.records().filter(|record| record.is_live());
                 for record in live.filter(|record| policy.evicts_any() || record.ends_at_ms().is_some()) {
-                    let (key, hash) = (record.key(), self.digest_key.key_hash(record.key()));
+                    let key = record.key();
+                    let hash = self.digest_key.key_hash(record.key());
                     if !self.is_unevictable(key, hash) {
                         let candidate = Candidate { rank: 0, slot: index * SLOTS_PER_SHARD + slot, hash };
                         let is_lacked = |held: Held<'_>| self.may_be_unacknowledged(index, key, held);

@@ -209,7 +209,8 @@ impl Store {
 
     /// Trims the disk index if it takes more than its share of this limit.
     pub(super) fn drop_versions_beyond(&self, bytes_limit: usize) -> bool {
-        let (bytes, share) = (self.memory.version_bytes.load(Relaxed), bytes_limit / INDEX_SHARE);
+        let bytes = self.memory.version_bytes.load(Relaxed);
+        let share = bytes_limit / INDEX_SHARE;
         match self.disk() {
             _ if bytes <= share => false,
             Some(disk) if bytes <= share * (INDEX_SHARE - 1) => {
@@ -272,7 +273,7 @@ impl Store {
         };
         // Each attempt uses up a reservation, so a leaked reservation does not protect its key forever.
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none()
-            && self.remove_record_if(shard, (slot, hash), Cause::Memory(unacknowledged), may_go)
+            && self.remove_record_if(shard, slot, hash, Cause::Memory(unacknowledged), may_go)
     }
 }
 

@@ -37,8 +37,12 @@ pub(in crate::store) struct Probation {
 impl Default for Probation {
     /// The share starts at its largest, because a cache that has just filled knows little about popularity.
     fn default() -> Self {
-        let (evicted, returned, since_step) = Default::default();
-        Self { parts: AtomicUsize::new(PARTS_MAX), evicted, returned, since_step }
+        Self {
+            parts: AtomicUsize::new(PARTS_MAX),
+            evicted: Default::default(),
+            returned: Default::default(),
+            since_step: Default::default(),
+        }
     }
 }
 

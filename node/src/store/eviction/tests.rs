@@ -338,7 +338,7 @@ async fn store_with_disk_index() -> Store {
     for n in 0..4 * DISK_RECORDS {
         let (key, hash, entry) = (format!("k{n}"), n as u64, value(&mut minter, None));
         if n < DISK_RECORDS {
-            tier.offer((key.as_bytes(), hash), &entry, true, &store.invalidations);
+            tier.offer(key.as_bytes(), hash, &entry, true, &store.invalidations);
         }
         let mut shard = store.lock(n % 8);
         shard.slot_mut(&store.digest_key, 0).list(OnDisk::new(hash, &entry, 0));

@@ -76,14 +76,15 @@ impl Store {
         if self.memory.limit.policy == EvictionPolicy::NoEviction {
             return false;
         }
-        let (live, bytes_limit) = (self.memory.live.load(Relaxed), self.memory.bytes_limit());
+        let live = self.memory.live.load(Relaxed);
+        let bytes_limit = self.memory.bytes_limit();
         let mut quota = Quota {
             victims_limit: if live >= BATCH_VICTIMS * BATCH_SHARE { BATCH_VICTIMS } else { 1 },
             bytes_left: self.memory.used().saturating_sub(bytes_limit) + bytes_limit / BATCH_SHARE,
             victims: 0,
         };
-        let (newcomers, probation) =
-            (self.memory.newcomers.present.load(Relaxed), &self.memory.newcomers.probation);
+        let newcomers = self.memory.newcomers.present.load(Relaxed);
+        let probation = &self.memory.newcomers.probation;
         // Keep the most recent newcomers, because a request may be about to use them.
         let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
         let has_evicted = newcomers > probation.next_limit(live) && self.evict_newcomers(later, &mut quota)
@@ -141,7 +142,8 @@ impl Store {
             if is_full && rank >= highest_rank {
                 return;
             }
-            let (key, hash) = (record.key(), self.digest_key.key_hash(record.key()));
+            let key = record.key();
+            let hash = self.digest_key.key_hash(record.key());
             if self.is_unevictable(key, hash) || self.is_spared(slot, record, actors) {
                 return;
             }

@@ -65,7 +65,9 @@ impl Store {
 
     /// Returns expiry statistics.
     pub(crate) fn expiry_use(&self, now_ms: u64) -> ExpiryStatus {
-        let (mut keys, mut ends_ms, mut expired) = (0, 0, 0);
+        let mut keys = 0;
+        let mut ends_ms = 0;
+        let mut expired = 0;
         for shard in &self.shards {
             let shard = shard.lock();
             let counts = shard.counts();

@@ -72,7 +72,8 @@ impl Invalidations {
             let noted = table.get(&one.scope);
             if noted.is_none_or(|noted| noted.stamp < one.stamp || noted.hard < one.hard) {
                 if let Some(noted) = noted {
-                    (one.stamp, one.hard) = (one.stamp.max(noted.stamp), one.hard.max(noted.hard));
+                    one.stamp = one.stamp.max(noted.stamp);
+                    one.hard = one.hard.max(noted.hard);
                 }
                 if let Scope::Tag(tag) = one.scope {
                     self.pending_tags.insert(tag);

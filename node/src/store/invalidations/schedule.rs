@@ -53,7 +53,8 @@ impl SendSchedule {
             Some(*self.relay_at.get_or_insert(now + RELAY_DELAY)).filter(|at| *at > now)
         };
         if wait.is_none() {
-            (self.due, self.relay_at) = (backlog.last, None);
+            self.due = backlog.last;
+            self.relay_at = None;
         }
         wait
     }

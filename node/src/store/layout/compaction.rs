@@ -74,7 +74,8 @@ impl Regions {
     /// Counts each allocation of a record where it is. The small parts of a record with a large value fill the gaps
     /// between other records, far from that value.
     fn add(&mut self, record: &Record) {
-        let (own, bytes) = (record.addrs(), record.heap_bytes());
+        let own = record.addrs();
+        let bytes = record.heap_bytes();
         let Some([key, value]) = record.outer_addrs() else {
             self.at(own.start).movable += bytes;
             return;
@@ -89,7 +90,8 @@ impl Regions {
     fn add_value(&mut self, value: &Range<usize>) {
         let mut from = value.start;
         while from < value.end {
-            let (region, to) = (self.at(from), (from + 1).next_multiple_of(REGION_BYTES).min(value.end));
+            let region = self.at(from);
+            let to = (from + 1).next_multiple_of(REGION_BYTES).min(value.end);
             *if value.len() <= MOVED_BYTES_LIMIT { &mut region.movable } else { &mut region.fixed } +=
                 to - from;
             from = to;
@@ -101,7 +103,8 @@ impl Regions {
         let is_sparse = |region: &Region| region.movable > 0 && region.percent() < SPARSE_PERCENT;
         let mut sparse = Vec::from_iter(self.0.into_iter().filter(is_sparse));
         sparse.sort_unstable_by_key(|region| (region.percent(), region.number));
-        let (mut chosen, mut total) = (Self::default(), 0);
+        let mut chosen = Self::default();
+        let mut total = 0;
         for region in sparse {
             if total >= budget {
                 break;
@@ -150,8 +153,8 @@ impl Round {
             }
         }
         if self.regions.has_table_of(open.slot) {
-            let (table, hash) =
-                (&mut open.slot.records, |record: &Record| open.digest_key.key_hash(record.key()));
+            let table = &mut open.slot.records;
+            let hash = |record: &Record| open.digest_key.key_hash(record.key());
             let mut old = std::mem::replace(table, HashTable::with_capacity(table.len()));
             for record in old.drain() {
                 table.insert_unique(hash(&record), record, hash);
@@ -170,7 +173,8 @@ impl Store {
         let regions = self.regions().emptiest(budget);
         let mut round = Round { regions, records: Vec::new(), tables: Vec::new() };
         for slot in 0..SHARDS * SLOTS_PER_SHARD {
-            let (mut shard, index) = (self.lock(slot / SLOTS_PER_SHARD), slot % SLOTS_PER_SHARD);
+            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+            let index = slot % SLOTS_PER_SHARD;
             if round.has_work(shard.slot(index)) {
                 round.empty(&mut shard.slot_mut(&self.digest_key, index));
             }

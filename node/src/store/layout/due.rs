@@ -117,7 +117,8 @@ impl DueTimes {
     /// Starts to read a slot. Everything that stays in it must be passed to [`note_found`](Self::note_found)
     /// before [`end_slot`](Self::end_slot).
     pub(super) fn begin_slot(&mut self, slot: usize) {
-        (self.reading, self.found) = (slot, Due::NEVER);
+        self.reading = slot;
+        self.found = Due::NEVER;
     }
 
     pub(super) fn note_found(&mut self, due: Due) {

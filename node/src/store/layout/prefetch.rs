@@ -66,7 +66,8 @@ impl Store {
 
     /// Prefetches a slot, and the first bucket for `hash` in its table.
     pub(in crate::store) fn prefetch_table(&self, slot: usize, hash: u64) {
-        let (shard, index) = (&self.places[slot / SLOTS_PER_SHARD], slot % SLOTS_PER_SHARD);
+        let shard = &self.places[slot / SLOTS_PER_SHARD];
+        let index = slot % SLOTS_PER_SHARD;
         fetch(shard.slots_at + index * size_of::<Slot>());
         prefetch_first_bucket(&shard.tables[index], hash);
     }

@@ -23,7 +23,8 @@ impl Shard {
     ) -> Option<bool> {
         let slot = &mut self.slots[index];
         let record = slot.records.find_mut(hash, |record| record.key() == key)?;
-        let (before, old_version) = (record.footprint(), record.version(&self.actors));
+        let before = record.footprint();
+        let old_version = record.version(&self.actors);
         if before.ends_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             return Some(false);
         }
@@ -32,7 +33,8 @@ impl Shard {
         let version = change(record, old_version, &mut self.actors);
         self.counts.bytes = self.counts.bytes + self.actors.bytes() - actor_bytes;
         let Some(version) = version else { return Some(false) };
-        let (after, records) = (record.footprint(), self.counts.live + self.counts.dead);
+        let after = record.footprint();
+        let records = self.counts.live + self.counts.dead;
         if after != before {
             self.counts.take_footprint(before);
             self.counts.add_footprint(after);
@@ -74,8 +76,9 @@ impl SlotMut<'_> {
         }
         let Some(created) = Record::create(key, by, self.actors, input, change) else { return false };
         let Some((mut record, version)) = created else { return true };
-        let (digest_key, records) = (self.digest_key, self.counts.live + self.counts.dead);
-        record.set_access(self.usage.created((self.index, hash), records, now_ms));
+        let digest_key = self.digest_key;
+        let records = self.counts.live + self.counts.dead;
+        record.set_access(self.usage.created(self.index, hash, records, now_ms));
         self.slot.cell.insert(digest_key, hash, version);
         if !record.is_live() {
             self.tombstone_queue.push(self.index, hash, version, false);

@@ -66,21 +66,26 @@ impl SlotMut<'_> {
         let rehash = |record: &Record| digest_key.key_hash(record.key());
         let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
         // Fields that are already expired in a new record were never visible, so they count as reported.
-        let (mut before, mut writes, mut reported_fields) = (None, LastWrites::default(), u32::MAX);
-        let (mut tags_before, mut spare) = (Vec::new(), None);
+        let mut before = None;
+        let mut writes = LastWrites::default();
+        let mut reported_fields = u32::MAX;
+        let mut tags_before = Vec::new();
+        let mut spare = None;
         let mut weight_before = 0;
         let (state, place, access) = match found {
             TableEntry::Occupied(present) => {
                 let (mut record, place) = present.remove();
                 self.counts.take(&record);
                 weight_before = self.usage.shares.weight(&record);
-                let (access, is_live) = (record.access(), record.is_live());
+                let access = record.access();
+                let is_live = record.is_live();
                 reported_fields = record.reported_fields();
                 tags_before = listed(record.tags());
                 let entry;
                 (entry, writes) = record.take(self.actors);
                 let version = entry.version();
-                (before, spare) = (Some((version, is_live)), Some(record));
+                before = Some((version, is_live));
+                spare = Some(record);
                 self.slot.cell.remove(digest_key, hash, version);
                 (Some(entry), place, access)
             }
@@ -170,7 +175,8 @@ impl SlotMut<'_> {
         hash: u64,
         mut which: impl FnMut(&[u8], &Entry) -> bool,
     ) -> Vec<(Box<[u8]>, Entry)> {
-        let (digest_key, actors) = (self.digest_key, &*self.actors);
+        let digest_key = self.digest_key;
+        let actors = &*self.actors;
         let mut removed = Vec::new();
         while let Ok(found) = self.slot.records.find_entry(hash, |record| {
             digest_key.key_hash(record.key()) == hash
@@ -217,7 +223,8 @@ impl SlotMut<'_> {
         hash: u64,
         may_go: impl Fn(&Record, &Actors) -> bool,
     ) -> Option<Record> {
-        let (digest_key, actors) = (self.digest_key, &*self.actors);
+        let digest_key = self.digest_key;
+        let actors = &*self.actors;
         let is_it = |record: &Record| digest_key.key_hash(record.key()) == hash && may_go(record, actors);
         let (record, _) = self.slot.records.find_entry(hash, is_it).ok()?.remove();
         self.counts.take(&record);
@@ -254,7 +261,8 @@ impl SlotMut<'_> {
 
     /// Removes the selected entries from the disk index and returns their number.
     pub(in crate::store) fn unlist_where(&mut self, mut which: impl FnMut(&OnDisk) -> bool) -> usize {
-        let (cell, before) = (&mut self.slot.cell, self.counts.on_disk);
+        let cell = &mut self.slot.cell;
+        let before = self.counts.on_disk;
         self.slot.on_disk.retain(|on_disk| {
             let goes = which(on_disk);
             if goes {
@@ -356,7 +364,7 @@ impl Drop for Open<'_> {
         let records = self.counts.live + self.counts.dead;
         let access = match self.before {
             Some(_) => self.usage.used(self.access, has_changed, records, self.now_ms),
-            None => self.usage.created((self.slot, self.hash), records, self.now_ms),
+            None => self.usage.created(self.slot, self.hash, records, self.now_ms),
         };
         let state = (entry, std::mem::take(&mut self.writes));
         let mut record = Record::new(self.key, state, access, self.actors, self.spare.take());

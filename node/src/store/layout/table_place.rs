@@ -34,7 +34,8 @@ impl TablePlace {
 
     /// Updates the location.
     pub(in crate::store) fn set(&self, records: &HashTable<Record>, digest_key: &DigestKey) {
-        let (buckets, mut control) = (records.num_buckets(), 0);
+        let buckets = records.num_buckets();
+        let mut control = 0;
         if let Some(record) = records.iter().next() {
             let is_it = |other: &Record| std::ptr::eq(other, record);
             if let Some(bucket) = records.find_bucket_index(digest_key.key_hash(record.key()), is_it) {

@@ -144,7 +144,8 @@ impl Store {
     /// The key's record stays as a tombstone, because other peers may still send the data.
     pub(crate) fn remove_reported_dead(&self, key: &[u8], version: u64, now_ms: u64) -> bool {
         let (slot, hash) = self.locate(key);
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock_for_removal((slot, hash, key)));
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock_for_removal((slot, hash, key));
         let found =
             shard.slot(index).find(hash, key).filter(|record| record.version(shard.actors()) == version);
         let Some(is_shown) = found.map(|record| record.is_shown(now_ms)) else { return false };

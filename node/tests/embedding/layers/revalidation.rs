@@ -114,9 +114,12 @@ impl WallClock for FastClock {
 #[tokio::test]
 async fn reload_replaces_a_response_that_a_faster_clock_has_just_written() {
     let is_first = AtomicBool::new(true);
-    let nodes = cluster(2, 1, |node| match is_first.swap(false, SeqCst) {
-        true => node.environment(Environment { wall: Arc::new(FastClock), ..Environment::default() }),
-        false => node,
+    let nodes = cluster(2, 1, |node| {
+        if is_first.swap(false, SeqCst) {
+            node.environment(Environment { wall: Arc::new(FastClock), ..Environment::default() })
+        } else {
+            node
+        }
     })
     .await;
     let (calls, writer) = (Arc::<AtomicU32>::default(), nodes[0].cache().with(Consistency::Quorum));

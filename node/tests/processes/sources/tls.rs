@@ -27,10 +27,14 @@ fn assert_outcomes(dir: &TempDir, database: &Postgres, cases: &[(&str, &str, &st
             command.env("SSL_CERT_FILE", "ca.crt").env("HOME", "nowhere");
             command.envs(variables.split(' ').filter_map(|variable| variable.split_once('=')));
         });
-        let outcome = wait_for("it serves or exits", PATIENCE, || match node.is_running() {
-            true if node.try_status()?["state"] != "healthy" => Err("it starts".into()),
-            true => Ok(format!("{:?}", node.say("GET tls:1"))),
-            false => Ok(node.log()),
+        let outcome = wait_for("it serves or exits", PATIENCE, || {
+            if !node.is_running() {
+                Ok(node.log())
+            } else if node.try_status()?["state"] != "healthy" {
+                Err("it starts".into())
+            } else {
+                Ok(format!("{:?}", node.say("GET tls:1")))
+            }
         });
         let is_right = match *expected {
             "encrypted" | "plain" => outcome == format!("{:?}", Reply::bulk(expected)),

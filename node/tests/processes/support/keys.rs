@@ -81,9 +81,10 @@ impl Node {
             let held = self.contents()?;
             let right = |(key, value): &(&Vec<u8>, &Vec<u8>)| expected.get(*key) == Some(*value);
             let right = held.iter().filter(right).count();
-            match held.len() == expected.len() && right == held.len() {
-                true => Ok(()),
-                false => Err(format!("{} keys, {right} of them as expected", held.len())),
+            if held.len() == expected.len() && right == held.len() {
+                Ok(())
+            } else {
+                Err(format!("{} keys, {right} of them as expected", held.len()))
             }
         });
     }

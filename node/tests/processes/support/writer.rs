@@ -91,9 +91,10 @@ impl Writer {
     ) -> bool {
         let replies = client.say_all(commands);
         let is_acknowledged = !replies.iter().any(has_error);
-        match is_acknowledged {
-            true => self.checks.extend(checks),
-            false => self.failures.push(format!("{commands:?}: {replies:?}")),
+        if is_acknowledged {
+            self.checks.extend(checks)
+        } else {
+            self.failures.push(format!("{commands:?}: {replies:?}"))
         }
         is_acknowledged
     }

@@ -129,9 +129,10 @@ impl OwnKey {
 
     /// Returns the command that reads the key, and the sorted words of the correct reply.
     fn check(&self) -> (String, Vec<String>) {
-        match self.numbers.is_empty() {
-            true => (format!("EXISTS {}", self.name), vec!["0".to_owned()]),
-            false => (self.of.read(&self.name), sorted(self.of.expected(&self.numbers))),
+        if self.numbers.is_empty() {
+            (format!("EXISTS {}", self.name), vec!["0".to_owned()])
+        } else {
+            (self.of.read(&self.name), sorted(self.of.expected(&self.numbers)))
         }
     }
 }

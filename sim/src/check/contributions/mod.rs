@@ -239,9 +239,10 @@ impl History {
                     (name, dot(counted.end()))
                 }
             };
-            match self.made.get(&last).is_some_and(|one| one.name == name) {
-                true => _ = held.insert(last),
-                false => strange = Some(last),
+            if self.made.get(&last).is_some_and(|one| one.name == name) {
+                _ = held.insert(last);
+            } else {
+                strange = Some(last);
             }
         });
         require(strange.is_none(), "every element was written by a client", || {

@@ -157,9 +157,10 @@ impl Clients<'_> {
             let pause_ms = if self.is_busy.get() { 0..20 } else { 100..700 };
             sleep(Duration::from_millis(rng.random_range(pause_ms))).await;
         }
-        let (bound, rule) = match fault.deposes() {
-            true => (REPLY_BOUND, "both sides of a partition continue"),
-            false => (FAILOVER_BOUND, "commands succeed soon after the primary has gone"),
+        let (bound, rule) = if fault.deposes() {
+            (REPLY_BOUND, "both sides of a partition continue")
+        } else {
+            (FAILOVER_BOUND, "commands succeed soon after the primary has gone")
         };
         // A random partition may leave a side without any owner.
         require(cluster, gap_max <= bound || fault == Fault::BadNetwork, rule, || {

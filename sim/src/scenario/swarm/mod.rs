@@ -186,9 +186,10 @@ fn draw_cluster(world: &World, plan: &Plan, rng: &mut SmallRng) -> (Cluster, usi
     if plan.needs_majority {
         cluster.configure(|_, builder| builder.partition(Partition::Majority));
     }
-    let zones: Vec<Option<u8>> = match rng.random_ratio(1, 3) {
-        true => (0..plan.nodes).map(|_| Some(rng.random_range(0..3))).collect(),
-        false => vec![None; plan.nodes],
+    let zones: Vec<Option<u8>> = if rng.random_ratio(1, 3) {
+        (0..plan.nodes).map(|_| Some(rng.random_range(0..3))).collect()
+    } else {
+        vec![None; plan.nodes]
     };
     cluster.place_in_zones(&zones);
     let keys = rng.random_range(20..300);

@@ -145,8 +145,9 @@ fn check_victims(fault: &Fault, nodes: &[Node]) -> Result<(), &'static str> {
         Timing::At(_) => fault.nodes.len(),
     };
     let affects_links = matches!(fault.effect, Effect::Partition | Effect::Slow(_));
-    match affects_links && fault.others.is_none() && victims == nodes.len() {
-        true => Err("no node is left for the other end of the links: name fewer `nodes`, or give `others`"),
-        false => Ok(()),
+    if affects_links && fault.others.is_none() && victims == nodes.len() {
+        Err("no node is left for the other end of the links: name fewer `nodes`, or give `others`")
+    } else {
+        Ok(())
     }
 }

@@ -174,8 +174,9 @@ pub(super) fn select(
             source.at(names, unknown_word("node or zone", name, BTreeSet::from_iter(known).iter().copied()))
         })?);
     }
-    match selected.is_empty() {
-        true => Err(source.at(names, "the list is empty: name a node or a zone")),
-        false => Ok(selected.into_iter().collect()),
+    if selected.is_empty() {
+        Err(source.at(names, "the list is empty: name a node or a zone"))
+    } else {
+        Ok(selected.into_iter().collect())
     }
 }

@@ -179,9 +179,10 @@ impl TryFrom<String> for Label {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        match text.contains(char::is_control) || text.len() > 200 {
-            true => Err("expected one line of at most 200 bytes, without control characters"),
-            false => Ok(Self(text)),
+        if text.contains(char::is_control) || text.len() > 200 {
+            Err("expected one line of at most 200 bytes, without control characters")
+        } else {
+            Ok(Self(text))
         }
     }
 }

@@ -52,9 +52,10 @@ pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
                             moment(fault.until_ms)
                         );
                         markup.rectangle("fault", [left, right], [top + 3.0, 13.0], tip);
-                        match right - left > CHARACTER_WIDTH * fault.name.len() as f64 {
-                            true => markup.label("inverse", (left + 3.0, top + 13.5), fault.name),
-                            false => markup.label("small", (right + 3.0, top + 13.5), fault.name),
+                        if right - left > CHARACTER_WIDTH * fault.name.len() as f64 {
+                            markup.label("inverse", (left + 3.0, top + 13.5), fault.name)
+                        } else {
+                            markup.label("small", (right + 3.0, top + 13.5), fault.name)
                         }
                     }
                 });

@@ -95,9 +95,10 @@ async fn cluster_adopts_full_replication_once_all_members_ask_and_own_every_key(
         world.cluster(0).note_asks_for_all(members[1], true);
         world.cluster(0).note_asks_for_all(members[2], false);
         world.pass(SOON);
-        let obstacle = match is_adopted {
-            true => FullReplicationObstacle::Members(vec![name(2)]),
-            false => FullReplicationObstacle::TooManyMembers,
+        let obstacle = if is_adopted {
+            FullReplicationObstacle::Members(vec![name(2)])
+        } else {
+            FullReplicationObstacle::TooManyMembers
         };
         assert_eq!(world.cluster(0).full_replication_obstacle(), Some(obstacle));
         world.cluster(0).note_asks_for_all(members[2], true);

@@ -71,7 +71,8 @@ pub(super) fn limit_incarnations<'a>(message: &'a [u8], known: &Chitchat) -> any
 
 /// Returns the incarnations that a digest lists, each with its whole entry.
 fn read_digest<'a>(rest: &mut &'a [u8]) -> anyhow::Result<Vec<(ChitchatId, &'a [u8])>> {
-    let (length, mut entries) = (rest.len(), Vec::new());
+    let length = rest.len();
+    let mut entries = Vec::new();
     for _ in 0..u16::deserialize(rest)? {
         let entry = *rest;
         let id = ChitchatId::deserialize(rest)?;
@@ -108,7 +109,8 @@ fn expand(mut blocks: &[u8]) -> anyhow::Result<Vec<u8>> {
 /// Checks that each node's versions do not decrease, and that no change is about `me`: no peer can have newer
 /// state for this node.
 fn check_changes(mut changes: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
-    let (changes, mut latest) = (&mut changes, 0);
+    let changes = &mut changes;
+    let mut latest = 0;
     while !changes.is_empty() {
         let version = match u8::deserialize(changes)? {
             CHANGE_NODE => {
@@ -116,12 +118,14 @@ fn check_changes(mut changes: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
                     ChitchatId::deserialize(changes)? != *me,
                     "it contains changes to this node's own state"
                 );
-                let (_collected, _from) = (u64::deserialize(changes)?, u64::deserialize(changes)?);
+                let _collected = u64::deserialize(changes)?;
+                let _from = u64::deserialize(changes)?;
                 latest = 0;
                 continue;
             }
             CHANGE_KEY_VALUE => {
-                let (_name, _value) = (String::deserialize(changes)?, String::deserialize(changes)?);
+                let _name = String::deserialize(changes)?;
+                let _value = String::deserialize(changes)?;
                 let version = u64::deserialize(changes)?;
                 let _is_removed = u8::deserialize(changes)?;
                 version

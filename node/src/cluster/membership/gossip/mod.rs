@@ -149,7 +149,8 @@ impl GossipTransport {
         counters: Arc<Counters>,
     ) -> Self {
         let chitchat = SharedState::default();
-        let (me, process) = (id_of(me), Process::current());
+        let me = id_of(me);
+        let process = Process::current();
         let socket = GossipSocket { send, incoming, counters, me, chitchat: chitchat.clone(), process };
         Self { parts: Mutex::new(Some(socket)), chitchat }
     }

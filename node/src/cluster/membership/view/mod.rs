@@ -65,7 +65,8 @@ impl Member {
     /// Returns whether two members run on one machine: they have the same peer IP address, or one of them has a
     /// loopback address.
     pub(crate) fn shares_machine_with(&self, other: &Self) -> bool {
-        let (one, other) = (self.addr.ip(), other.addr.ip());
+        let one = self.addr.ip();
+        let other = other.addr.ip();
         one == other || one.is_loopback() || other.is_loopback()
     }
 }
@@ -327,7 +328,8 @@ impl MembershipView {
         }
         for node in left {
             let Some(peer) = self.peers.remove(&node) else { continue };
-            let (incarnation, for_good) = (peer.info.incarnation, peer.reported == Reported::Leaving);
+            let incarnation = peer.info.incarnation;
+            let for_good = peer.reported == Reported::Leaving;
             self.depart(incarnation);
             events.push(ViewEvent::Left { node, incarnation, for_good });
         }

@@ -57,9 +57,10 @@ impl Serialize for Configuration {
 
 impl<'de> Deserialize<'de> for Configuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let unchecked = match deserializer.is_human_readable() {
-            true => Readable::deserialize(deserializer)?,
-            false => Binary::deserialize(deserializer)?.into(),
+        let unchecked = if deserializer.is_human_readable() {
+            Readable::deserialize(deserializer)?
+        } else {
+            Binary::deserialize(deserializer)?.into()
         };
         if unchecked.group.as_ref().is_some_and(|group| !group.is_valid()) {
             return Err(D::Error::custom("the record of the lock group is invalid"));

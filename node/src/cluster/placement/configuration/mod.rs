@@ -152,7 +152,8 @@ impl Configuration {
         if members.len() > MEMBERS_LIMIT {
             return Err(InvalidConfiguration::TooMany { members: members.len() });
         }
-        let (mut nodes, mut incarnations) = (BTreeSet::new(), BTreeSet::new());
+        let mut nodes = BTreeSet::new();
+        let mut incarnations = BTreeSet::new();
         let mut is_first =
             |member: &Share| nodes.insert(member.node.clone()) && incarnations.insert(member.incarnation);
         if let Some(twice) = members.iter().find(|member| !is_first(member)) {

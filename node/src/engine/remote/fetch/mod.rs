@@ -82,7 +82,8 @@ impl Engine {
             return PinGuard::none();
         }
         let keys: Vec<&[u8]> = keys.into_iter().collect();
-        let (is_read, search) = (intent != Intent::Write, intent.search());
+        let is_read = intent != Intent::Write;
+        let search = intent.search();
         // A write pins present keys too, because it fails if one is evicted before its turn.
         if keys.is_empty() || is_read && !keys.iter().any(|key| self.lacks(key, search)) {
             return PinGuard::none();

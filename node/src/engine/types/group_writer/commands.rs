@@ -175,8 +175,10 @@ impl<'w, 'a> GroupWriter<'w, 'a> {
 
     /// Removes the pending entries with these IDs, none of which may be listed twice. Returns their number.
     pub(crate) fn drop_pending(&mut self, ids: &[StreamId]) -> Result<usize, CacheError> {
-        let (stream, names) = (self.group().stream, self.names);
-        let (mut selection, mut count) = (Selection::default(), 0);
+        let stream = self.group().stream;
+        let names = self.names;
+        let mut selection = Selection::default();
+        let mut count = 0;
         for &id in ids {
             let Some(delivery) = stream.group_element(&names.of_entry(Part::Delivery, id)) else { continue };
             let claim = stream.group_element(&names.of_entry(Part::Claim, id));

@@ -10,7 +10,8 @@ use crate::engine::{End, Engine, check_payload};
 impl Engine {
     /// Returns the new length, or `None` if nothing has changed and the push takes a writer.
     pub(crate) fn push_in_place(&self, key: &[u8], end: End, value: &[u8]) -> Option<usize> {
-        let (now_ms, mut len) = (self.now_ms(), None);
+        let now_ms = self.now_ms();
+        let mut len = None;
         let is_done = value.len() <= EDIT_BYTES_LIMIT
             && self.rewrite_positions(key, now_ms, &mut |draft, _| {
                 let has_room = |bytes: usize| check_payload(bytes + positioned_bytes(value)).is_ok();

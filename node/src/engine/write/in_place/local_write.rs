@@ -44,7 +44,8 @@ impl Engine {
     /// called unless the `shortcut` applies. Returns `None` if the change takes a [`Writer`](crate::engine::Writer).
     pub(super) fn rewrite(
         &self,
-        (key, value): (&[u8], &[u8]),
+        key: &[u8],
+        value: &[u8],
         is_blind: bool,
         now_ms: u64,
         shortcut: Option<&Shortcut<'_>>,

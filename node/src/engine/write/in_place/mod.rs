@@ -94,7 +94,8 @@ impl Engine {
     pub(crate) fn put_field(
         &self,
         key: &[u8],
-        (field, value): (&[u8], &[u8]),
+        field: &[u8],
+        value: &[u8],
         shared: Option<&Bytes>,
     ) -> Result<bool, CacheError> {
         let edit = Edit::one(Kind::Map, field.len() + value.len());
@@ -135,11 +136,13 @@ impl Engine {
         change: &mut dyn FnMut(&mut Editor<'_, '_>),
     ) -> Result<Option<i64>, CacheError> {
         self.check_key(key)?;
-        let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
-        let (store, clock) = (&self.inner.store, &self.inner.clock);
+        let rules = self.inner.namespaces.now().key_rules(key);
+        let now_ms = self.now_ms();
+        let store = &self.inner.store;
+        let clock = &self.inner.clock;
         let minted = || Dot { actor: store.actor(), seq: clock.minted() };
         if has_record && !rules.slides {
-            let rewritten = self.rewrite((key, &[]), false, now_ms, shortcut, &mut |draft, _| {
+            let rewritten = self.rewrite(key, &[], false, now_ms, shortcut, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
                     && (!store.may_drop_shares() || draft.drop_own_shares(minted))
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
@@ -184,12 +187,13 @@ impl Engine {
         condition: &dyn Fn(Option<u64>) -> bool,
     ) -> Result<bool, CacheError> {
         self.check_key(key)?;
-        let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
+        let rules = self.inner.namespaces.now().key_rules(key);
+        let now_ms = self.now_ms();
         if rules.expiry == ExpiryPolicy::LastWriter
             && !rules.slides
             && at_ms.is_none_or(|at_ms| at_ms > now_ms)
         {
-            let rewritten = self.rewrite((key, &[]), false, now_ms, None, &mut |draft, _| {
+            let rewritten = self.rewrite(key, &[], false, now_ms, None, &mut |draft, _| {
                 if draft.header().is_pruned_by_expiry() {
                     return false;
                 }
@@ -220,7 +224,7 @@ impl Engine {
     ) -> bool {
         let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
         let shortcut = Shortcut::Set { expires_at_ms };
-        let rewritten = self.rewrite((key, value), true, now_ms, Some(&shortcut), &mut |draft, value| {
+        let rewritten = self.rewrite(key, value, true, now_ms, Some(&shortcut), &mut |draft, value| {
             draft.replace((Some(value), expires_at_ms), self.inner.store.actor(), &mut mint)
         });
         rewritten.is_some()
@@ -233,7 +237,7 @@ impl Engine {
         let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
         // A writer decides whether a lone node needs the tombstone of an absent key, and whether listeners care.
         let covers_absent = !store.is_alone() && !self.inner.tracked.has_listeners();
-        let rewritten = self.rewrite((key, &[]), true, now_ms, None, &mut |draft, _| {
+        let rewritten = self.rewrite(key, &[], true, now_ms, None, &mut |draft, _| {
             (draft.is_visible() || covers_absent) && draft.replace((None, None), store.actor(), &mut mint)
         })?;
         Some(matches!(rewritten, Rewritten::ByDraft { was_visible: true, .. }))
@@ -248,7 +252,8 @@ impl Engine {
         expires_at_ms: Option<u64>,
         now_ms: u64,
     ) -> bool {
-        let (replica, slot) = (&self.inner, slot_of(key));
+        let replica = &self.inner;
+        let slot = slot_of(key);
         if !replica.store.is_foreign_slot(slot) || value.len() > UNSTORED_BYTES_LIMIT || self.reads_back(key)
         {
             return false;
@@ -284,7 +289,7 @@ impl Engine {
     fn rewrite_positions(&self, key: &[u8], now_ms: u64, change: &mut Rewrite<'_, [u8]>) -> bool {
         self.check_key(key).is_ok()
             && !self.inner.namespaces.now().key_rules(key).slides
-            && self.rewrite((key, &[]), false, now_ms, None, change).is_some()
+            && self.rewrite(key, &[], false, now_ms, None, change).is_some()
     }
 }
 

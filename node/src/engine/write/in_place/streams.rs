@@ -16,7 +16,8 @@ type Plan<'a> = dyn Fn(Stream<'_>, StreamMetadata, u64) -> Option<(StreamId, usi
 impl Engine {
     /// Returns the new entry's ID, or `None` if nothing has changed and the addition takes a writer.
     pub(crate) fn add_entry_in_place(&self, key: &[u8], value: &[u8], plan: &Plan<'_>) -> Option<StreamId> {
-        let (now_ms, mut added) = (self.now_ms(), None);
+        let now_ms = self.now_ms();
+        let mut added = None;
         let add = |editor: &mut Editor<'_, '_>| {
             editor.check_room(positioned_bytes(value)).ok()?;
             let stream = editor.stream()?;
@@ -48,7 +49,8 @@ impl Engine {
         name: &[u8],
         mut change: impl FnMut(&mut GroupWriter<'_, '_>) -> Result<Option<R>, E>,
     ) -> Result<Option<R>, E> {
-        let (now_ms, mut outcome) = (self.now_ms(), Ok(None));
+        let now_ms = self.now_ms();
+        let mut outcome = Ok(None);
         let is_done = self.rewrite_positions(key, now_ms, &mut |draft, _| {
             let editor = Editor::Draft { draft, clock: &self.inner.clock, now_ms };
             let Some(mut writer) = GroupWriter::open_settled(editor, name, self.inner.store.actor()) else {

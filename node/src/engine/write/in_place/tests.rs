@@ -71,7 +71,7 @@ fn local_writes_in_place_equal_those_of_a_writer() {
                     writer.expect(kind)?;
                     Editor::Writer { writer, kind }.put(&field, PayloadRef::Bytes(&value))
                 });
-                assert_eq!(Ok(quick.put_field(key, (&field, &value), None)), expected);
+                assert_eq!(Ok(quick.put_field(key, &field, &value, None)), expected);
             }
             _ => {
                 let reply = quick.edit(key, Edit::one(kind, 1), |editor| {

@@ -44,7 +44,8 @@ pub struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(
-        (key, state): (&'a [u8], &'a mut Option<Entry>),
+        key: &'a [u8],
+        state: &'a mut Option<Entry>,
         clock: &'a NodeClock,
         store: &'a Store,
         rules: KeyRules,
@@ -58,7 +59,8 @@ impl<'a> Writer<'a> {
             rules.ttl_ms.is_some() && state.as_ref().is_none_or(|entry| entry.kind(now_ms).is_none());
         // A key that begins a life is sent whole, because a peer does not merge a delta into a dead key.
         let omits_delta = state.as_ref().is_none_or(|entry| !entry.is_visible());
-        let (whole, delta) = (false, None);
+        let whole = false;
+        let delta = None;
         Self { key, state, clock, store, rules, needs_end, now_ms, lacks, whole, omits_delta, delta }
     }
 
@@ -219,10 +221,11 @@ impl<'a> Writer<'a> {
     pub(in crate::engine) fn convert_value<R>(&mut self, write: impl FnOnce(&mut Self) -> R) -> R {
         let Some(entry) = self.state.as_ref() else { return write(self) };
         let expiry = entry.expiry();
-        match entry.tags().is_empty() {
-            true => self.replace_by(entry.invalidated()),
+        if entry.tags().is_empty() {
+            self.replace_by(entry.invalidated())
+        } else {
             // Another node may derive that epoch because it invalidates the value.
-            false => self.replace(),
+            self.replace()
         }
         let written = write(self);
         self.needs_end = self.rules.is_sliding(expiry);
@@ -335,9 +338,10 @@ impl<'a> Writer<'a> {
         let above = self.state.as_ref().map_or(Stamp::ZERO, Entry::newest);
         let contents = self.state.as_mut().and_then(Entry::contents_mut);
         let contents = contents.ok_or(CacheError::WrongType { wanted: kind })?;
-        let record = match self.whole || self.omits_delta {
-            true => ChangeRecord::Whole(&mut self.whole),
-            false => ChangeRecord::Delta(&mut self.delta),
+        let record = if self.whole || self.omits_delta {
+            ChangeRecord::Whole(&mut self.whole)
+        } else {
+            ChangeRecord::Delta(&mut self.delta)
         };
         Ok(Elements::new(contents, record, projection, self.clock, above, self.now_ms))
     }
@@ -371,7 +375,8 @@ impl<'a> Writer<'a> {
         let epoch = self.state.as_ref().map(Entry::stamp);
         let contributed =
             epoch.filter(|_| self.state.as_ref().is_some_and(|entry| entry.contents().is_some()));
-        let (invalidated, mut present) = (self.store.invalidations().floor(self.key), self.state.take());
+        let invalidated = self.store.invalidations().floor(self.key);
+        let mut present = self.state.take();
         let replaced: ReplacedDots = present.iter().flat_map(Entry::dots).collect();
         if let Some(entry) =
             present.as_mut().filter(|entry| !entry.is_visible() && entry.stamp() < invalidated)

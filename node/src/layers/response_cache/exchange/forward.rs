@@ -31,9 +31,10 @@ impl Exchange {
     ) -> Result<Answer, E> {
         // The claim must be later than the response that it replaces, whose stamp a replica that does not own the
         // key knows only while it holds a copy.
-        let copy = match turn.is_none() && entry.response.is_some() {
-            true => Some(self.engine().recall([&entry.key[..]], Access::Read).await),
-            false => None,
+        let copy = if turn.is_none() && entry.response.is_some() {
+            Some(self.engine().recall([&entry.key[..]], Access::Read).await)
+        } else {
+            None
         };
         let mut claim = Claim::begin(self.engine(), entry.key.clone(), turn, entry.marker()).await;
         drop(copy);
@@ -87,7 +88,8 @@ impl Exchange {
         let claim = claim.filter(|_| !(is_always_revalidated(&stored) && has_same_rules && is_recent));
         let mut response = self.keep(claim, revalidation::update(stored, confirmation), asked_ms).await;
         if is_unmodified(&self.request.headers, response.headers()) {
-            (*response.status_mut(), *response.body_mut()) = (StatusCode::NOT_MODIFIED, Body::empty());
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            *response.body_mut() = Body::empty();
         }
         response
     }
@@ -95,11 +97,13 @@ impl Exchange {
     /// Ends the claim with a response of the handler, and returns the response for the client.
     async fn keep(&self, claim: Option<Claim>, response: Response<Body>, asked_ms: u64) -> Response<Body> {
         let Some(mut claim) = claim else { return response };
-        let (rules, now_ms, (mut parts, mut body)) =
-            (&self.shared.rules, self.engine().now_ms(), response.into_parts());
-        let verdict = match has_changed_session(&self.request) {
-            true => Verdict::Forbidden,
-            false => rules.judge(parts.status, &parts.headers, asked_ms, now_ms),
+        let rules = &self.shared.rules;
+        let now_ms = self.engine().now_ms();
+        let (mut parts, mut body) = response.into_parts();
+        let verdict = if has_changed_session(&self.request) {
+            Verdict::Forbidden
+        } else {
+            rules.judge(parts.status, &parts.headers, asked_ms, now_ms)
         };
         match verdict {
             Verdict::Store { freshness, until_ms } => {

@@ -159,10 +159,11 @@ impl Exchange {
             *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
             return Ok((response, MISS));
         }
-        match can_load {
+        if can_load {
             // Boxing keeps the future of a hit small.
-            true => Box::pin(self.load(entry, handler)).await,
-            false => Ok((handler(self.request).await?, MISS)),
+            Box::pin(self.load(entry, handler)).await
+        } else {
+            Ok((handler(self.request).await?, MISS))
         }
     }
 
@@ -198,7 +199,8 @@ impl Exchange {
 
     /// Returns the answer from a response that has expired less than `window` ago.
     fn answer_if_stale(&self, entry: &Entry, window: fn(StaleWindows) -> u64) -> Option<Response<Body>> {
-        let (stored, now_ms) = (entry.response.as_ref()?, self.engine().now_ms());
+        let stored = entry.response.as_ref()?;
+        let now_ms = self.engine().now_ms();
         let is_usable = stored.freshness.stale_for_ms(now_ms)? < window(StaleWindows::of(&stored.headers))
             && stored.freshness.satisfies(self.asked, now_ms);
         let response = is_usable.then(|| answer(stored.clone(), &self.request, now_ms))??;

@@ -83,13 +83,15 @@ impl Rules {
                 || expires_ms > now_ms && headers.contains_key(header::LAST_MODIFIED));
         let StaleWindows { revalidating_ms, failing_ms } = StaleWindows::of(headers);
         let stale_until_ms = born_ms + lifetime_ms + revalidating_ms.max(failing_ms);
-        let until_ms = match can_be_confirmed {
-            true => stale_until_ms.max(expires_ms.max(now_ms) + REVALIDATION_MS),
-            false => stale_until_ms,
+        let until_ms = if can_be_confirmed {
+            stale_until_ms.max(expires_ms.max(now_ms) + REVALIDATION_MS)
+        } else {
+            stale_until_ms
         };
-        match until_ms > now_ms {
-            true => Verdict::Store { freshness: Freshness { born_ms, expires_ms }, until_ms },
-            false => Verdict::Useless,
+        if until_ms > now_ms {
+            Verdict::Store { freshness: Freshness { born_ms, expires_ms }, until_ms }
+        } else {
+            Verdict::Useless
         }
     }
 
@@ -171,10 +173,8 @@ fn is_storable(status: StatusCode) -> bool {
 fn directives_if_shareable(status: StatusCode, headers: &HeaderMap) -> Option<Directives> {
     let directives = Directives::of(headers)?;
     // With `must-understand`, `no-store` addresses only the caches that do not know the status.
-    let may_store = match directives.must_understand {
-        true => status.canonical_reason().is_some(),
-        false => !directives.no_store,
-    };
+    let may_store =
+        if directives.must_understand { status.canonical_reason().is_some() } else { !directives.no_store };
     let is_shareable = may_store
         && !directives.private
         // HTTP allows sharing a cookie if the response is `public`, but that is nearly always a mistake.

@@ -152,8 +152,13 @@ impl Debts {
         let account = self.accounts.entry(creditor).or_default();
         account.changed = clock;
         let debt = Arc::make_mut(account.open.get_or_insert_with(|| {
-            let (keys, writers, origins) = Default::default();
-            Arc::new(Debt { keys, slots: SlotSet::none(), oldest: Hlc::MAX, writers, origins })
+            Arc::new(Debt {
+                keys: Default::default(),
+                slots: SlotSet::none(),
+                oldest: Hlc::MAX,
+                writers: Default::default(),
+                origins: Default::default(),
+            })
         }));
         debt.keys.insert(hash, write);
         debt.slots.insert(slot);
@@ -234,9 +239,10 @@ impl Debts {
         let account = self.accounts.entry(*creditor).or_default();
         if !account.has_paid(debt) {
             account.changed = clock;
-            match *is_paid || *creditor == self.me {
-                true => account.pay(debt, clock),
-                false => debt.merge_into(&mut account.unpaid),
+            if *is_paid || *creditor == self.me {
+                account.pay(debt, clock)
+            } else {
+                debt.merge_into(&mut account.unpaid)
             }
         }
         if debt.is_within(&account.applied) {

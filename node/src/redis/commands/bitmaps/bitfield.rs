@@ -48,7 +48,9 @@ fn read(session: &Session, key: &[u8], operations: &[Operation], reply: &mut Rep
 }
 
 fn parse(args: Args<'_>) -> Result<Vec<Operation>, CommandError> {
-    let (mut operations, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
+    let mut at = 2;
     while let Some(word) = args.get(at) {
         let is = |name: &str, operands: usize| {
             at + operands < args.len() && word.eq_ignore_ascii_case(name.as_bytes())

@@ -13,7 +13,8 @@ fn epoch(session: &Session) -> u64 {
 }
 
 pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (topology, epoch) = (Topology::of(&session.engine, &session.client), epoch(session));
+    let topology = Topology::of(&session.engine, &session.client);
+    let epoch = epoch(session);
     let mut text = String::new();
     for (at, node) in topology.nodes.iter().enumerate() {
         let ReachableNode { id, host, port, peer_port, state, is_me } = node;
@@ -33,9 +34,12 @@ pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 }
 
 pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (engine, epoch) = (&session.engine, epoch(session));
+    let engine = &session.engine;
+    let epoch = epoch(session);
     let members = engine.members();
-    let (mut well, mut suspect, mut lost) = (0, 0, 0);
+    let mut well = 0;
+    let mut suspect = 0;
+    let mut lost = 0;
     for range in engine.slots().iter().filter(|range| !range.owners.is_empty()) {
         let slots = usize::from(range.last - range.first) + 1;
         let is_any = |state: MemberState| {

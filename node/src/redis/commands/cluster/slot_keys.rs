@@ -21,7 +21,8 @@ pub(crate) fn count_keys(session: &mut Session, args: Args<'_>, reply: &mut Repl
 }
 
 pub(crate) fn get_keys(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (slot, limit) = (slot(args.at(2))?, usize::try_from(integer(args.at(3))?).ok());
+    let slot = slot(args.at(2))?;
+    let limit = usize::try_from(integer(args.at(3))?).ok();
     let (Some(slot), Some(limit)) = (slot, limit) else { return Err(CommandError::SlotOrKeyCount) };
     session.search_keys(KeySearch::SlotKeys { slot, limit }, reply)
 }

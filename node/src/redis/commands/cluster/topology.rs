@@ -63,7 +63,9 @@ impl Topology {
         let reached = members.iter().filter_map(|member| Some((member, reach(member)?)));
         let (names, nodes): (Vec<&NodeId>, Vec<ReachableNode>) = reached
             .map(|(member, (host, port))| {
-                let (peer_port, state, is_me) = (member.addr.port(), member.state, member.node == *me);
+                let peer_port = member.addr.port();
+                let state = member.state;
+                let is_me = member.node == *me;
                 (
                     &member.node,
                     ReachableNode { id: id_of("node", &member.node), host, port, peer_port, state, is_me },
@@ -125,10 +127,7 @@ impl Topology {
         let mut text = String::new();
         for (first, last) in ranges {
             // Writing into a String cannot fail.
-            let _ = match first == last {
-                true => write!(text, " {first}"),
-                false => write!(text, " {first}-{last}"),
-            };
+            let _ = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
         }
         text
     }

@@ -80,7 +80,8 @@ pub(crate) fn no_touch(session: &mut Session, args: Args<'_>, reply: &mut Reply<
 }
 
 pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (now, mut line) = (Instant::now(), String::new());
+    let now = Instant::now();
+    let mut line = String::new();
     session.publish(now);
     session.client.describe(now, &mut line);
     reply.verbatim(&line);

@@ -49,7 +49,8 @@ pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let is_by_address = args.len() == 3;
     let words: Vec<&[u8]> = is_by_address.then_some(&b"addr"[..]).into_iter().chain(args.from(2)).collect();
     let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
-    let (mut filters, mut skips_me) = (Vec::new(), !is_by_address);
+    let mut filters = Vec::new();
+    let mut skips_me = !is_by_address;
     for [name, value] in pairs {
         match (name.to_ascii_lowercase().as_slice(), value.to_ascii_lowercase().as_slice()) {
             (b"skipme", answer @ (b"yes" | b"no")) => skips_me = answer == b"yes",

@@ -20,7 +20,8 @@ struct Options {
 
 impl Options {
     fn parse(session: &Session, args: Args<'_>) -> Result<Self, CommandError> {
-        let (mut options, mut at) = (Self::default(), 3);
+        let mut options = Self::default();
+        let mut at = 3;
         while let Some(word) = args.get(at) {
             let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
             match args.get(at + 1) {
@@ -148,7 +149,8 @@ pub(crate) fn caching(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (mut flags, mut prefixes) = (vec!["off"], &[][..]);
+    let mut flags = vec!["off"];
+    let mut prefixes = &[][..];
     if let Some(tracking) = &session.tracking {
         let is_broken = tracking.redirect().is_some_and(Redirect::is_broken);
         flags = vec!["on"];

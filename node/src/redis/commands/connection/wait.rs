@@ -24,7 +24,8 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let members = usize::try_from(members).unwrap_or(0);
     let wait = DeferredReply::new(move |session, reply| {
         Box::pin(async move {
-            let (engine, deadline) = (&session.engine, timeout.and_then(|it| Instant::now().checked_add(it)));
+            let engine = &session.engine;
+            let deadline = timeout.and_then(|it| Instant::now().checked_add(it));
             let at_owners = session.forwarded_writes.wait(engine, members, deadline).await;
             let timeout = deadline.map(|deadline| deadline - Instant::now());
             let forwarded =
@@ -49,7 +50,8 @@ pub(crate) fn waitaof(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
     if !(0..=1).contains(&local) {
         return refuse("value is out of range, value must between 0 and 1");
     }
-    let (replicas, timeout) = (positive_count(args.at(2))?, timeout_ms(args.at(3))?);
+    let replicas = positive_count(args.at(2))?;
+    let timeout = timeout_ms(args.at(3))?;
     if local > 0 {
         return refuse("WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
     }

@@ -14,7 +14,8 @@ pub(crate) struct CopyOptions {
 
 impl CopyOptions {
     pub(crate) fn parse(args: Args<'_>) -> Result<Self, CommandError> {
-        let (mut options, mut at) = (Self::default(), 3);
+        let mut options = Self::default();
+        let mut at = 3;
         while let Some(option) = args.get(at) {
             match args.get(at + 1) {
                 _ if option.eq_ignore_ascii_case(b"replace") => options.replace = true,
@@ -31,7 +32,9 @@ impl CopyOptions {
 }
 
 pub(crate) fn copy(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (engine, source, target) = (&session.engine, args.at(1), args.at(2));
+    let engine = &session.engine;
+    let source = args.at(1);
+    let target = args.at(2);
     let options = CopyOptions::parse(args)?;
     if source == target {
         return Err(CommandError::SameObject);

@@ -41,7 +41,9 @@ pub(crate) fn move_key(session: &mut Session, args: Args<'_>, reply: &mut Reply<
 /// Renames a key. This must run exclusively, or another connection's concurrent write to the source could be
 /// deleted.
 fn rename_to(session: &mut Session, args: Args<'_>, replace: bool) -> Result<bool, CommandError> {
-    let (engine, source, target) = (&session.engine, args.at(1), args.at(2));
+    let engine = &session.engine;
+    let source = args.at(1);
+    let target = args.at(2);
     if !engine.exists(source) {
         return Err(CommandError::NoSuchKey);
     }

@@ -61,12 +61,14 @@ impl Area {
         };
         // At level 1, every cell is a neighbour of the others.
         let level = (2..=self.finest_level()).rev().find(fits).unwrap_or(1);
-        let ((columns, rows), side) = (spans(level), 1_i64 << level);
+        let (columns, rows) = spans(level);
+        let side = 1_i64 << level;
         // Points on the eastern and northern limits lie one step beyond the last cell.
         let with_limit = |step: i64| step as u32..=(if step == side - 1 { side } else { step }) as u32;
         let mut ranges = Vec::new();
         for (east, north) in NEIGHBOURHOOD {
-            let (column, row) = (columns.centre + east, rows.centre + north);
+            let column = columns.centre + east;
+            let row = rows.centre + north;
             if !columns.steps.contains(&column) || !rows.steps.contains(&row) {
                 continue;
             }

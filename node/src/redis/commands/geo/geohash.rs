@@ -31,7 +31,8 @@ pub(super) fn point_of(score: f64) -> Point {
 
 /// Returns the scores within a cell of the grid that has `level` bits for each axis.
 pub(super) fn scores_in(column: u32, row: u32, level: u32) -> Range<u64> {
-    let (cell, shift) = (interleave(column, row), 2 * (AXIS_BITS - level));
+    let cell = interleave(column, row);
+    let shift = 2 * (AXIS_BITS - level);
     cell << shift..(cell + 1) << shift
 }
 

@@ -8,7 +8,8 @@ use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn geoadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (mut options, mut first) = (Options::default(), 2);
+    let mut options = Options::default();
+    let mut first = 2;
     for option in args.from(2) {
         match option.to_ascii_lowercase().as_slice() {
             b"nx" => options.absent = true,
@@ -60,7 +61,8 @@ pub(crate) fn geodist(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 /// Returns the position of each member that follows the key.
 fn positions(session: &Session, args: Args<'_>) -> Result<Vec<Option<Point>>, CommandError> {
     session.engine.read(args.at(1), |view| {
-        let (fields, now_ms) = (sorted(view)?, view.map_or(0, |view| view.now_ms()));
+        let fields = sorted(view)?;
+        let now_ms = view.map_or(0, |view| view.now_ms());
         Ok(args.from(2).map(|member| score(fields, member, now_ms).map(point_of)).collect())
     })
 }

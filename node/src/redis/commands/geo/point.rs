@@ -20,7 +20,8 @@ pub(super) struct Point {
 impl Point {
     pub(super) fn parse(longitude: &[u8], latitude: &[u8]) -> Result<Self, CommandError> {
         let degrees = |argument: &[u8]| parse_f64(argument).ok_or(CommandError::NotAFloat);
-        let (longitude, latitude) = (degrees(longitude)?, degrees(latitude)?);
+        let longitude = degrees(longitude)?;
+        let latitude = degrees(latitude)?;
         if longitude.abs() > LONGITUDE_MAX || latitude.abs() > LATITUDE_MAX {
             return Err(CommandError::Other(format!(
                 "invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
@@ -32,7 +33,8 @@ impl Point {
     /// Returns the great-circle distance, by the haversine formula.
     pub(super) fn distance_m(self, other: Self) -> f64 {
         let across = libm::sin((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0);
-        let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let from = self.latitude.to_radians();
+        let to = other.latitude.to_radians();
         if across == 0.0 {
             return EARTH_RADIUS_M * (to - from).abs();
         }

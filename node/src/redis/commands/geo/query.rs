@@ -120,15 +120,18 @@ impl<'a> Query<'a> {
                 return Ok(1);
             }
             (b"store" | b"storedist", 1..) if may_store => {
-                (self.destination, self.stores_distance) = (Some(rest.at(1)), option == b"storedist");
+                self.destination = Some(rest.at(1));
+                self.stores_distance = option == b"storedist";
                 return Ok(1);
             }
             (b"frommember", 1..) if is_search && !self.is_from_point => {
-                (self.centre, self.is_from_member) = (position(rest.at(1), locate)?, true);
+                self.centre = position(rest.at(1), locate)?;
+                self.is_from_member = true;
                 return Ok(1);
             }
             (b"fromlonlat", 2..) if is_search && !self.is_from_member => {
-                (self.centre, self.is_from_point) = (Some(Point::parse(rest.at(1), rest.at(2))?), true);
+                self.centre = Some(Point::parse(rest.at(1), rest.at(2))?);
+                self.is_from_point = true;
                 return Ok(2);
             }
             (b"byradius", 2..) if is_search && !matches!(self.shape, Some(Shape::Box { .. })) => {

@@ -54,7 +54,8 @@ struct Match {
 fn search(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
     let source = args.at(if form == Form::SearchStore { 2 } else { 1 });
     let (query, mut matches) = session.engine.read(source, |view| {
-        let (fields, now_ms) = (sorted(view)?, view.map_or(0, |view| view.now_ms()));
+        let fields = sorted(view)?;
+        let now_ms = view.map_or(0, |view| view.now_ms());
         let locate: Locate<'_> = &|member| score(fields, member, now_ms).map(point_of);
         let query = Query::parse(form, args, fields.map(|_| locate))?;
         let matches = fields.map(|fields| find(fields, &query)).unwrap_or_default();

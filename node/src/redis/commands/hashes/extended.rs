@@ -17,7 +17,8 @@ fn parse(args: Args<'_>, verb: Verb) -> Result<(Options<'_>, Args<'_>), CommandE
     let keyword = (2..args.len().saturating_sub(1)).find(|at| args.at(*at).eq_ignore_ascii_case(b"fields"));
     let keyword = keyword.ok_or(CommandError::FieldsMiscounted)?;
     let options = Options::parse(args.until(keyword), 2, verb)?;
-    let (count, fields) = (integer(args.at(keyword + 1))?, args.without(keyword + 2));
+    let count = integer(args.at(keyword + 1))?;
+    let fields = args.without(keyword + 2);
     let words = count.checked_mul(if verb == Verb::SetFields { 2 } else { 1 });
     if count < 1 || words != i64::try_from(fields.len()).ok() {
         return Err(CommandError::FieldsMiscounted);
@@ -41,9 +42,10 @@ fn read_fields<'a>(
     let mut present = BTreeSet::new();
     reply.array(fields.len());
     for field in fields.from(0) {
-        match expiry_of(key, field).is_some() && (present.insert(field) || !removes) {
-            true => write_text(reply, key.view(), field),
-            false => reply.null(),
+        if expiry_of(key, field).is_some() && (present.insert(field) || !removes) {
+            write_text(reply, key.view(), field)
+        } else {
+            reply.null()
         }
         // The client gets an error instead of the values, so they must stay.
         if reply.overflowed() {

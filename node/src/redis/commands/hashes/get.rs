@@ -42,7 +42,7 @@ pub(super) fn write_text(reply: &mut Reply<'_>, map: Option<View<'_>>, field: &[
 }
 
 pub(crate) fn hexists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let found = read_element(session, (args.at(1), Kind::Map), args.at(2), |_| ())?;
+    let found = read_element(session, args.at(1), Kind::Map, args.at(2), |_| ())?;
     reply.integer(i64::from(found.is_some()));
     Ok(())
 }
@@ -53,7 +53,7 @@ pub(crate) fn hlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn hstrlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let len = read_element(session, (args.at(1), Kind::Map), args.at(2), |field| {
+    let len = read_element(session, args.at(1), Kind::Map, args.at(2), |field| {
         field.plain_text().map_or_else(|| field.text().len(), <[u8]>::len)
     })?;
     reply.count(len.unwrap_or(0));

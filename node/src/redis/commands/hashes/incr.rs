@@ -9,7 +9,8 @@ use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64
 use crate::redis::session::Session;
 
 pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (field, by) = (name(args.at(2))?, integer(args.at(3))?);
+    let field = name(args.at(2))?;
+    let by = integer(args.at(3))?;
     let total = session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len()), |map| {
         let present = map.integer(field, parse_i64).ok_or(CommandError::HashNotAnInteger)?;
         let total = present.checked_add(by).ok_or(CacheError::Overflow)?;
@@ -22,7 +23,8 @@ pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 pub(crate) fn hincrbyfloat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (field, by) = (name(args.at(2))?, float(args.at(3))?);
+    let field = name(args.at(2))?;
+    let by = float(args.at(3))?;
     if !by.is_finite() {
         return Err(CommandError::NotANumberOrInfinite);
     }

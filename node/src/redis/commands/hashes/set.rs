@@ -16,7 +16,7 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
         name(field)?;
     }
     if args.len() == 4 {
-        return Ok(session.engine.put_field(args.at(1), (args.at(2), args.at(3)), None)?.into());
+        return Ok(session.engine.put_field(args.at(1), args.at(2), args.at(3), None)?.into());
     }
     let pairs = || (2..args.len()).step_by(2).map(|at| (args.at(at), args.at(at + 1)));
     let edit = Edit::of(Kind::Map, pairs().map(|(field, value)| (field, value.len())));

@@ -52,7 +52,8 @@ pub(crate) fn lrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn ltrim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (start, stop) = (integer(args.at(2))?, integer(args.at(3))?);
+    let start = integer(args.at(2))?;
+    let stop = integer(args.at(3))?;
     session.engine.write(args.at(1), |key| {
         let mut list = key.list()?;
         list.trim(ranks(start, stop, list.get().map_or(0, List::len)))

@@ -42,7 +42,7 @@ fn move_element(
         reply.bulk(value);
         !reply.overflowed()
     };
-    if engine.move_element((args.at(1), from), (args.at(2), to), fits_reply)?.is_none() {
+    if engine.move_element(args.at(1), from, args.at(2), to, fits_reply)?.is_none() {
         reply.null();
     }
     Ok(())

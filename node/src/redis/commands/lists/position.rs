@@ -20,7 +20,8 @@ impl Search {
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let mut search = Self { end: End::Head, skipped_matches: 0, count: None, compared_limit: usize::MAX };
         for at in (3..args.len()).step_by(2) {
-            let (option, value) = (args.at(at), args.get(at + 1).ok_or(CommandError::Syntax)?);
+            let option = args.at(at);
+            let value = args.get(at + 1).ok_or(CommandError::Syntax)?;
             if option.eq_ignore_ascii_case(b"rank") {
                 let (end, rank) = directed(element_count(value)?);
                 search.end = end;

@@ -24,7 +24,8 @@ pub(crate) fn lindex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
 }
 
 pub(crate) fn lrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (start, stop) = (integer(args.at(2))?, integer(args.at(3))?);
+    let start = integer(args.at(2))?;
+    let stop = integer(args.at(3))?;
     session.engine.read(args.at(1), |view| {
         let list = list(view)?;
         let ranks = ranks(start, stop, list.map_or(0, List::len));

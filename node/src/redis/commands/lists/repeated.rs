@@ -22,7 +22,8 @@ impl Repeatable {
         requests: &[Args<'_>],
         reply: &mut Reply<'_>,
     ) -> Result<(), CacheError> {
-        let (key, count) = (requests[0].at(1), requests.len());
+        let key = requests[0].at(1);
+        let count = requests.len();
         match self {
             Self::Push(end) => {
                 engine.check_memory()?;

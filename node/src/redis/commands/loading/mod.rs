@@ -52,7 +52,8 @@ pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) ->
 ///
 /// Example: `RUMOUR.SET page:/ada hello EX 300 TAGS 2 user:42 layout`
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (key, value) = (args.at(1), Bytes::copy_from_slice(args.at(2)));
+    let key = args.at(1);
+    let value = Bytes::copy_from_slice(args.at(2));
     let clauses = SetClauses::parse(args)?;
     let options = Options::parse(args.until(clauses.start), 3, Verb::Get)?;
     if options.persist {
@@ -113,7 +114,8 @@ pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 ///
 /// Example: `RUMOUR.INVALIDATE TAG user:42`
 pub(crate) fn invalidate(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
-    let (what, database) = (args.at(2), session.database);
+    let what = args.at(2);
+    let database = session.database;
     let soft = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"soft"));
     if args.len() > 3 + usize::from(soft) {
         return Err(CommandError::Syntax);
@@ -121,7 +123,8 @@ pub(crate) fn invalidate(session: &mut Session, args: Args<'_>, _: &mut Reply<'_
     if what.starts_with(RESERVED) {
         return Err(CommandError::ReservedKey);
     }
-    let (name, here) = (Bytes::copy_from_slice(what), Bytes::from(key_in(database, what).into_owned()));
+    let name = Bytes::copy_from_slice(what);
+    let here = Bytes::from(key_in(database, what).into_owned());
     // Prefixes and patterns are validated as the client wrote them.
     let scopes: Vec<Scope> = match args.at(1).to_ascii_lowercase().as_slice() {
         b"tag" => DatabaseTags::named(database, once(what))?.all().map(Scope::Tag).collect(),

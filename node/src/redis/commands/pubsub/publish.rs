@@ -12,7 +12,8 @@ pub(crate) fn publish(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> CommandResult {
-    let (channel, payload) = (args.at(1), args.at(2));
+    let channel = args.at(1);
+    let payload = args.at(2);
     check_name(channel.len())?;
     check_value(payload.len())?;
     session.publish_message(Message { audience, channel: owned(channel), payload: owned(payload) }, reply);

@@ -30,7 +30,8 @@ fn is(word: &[u8], option: &str) -> bool {
 
 /// Returns the function that `FCALL` names, and that name in lower case.
 pub(crate) fn callee(session: &Session, name: &[u8]) -> Result<(Callee, Vec<u8>), CommandError> {
-    let (libraries, name) = (session.server.engine.libraries(), name.to_ascii_lowercase());
+    let libraries = session.server.engine.libraries();
+    let name = name.to_ascii_lowercase();
     Ok((libraries.callee(&name).ok_or_else(|| other("Function not found"))?, name))
 }
 
@@ -66,7 +67,8 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         )));
     }
     let library = inspect(session, owned(args.at(last)))?;
-    let (name, policy) = (library.name.clone(), if last > 2 { Policy::Replace } else { Policy::Append });
+    let name = library.name.clone();
+    let policy = if last > 2 { Policy::Replace } else { Policy::Append };
     session.server.engine.libraries().add(vec![library], policy)?;
     let spread = spread(session);
     if session.in_transaction {
@@ -140,7 +142,9 @@ fn check_at_most(args: Args<'_>, len: usize) -> CommandResult {
 }
 
 pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (mut words, mut pattern, mut has_code) = (args.from(2), None, false);
+    let mut words = args.from(2);
+    let mut pattern = None;
+    let mut has_code = false;
     while let Some(word) = words.next() {
         if !has_code && is(word, "withcode") {
             has_code = true;

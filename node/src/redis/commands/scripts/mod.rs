@@ -61,7 +61,8 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 
 /// Handles `SCRIPT EXISTS`. Outside a transaction it also finds the scripts of other nodes.
 pub(crate) fn exists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (ids, scripts) = (Vec::from_iter(args.from(2).map(script_id)), session.engine.scripts().clone());
+    let ids = Vec::from_iter(args.from(2).map(script_id));
+    let scripts = session.engine.scripts().clone();
     if session.in_transaction {
         reply.array(ids.len());
         ids.iter().for_each(|id| reply.integer(id.and_then(|id| scripts.get(&id)).is_some().into()));

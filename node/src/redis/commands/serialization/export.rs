@@ -74,7 +74,8 @@ async fn rows_of(
     engine: &Engine,
     copies: Vec<KeyCopy>,
 ) -> Result<(Vec<Row>, Option<Position>), CommandError> {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     for copy in copies {
         // An ordinary key under a strong prefix is a leftover that no client can read.
         if engine.is_strong(&copy.key) {

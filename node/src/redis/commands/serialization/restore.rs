@@ -25,7 +25,9 @@ impl Options {
     /// of a key by itself.
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let mut options = Self { replace: false, unit: TimeUnit::MILLISECONDS };
-        let (mut has_idle_time, mut has_frequency, mut words) = (false, false, args.from(4));
+        let mut has_idle_time = false;
+        let mut has_frequency = false;
+        let mut words = args.from(4);
         while let Some(option) = words.next() {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             let mut number = || integer(words.next().ok_or(CommandError::Syntax)?);
@@ -48,7 +50,9 @@ impl Options {
 }
 
 pub(crate) fn restore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (engine, key, payload) = (&session.engine, args.at(1), args.at(3));
+    let engine = &session.engine;
+    let key = args.at(1);
+    let payload = args.at(3);
     let Options { replace, unit } = Options::parse(args)?;
     // As in Redis, an existing key is reported before an invalid expiry or payload.
     if !replace && engine.inspect(key, |view| view.is_some()) {

@@ -19,7 +19,8 @@ use crate::redis::session::Session;
 /// already supplied it.
 fn settings(session: &Session) -> Vec<(&'static str, String)> {
     let addr = session.server.local_addr;
-    let (memory, limits) = (session.engine.memory(), session.server.admission.limits());
+    let memory = session.engine.memory();
+    let limits = session.server.admission.limits();
     let scripts = session.script_limits();
     let buffers = session.server.buffer_budget.limits();
     let mut settings = vec![
@@ -67,8 +68,9 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         CommandError::Other(format!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
     };
     let server = &session.server;
-    let (mut limits, mut slow_us, mut filter) =
-        (server.admission.limits(), server.slow_us.load(Relaxed), None);
+    let mut limits = server.admission.limits();
+    let mut slow_us = server.slow_us.load(Relaxed);
+    let mut filter = None;
     let mut events = None;
     let mut output = OutputBufferLimit::of(&session.engine);
     let mut buffers = server.buffer_budget.limits();

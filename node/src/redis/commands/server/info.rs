@@ -125,9 +125,10 @@ fn run_id(session: &Session, status: &Status) -> String {
 }
 
 fn sentinel(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
-    let (name, master) = (&session.server.sentinel.name, session.server.sentinel.master());
-    let ((host, port), sentinels) =
-        (address_of(&master, session), session.engine.other_sentinels().len() + 1);
+    let name = &session.server.sentinel.name;
+    let master = session.server.sentinel.master();
+    let (host, port) = address_of(&master, session);
+    let sentinels = session.engine.other_sentinels().len() + 1;
     let status = if master.is_up { "ok" } else { "sdown" };
     text.field("sentinel_masters", 1);
     text.field(
@@ -248,7 +249,8 @@ fn processor(_: &Facts<'_>, text: &mut Text) {
 
 fn commands(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
     for (name, &Calls { calls, nanos, rejected, failed }) in &totals.calls {
-        let (usec, usec_per_call) = (nanos / 1000, nanos as f64 / 1000.0 / calls.max(1) as f64);
+        let usec = nanos / 1000;
+        let usec_per_call = nanos as f64 / 1000.0 / calls.max(1) as f64;
         text.field(
             &format!("cmdstat_{name}"),
             format_args!(

@@ -48,7 +48,9 @@ pub(crate) fn srem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 /// node writes in between.
 pub(crate) fn smove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let engine = &session.engine;
-    let (source, destination, member) = (args.at(1), args.at(2), args.at(3));
+    let source = args.at(1);
+    let destination = args.at(2);
+    let member = args.at(3);
     let there = engine.read(source, |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         members(view).map(|fields| fields.map(|fields| fields.contains(member, now_ms)))

@@ -46,7 +46,7 @@ pub(crate) fn smembers(session: &mut Session, args: Args<'_>, reply: &mut Reply<
 }
 
 pub(crate) fn sismember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let found = read_element(session, (args.at(1), Kind::Set), args.at(2), |_| ())?;
+    let found = read_element(session, args.at(1), Kind::Set, args.at(2), |_| ())?;
     reply.integer(i64::from(found.is_some()));
     Ok(())
 }

@@ -16,7 +16,8 @@ pub(crate) fn spop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         return Err(CommandError::Syntax);
     }
     let count = args.get(2).map(positive_count).transpose()?;
-    let (key, rng) = (Bytes::copy_from_slice(args.at(1)), generator(session));
+    let key = Bytes::copy_from_slice(args.at(1));
+    let rng = generator(session);
     let popped = RemovedElements::up_to(count.unwrap_or(1));
     session.run_long_change(Popping { key, is_counted: count.is_some(), rng, popped }, reply)
 }
@@ -52,9 +53,10 @@ impl LongChange for Popping {
     }
 
     fn write(&self, reply: &mut Reply<'_>) {
-        match self.is_counted {
-            true => write_set(reply, &self.popped.elements),
-            false => reply.bulk_or_null(self.popped.elements.first()),
+        if self.is_counted {
+            write_set(reply, &self.popped.elements)
+        } else {
+            reply.bulk_or_null(self.popped.elements.first())
         }
     }
 }

@@ -133,11 +133,12 @@ impl Options {
         if set.check_room(pairs.iter().map(|(_, member)| element_bytes(member, 0)).sum()).is_err() {
             self.check_exact_room(set, pairs)?;
         }
-        let (mut counted, mut outcome) = (0, Outcome::Excluded);
+        let mut counted = 0;
+        let mut outcome = Outcome::Excluded;
         for (given, member) in pairs.iter().copied() {
             outcome = self.outcome(set.score(member), given)?;
             if self.writes(outcome, given) {
-                self.write(set, &mut outcome, (given, member))?;
+                self.write(set, &mut outcome, given, member)?;
             }
             counted += usize::from(
                 matches!(outcome, Outcome::New(_)) || self.changed && matches!(outcome, Outcome::Moved(_)),
@@ -149,7 +150,8 @@ impl Options {
     /// Checks that a nearly full key has room for those members that are new, unless nothing changes.
     #[cold]
     fn check_exact_room(self, set: &Editor<'_, '_>, pairs: &[(f64, &[u8])]) -> CommandResult {
-        let (mut writes, mut adding) = (false, 0);
+        let mut writes = false;
+        let mut adding = 0;
         for (given, member) in pairs.iter().copied() {
             let outcome = self.outcome(set.score(member), given)?;
             writes |= self.writes(outcome, given);
@@ -162,7 +164,8 @@ impl Options {
         self,
         set: &mut Editor<'_, '_>,
         outcome: &mut Outcome,
-        (given, member): (f64, &[u8]),
+        given: f64,
+        member: &[u8],
     ) -> CommandResult {
         let (Outcome::Same(to) | Outcome::New(to) | Outcome::Moved(to)) = outcome else { return Ok(()) };
         // A counter can only hold finite numbers.

@@ -171,7 +171,8 @@ impl<'a> NameBound<'a> {
 fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let from_end = |rank: i64| if rank < 0 { rank.saturating_add(len) } else { rank };
-    let (start, stop) = (from_end(start).max(0), from_end(stop).min(len - 1));
+    let start = from_end(start).max(0);
+    let stop = from_end(stop).min(len - 1);
     if start > stop {
         return 0..0;
     }

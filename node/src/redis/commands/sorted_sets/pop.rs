@@ -126,7 +126,8 @@ fn pop_up_to(key: &mut Writer<'_>, end: End, limit: usize) -> Result<Vec<Scored>
 impl LongChange for Popping {
     fn step(&mut self, engine: &Engine, most: usize) -> Result<bool, CommandError> {
         loop {
-            let (key, end) = (&self.keys[self.current], self.end);
+            let key = &self.keys[self.current];
+            let end = self.end;
             let is_complete =
                 self.popped.step(most, |limit| engine.write(key, |key| pop_up_to(key, end, limit))?)?;
             if !self.popped.elements.is_empty() || self.current + 1 == self.keys.len() {
@@ -137,7 +138,8 @@ impl LongChange for Popping {
     }
 
     fn write(&self, reply: &mut Reply<'_>) {
-        let (key, members) = (name_of(&self.keys[self.current]), &self.popped.elements);
+        let key = name_of(&self.keys[self.current]);
+        let members = &self.popped.elements;
         let write_flat = |reply: &mut Reply<'_>, (name, score): &Scored| {
             reply.bulk(name);
             reply.double(*score);

@@ -29,7 +29,9 @@ impl<'a> Request<'a> {
     /// Parses the two bounds at position `at` and the options after them.
     fn parse(form: Form, args: Args<'a>, at: usize) -> Result<Self, CommandError> {
         let Form { mut by, mut reverse, store } = form;
-        let (mut scores, mut skip, mut limit) = (false, 0, -1);
+        let mut scores = false;
+        let mut skip = 0;
+        let mut limit = -1;
         let mut option_at = at + 2;
         while let Some(option) = args.get(option_at) {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
@@ -38,7 +40,8 @@ impl<'a> Request<'a> {
             } else if is("limit")
                 && let (Some(offset), Some(count)) = (args.get(option_at + 1), args.get(option_at + 2))
             {
-                (skip, limit) = (integer(offset)?, integer(count)?);
+                skip = integer(offset)?;
+                limit = integer(count)?;
                 option_at += 2;
             } else if reverse.is_none() && is("rev") {
                 reverse = Some(true);
@@ -51,7 +54,8 @@ impl<'a> Request<'a> {
             }
             option_at += 1;
         }
-        let (by, reverse) = (by.unwrap_or(By::Rank), reverse.unwrap_or(false));
+        let by = by.unwrap_or(By::Rank);
+        let reverse = reverse.unwrap_or(false);
         if limit != -1 && by == By::Rank {
             return Err(CommandError::LimitByRank);
         }

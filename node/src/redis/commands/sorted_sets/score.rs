@@ -8,7 +8,7 @@ use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn zscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.double_or_null(read_element(session, (args.at(1), Kind::SortedSet), args.at(2), |it| it.score())?);
+    reply.double_or_null(read_element(session, args.at(1), Kind::SortedSet, args.at(2), |it| it.score())?);
     Ok(())
 }
 

@@ -131,7 +131,8 @@ impl<'a> Request<'a> {
     /// Parses `WEIGHTS` and `AGGREGATE`, and also `WITHSCORES` if the command `replies` with members. Returns
     /// whether `WITHSCORES` was given.
     fn parse_options(&mut self, args: Args<'_>, replies: bool) -> Result<bool, CommandError> {
-        let (mut at, mut scores) = (self.options, false);
+        let mut at = self.options;
+        let mut scores = false;
         let weighted = self.operation != Operation::Difference;
         while let Some(option) = args.get(at) {
             let left = args.len() - at;

@@ -19,17 +19,21 @@ struct Request<'a> {
 
 impl<'a> Request<'a> {
     fn parse(args: Args<'a>) -> Result<Self, CommandError> {
-        let (mut creates, mut trim, mut at) = (true, Trim::default(), 2);
+        let mut creates = true;
+        let mut trim = Trim::default();
+        let mut at = 2;
         loop {
             if let Some(after) = trim.parse_option(args, at)? {
                 at = after;
             } else if args.get(at).is_some_and(|option| option.eq_ignore_ascii_case(b"nomkstream")) {
-                (creates, at) = (false, at + 1);
+                creates = false;
+                at = at + 1;
             } else {
                 break;
             }
         }
-        let (id, words) = (args.get(at).map(NewId::parse).transpose()?, args.without(at + 1));
+        let id = args.get(at).map(NewId::parse).transpose()?;
+        let words = args.without(at + 1);
         trim.check(false)?;
         match id.filter(|_| words.len() >= 2 && words.len().is_multiple_of(2)) {
             None => Err(CommandError::Arity { command: "xadd" }),

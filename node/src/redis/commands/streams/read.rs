@@ -34,10 +34,14 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Options<'a> {
     pub(super) fn parse(args: Args<'a>, is_for_group: bool) -> Result<Self, CommandError> {
-        let (mut count, mut block, mut names, mut acknowledges) = (usize::MAX, None, None, true);
+        let mut count = usize::MAX;
+        let mut block = None;
+        let mut names = None;
+        let mut acknowledges = true;
         let mut at = 1;
         while at < args.len() {
-            let (is, following) = (|name: &[u8]| args.at(at).eq_ignore_ascii_case(name), args.len() - at - 1);
+            let is = |name: &[u8]| args.at(at).eq_ignore_ascii_case(name);
+            let following = args.len() - at - 1;
             match args.get(at + 1) {
                 Some(value) if is(b"block") => block = Some(timeout_ms(value)?),
                 Some(value) if is(b"count") => count = count_or_all(integer(value)?),
@@ -157,7 +161,8 @@ fn ready_streams<'a>(session: &Session, args: Args<'a>) -> Result<Vec<(&'a [u8],
     let mut ready = Vec::new();
     for (key, at) in streams(args) {
         session.engine.read(key, |view| {
-            let (stream, start) = (stream_of(view)?, Start::parse(args.at(at))?);
+            let stream = stream_of(view)?;
+            let start = Start::parse(args.at(at))?;
             ready.extend(start.entries(stream).map(|_| (key, start)));
             Ok::<_, CommandError>(())
         })?;

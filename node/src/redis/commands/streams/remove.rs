@@ -28,7 +28,8 @@ pub(crate) fn xdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn xtrim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (mut trim, mut at) = (Trim::default(), 2);
+    let mut trim = Trim::default();
+    let mut at = 2;
     while at < args.len() {
         at = trim.parse_option(args, at)?.ok_or(CommandError::Syntax)?;
     }

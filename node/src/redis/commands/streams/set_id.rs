@@ -11,9 +11,11 @@ use crate::redis::session::Session;
 
 pub(crate) fn xsetid(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let last_id = id::parse(args.at(2))?;
-    let (mut entries_added, mut max_deleted_id) = (None, None);
+    let mut entries_added = None;
+    let mut max_deleted_id = None;
     for at in (3..args.len()).step_by(2) {
-        let (option, value) = (args.at(at), args.get(at + 1).ok_or(CommandError::Syntax)?);
+        let option = args.at(at);
+        let value = args.get(at + 1).ok_or(CommandError::Syntax)?;
         if option.eq_ignore_ascii_case(b"entriesadded") {
             entries_added =
                 Some(u64::try_from(integer(value)?).map_err(|_| StreamError::NegativeEntriesAdded)?);

@@ -49,9 +49,10 @@ impl Trim {
         let has_operator = matches!(value, b"~" | b"=") && at + 2 < args.len();
         let value_at = at + 1 + usize::from(has_operator);
         self.is_approximate = has_operator && value == b"~";
-        self.threshold = Some(match is(b"maxlen") {
-            true => Threshold::MaxLen(not_negative(args.at(value_at), "MAXLEN")?),
-            false => Threshold::MinId(id::parse(args.at(value_at))?),
+        self.threshold = Some(if is(b"maxlen") {
+            Threshold::MaxLen(not_negative(args.at(value_at), "MAXLEN")?)
+        } else {
+            Threshold::MinId(id::parse(args.at(value_at))?)
         });
         Ok(Some(value_at + 1))
     }
@@ -117,11 +118,13 @@ fn in_whole_batches(stream: Stream<'_>, entries: usize) -> usize {
     if entries == stream.len() {
         return entries;
     }
-    let (mut whole, mut bytes) = (0, 0);
+    let mut whole = 0;
+    let mut bytes = 0;
     for (count, entry) in (1..=entries).zip(stream.iter()) {
         bytes += entry.value.len();
         if count - whole == BATCH_ENTRIES || bytes >= BATCH_BYTES {
-            (whole, bytes) = (count, 0);
+            whole = count;
+            bytes = 0;
         }
     }
     whole

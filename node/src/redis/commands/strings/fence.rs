@@ -11,7 +11,8 @@ use crate::redis::session::Session;
 ///
 /// Example: `RUMOUR.FENCE lock:job 8f3a`
 pub(crate) fn fence(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
-    let (key, value) = (owned(args.at(1)), owned(args.at(2)));
+    let key = owned(args.at(1));
+    let value = owned(args.at(2));
     if !session.engine.is_strong(&key) {
         return Err(CommandError::NotStrong);
     }

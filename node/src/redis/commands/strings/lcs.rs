@@ -17,7 +17,8 @@ pub(crate) fn lcs(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             |_| CommandError::Other("The specified keys must contain string values".to_owned());
         session.engine.read(key, string).map(Option::unwrap_or_default).map_err(not_a_string)
     };
-    let (first, second) = (read(args.at(1))?, read(args.at(2))?);
+    let first = read(args.at(1))?;
+    let second = read(args.at(2))?;
     let options = Options::parse(args)?;
     if first.len().saturating_mul(second.len()) > CELLS_LIMIT {
         return Err(CommandError::Other(format!(
@@ -57,7 +58,8 @@ struct Options {
 
 impl Options {
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
-        let (mut options, mut words) = (Self::default(), args.from(3));
+        let mut options = Self::default();
+        let mut words = args.from(3);
         while let Some(option) = words.next() {
             match option.to_ascii_lowercase().as_slice() {
                 b"len" => options.counts = true,
@@ -104,12 +106,15 @@ struct Run {
 
 /// Returns the runs of a longest common subsequence, the last one first. Ties are broken as in Redis.
 fn common_runs(first: &[u8], second: &[u8]) -> Vec<Run> {
-    let (table, mut runs) = (Table::new(first, second), Vec::<Run>::new());
-    let (mut row, mut column) = (first.len(), second.len());
+    let table = Table::new(first, second);
+    let mut runs = Vec::<Run>::new();
+    let mut row = first.len();
+    let mut column = second.len();
     while row > 0 && column > 0 {
         if first[row - 1] == second[column - 1] {
             let continued = runs.pop_if(|run| run.starts == [row, column]);
-            (row, column) = (row - 1, column - 1);
+            row = row - 1;
+            column = column - 1;
             runs.push(Run { starts: [row, column], len: continued.map_or(1, |run| run.len + 1) });
         } else if table.grows_at(row - 1, column - 1) {
             row -= 1;
@@ -140,12 +145,14 @@ impl Table {
                 *word |= 1 << (column % WORD_BITS);
             }
         }
-        let (mut words, mut row) = (Vec::with_capacity(first.len() * row_words), vec![u64::MAX; row_words]);
+        let mut words = Vec::with_capacity(first.len() * row_words);
+        let mut row = vec![u64::MAX; row_words];
         for byte in first {
             let mut carry = 0;
             for (word, mask) in row.iter_mut().zip(&masks[usize::from(*byte)]) {
                 let sum = u128::from(*word) + u128::from(*word & mask) + carry;
-                (*word, carry) = (sum as u64 | (*word & !mask), sum >> WORD_BITS);
+                *word = sum as u64 | (*word & !mask);
+                carry = sum >> WORD_BITS;
             }
             words.extend_from_slice(&row);
         }

@@ -23,7 +23,8 @@ fn check_length(bytes: usize) -> CommandResult {
 pub(crate) fn clamped(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let from_start = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    let (start, end) = (from_start(start), from_start(end).min(len - 1));
+    let start = from_start(start);
+    let end = from_start(end).min(len - 1);
     if start > end || len == 0 {
         return 0..0;
     }
@@ -33,7 +34,8 @@ pub(crate) fn clamped(start: i64, end: i64, len: usize) -> std::ops::Range<usize
 
 /// `GETRANGE` and `SUBSTR`.
 pub(crate) fn getrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
+    let start = integer(args.at(2))?;
+    let end = integer(args.at(3))?;
     let value = session.engine.read(args.at(1), string)?.unwrap_or_default();
     let is_reversed = end < start && start < 0;
     reply.bulk(&value[if is_reversed { 0..0 } else { clamped(start, end, value.len()) }]);
@@ -67,7 +69,8 @@ pub(crate) fn append(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
 }
 
 pub(crate) fn setrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (offset, part) = (integer(args.at(2))?, args.at(3));
+    let offset = integer(args.at(2))?;
+    let part = args.at(3);
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetRange)?;
     let end = offset.saturating_add(part.len());
     let resized = |present: usize| Ok((!part.is_empty()).then_some(present.max(end)));

@@ -29,13 +29,10 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             reply.ok();
             return Ok(());
         }
-        match engine.set(
-            args.at(1),
-            owned(args.at(2)),
-            SetOptions { expiry, condition: options.condition },
-        )? {
-            true => reply.ok(),
-            false => reply.null(),
+        if engine.set(args.at(1), owned(args.at(2)), SetOptions { expiry, condition: options.condition })? {
+            reply.ok()
+        } else {
+            reply.null()
         }
         return Ok(());
     }
@@ -158,8 +155,10 @@ pub(crate) fn msetex_has<'a>(args: Args<'a>, test: fn(&Options<'a>) -> bool) -> 
 
 /// Handles `MSETEX`. Runs exclusively. If one write fails, the earlier keys stay set.
 pub(crate) fn msetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let ((pairs, options), engine) = (parse_msetex(args)?, &session.engine);
-    let (keys, expiry) = (pairs.step_by(2), options.expiry(engine.now_ms(), "msetex")?);
+    let (pairs, options) = parse_msetex(args)?;
+    let engine = &session.engine;
+    let keys = pairs.step_by(2);
+    let expiry = options.expiry(engine.now_ms(), "msetex")?;
     let holds = options.condition == Condition::Always || {
         session.suggest_routing(args.at(2));
         keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))))

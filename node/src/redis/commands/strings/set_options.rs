@@ -27,7 +27,8 @@ pub(crate) struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     /// Parses `IFEQ value` or `IFNE value` at argument `at`.
     pub(crate) fn parse(args: Args<'a>, at: usize) -> Option<Self> {
-        let (option, value) = (args.get(at)?, args.get(at + 1)?);
+        let option = args.get(at)?;
+        let value = args.get(at + 1)?;
         let wants_equal = option.eq_ignore_ascii_case(b"ifeq");
         (wants_equal || option.eq_ignore_ascii_case(b"ifne")).then_some(Self { wants_equal, value })
     }
@@ -62,7 +63,8 @@ impl<'a> Options<'a> {
     /// conflicting one.
     pub(crate) fn parse(args: Args<'a>, mut at: usize, verb: Verb) -> Result<Self, CommandError> {
         let mut options = Self::default();
-        let (set, has_fields) = (verb != Verb::Get, verb == Verb::SetFields);
+        let set = verb != Verb::Get;
+        let has_fields = verb == Verb::SetFields;
         while let Some(option) = args.get(at) {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             at += 1;

@@ -57,7 +57,8 @@ struct Rate {
 impl Rate {
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let limit = at_least(0, args.at(2), "max_burst")? + 1;
-        let (count, period_s) = (at_least(1, args.at(3), "count")?, at_least(1, args.at(4), "period")?);
+        let count = at_least(1, args.at(3), "count")?;
+        let period_s = at_least(1, args.at(4), "period")?;
         let interval_ns = period_s * NANOS_PER_SECOND / count;
         let problem = match interval_ns.saturating_mul(limit) {
             0 => "the rate must be at most one per nanosecond",
@@ -69,8 +70,8 @@ impl Rate {
 
     /// Decides on a request for `quantity` units, when earlier requests take another `backlog_ns` to refill.
     fn decide(self, backlog_ns: u128, quantity: u128) -> Decision {
-        let (capacity_ns, wanted_ns) =
-            (self.limit * self.interval_ns, backlog_ns + quantity * self.interval_ns);
+        let capacity_ns = self.limit * self.interval_ns;
+        let wanted_ns = backlog_ns + quantity * self.interval_ns;
         let is_allowed = wanted_ns <= capacity_ns;
         let backlog_ns = if is_allowed { wanted_ns } else { backlog_ns };
         let duration = |nanos: u128| Duration::from_nanos(nanos as u64);

@@ -71,18 +71,21 @@ impl QueryExecutor {
     /// node does not hold the whole key, or if the replies are too long.
     pub(crate) async fn answer(&self, commands: Vec<Bytes>, resp3: bool) -> Vec<Option<Bytes>> {
         let mut executor = self.executor(resp3);
-        let (mut replies, mut room) = (Vec::with_capacity(commands.len()), REPLIES_BYTES_LIMIT);
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut room = REPLIES_BYTES_LIMIT;
         for command in commands {
             if !replies.is_empty() {
                 // Yield between commands, so that other tasks can run.
                 worker::yield_between_steps().await;
             }
-            let (mut parser, mut input) = (Parser::new(&self.server.buffer_budget), BytesMut::from(command));
-            let (args, mut output) = (parser.next(&mut input, true).ok().flatten(), BytesMut::new());
+            let mut parser = Parser::new(&self.server.buffer_budget);
+            let mut input = BytesMut::from(command);
+            let args = parser.next(&mut input, true).ok().flatten();
+            let mut output = BytesMut::new();
             let outcome = args.and_then(|args| {
                 let request = forwardable(COMMANDS.find(args.at(0))?, args)?;
                 has_state(&executor.session.engine, request, args, None).then_some(())?;
-                read(&mut executor, request.0, args, Patience::Long, (&mut output, room))
+                read(&mut executor, request.0, args, Patience::Long, &mut output, room)
             });
             let reply = outcome.map(|_| output.freeze());
             room -= reply.as_ref().map_or(0, Bytes::len);
@@ -188,7 +191,9 @@ fn execute_pipeline(
 ) -> Outcomes {
     let may_update = recalled.is_some();
     let mut output = BytesMut::with_capacity(commands.len().min(SHORT_REPLY_BYTES_LIMIT));
-    let (mut parser, mut input, mut outcomes) = (Parser::default(), BytesMut::from(commands), Vec::new());
+    let mut parser = Parser::default();
+    let mut input = BytesMut::from(commands);
+    let mut outcomes = Vec::new();
     // The other node executes a command that is left out, so no later command on its key may overtake it.
     let mut left_out = BTreeSet::<Vec<u8>>::new();
     executor.session.engine.freeze_time();
@@ -201,15 +206,10 @@ fn execute_pipeline(
         let request = executor.finder.find(args.at(0)).and_then(|named| forwardable(named, args));
         let outcome = request.filter(|(_, key)| has_room && !left_out.contains(*key)).and_then(|request| {
             has_state(&executor.session.engine, request, args, recalled).then_some(())?;
-            match may_update && request.0.has(flag::WRITE) {
-                true => update(&mut executor, request, args, &mut output),
-                false => read(
-                    &mut executor,
-                    request.0,
-                    args,
-                    Patience::Short,
-                    (&mut output, SHORT_REPLY_BYTES_LIMIT),
-                ),
+            if may_update && request.0.has(flag::WRITE) {
+                update(&mut executor, request, args, &mut output)
+            } else {
+                read(&mut executor, request.0, args, Patience::Short, &mut output, SHORT_REPLY_BYTES_LIMIT)
             }
         });
         if may_update && outcome.is_none() {
@@ -241,14 +241,16 @@ fn read(
     command: &Command,
     args: Args<'_>,
     patience: Patience,
-    (output, room): (&mut BytesMut, usize),
+    output: &mut BytesMut,
+    room: usize,
 ) -> Option<Outcome> {
-    let (takes_long, engine) = (executor.takes_long(command, args), &executor.session.engine);
+    let takes_long = executor.takes_long(command, args);
+    let engine = &executor.session.engine;
     if command.has(flag::WRITE) || !engine.is_serving() || takes_long && patience == Patience::Short {
         return None;
     }
     let start = output.len();
-    let (outcome, error) = call(executor, command, takes_long, args, (output, room));
+    let (outcome, error) = call(executor, command, takes_long, args, output, room);
     let is_too_long = matches!(error, Some(CommandError::ReplyTooLong { .. })) || output.len() - start > room;
     if executor.session.deferred.take().is_some() || is_too_long {
         output.truncate(start);
@@ -265,7 +267,8 @@ fn update(
     args: Args<'_>,
     output: &mut BytesMut,
 ) -> Option<Outcome> {
-    let (takes_long, engine) = (executor.takes_long(command, args), &executor.session.engine);
+    let takes_long = executor.takes_long(command, args);
+    let engine = &executor.session.engine;
     let takes_elements_out = command.categories & category::COLLECTIONS != 0
         && !command.has(flag::DENYOOM)
         && command.use_of_key(args, 0) == KeyUse::ReadWrite;
@@ -276,7 +279,7 @@ fn update(
         return None;
     }
     let start = output.len();
-    let (outcome, error) = call(executor, command, takes_long, args, (output, REPLIES_BYTES_LIMIT));
+    let (outcome, error) = call(executor, command, takes_long, args, output, REPLIES_BYTES_LIMIT);
     // A change of many elements runs in steps, and the node may stop between two of them.
     let has_steps = takes_long || takes_elements_out || command.may_read_all_elements();
     match error {
@@ -294,7 +297,8 @@ fn call(
     command: &Command,
     takes_long: bool,
     args: Args<'_>,
-    (output, room): (&mut BytesMut, usize),
+    output: &mut BytesMut,
+    room: usize,
 ) -> (Outcome, Option<CommandError>) {
     let start = output.len();
     let mut reply = Reply::new(output, executor.session.protocol).within(room);

@@ -30,8 +30,10 @@ pub(super) async fn prepare(
     limit: usize,
     patience: Duration,
 ) -> PinGuard {
-    let (deadline, engine) = (Instant::now() + patience, engine.at(Consistency::One.into()));
-    let (mut names, mut keys) = (Vec::with_capacity(commands.len()), Vec::new());
+    let deadline = Instant::now() + patience;
+    let engine = engine.at(Consistency::One.into());
+    let mut names = Vec::with_capacity(commands.len());
+    let mut keys = Vec::new();
     visit(commands, |command, args| {
         if let Some((command, key)) = forwardable(command, args).filter(|_| keys.len() < limit) {
             keys.push((intent_of(command, args), names.len()..names.len() + key.len()));
@@ -87,7 +89,8 @@ pub(super) async fn await_room(engine: &Engine, commands: &Bytes, deadline: Inst
 
 /// Calls `visit` with each known command of a pipeline, up to the first malformed one.
 fn visit(commands: &Bytes, mut visit: impl FnMut(&'static Command, Args<'_>)) {
-    let (mut parser, mut input) = (Parser::default(), BytesMut::from(&commands[..]));
+    let mut parser = Parser::default();
+    let mut input = BytesMut::from(&commands[..]);
     let mut finder = CommandFinder::default();
     while let Ok(Some(args)) = parser.next(&mut input, true) {
         if let Some(command) = finder.find(args.at(0)) {

@@ -53,10 +53,13 @@ impl Pipeline {
         }
         self.executor.session.refresh_namespaces();
         self.executor.session.refresh_user();
-        let (lock, has_receipt) = (&server.execution_lock, self.routing.receipt.is_some());
+        let lock = &server.execution_lock;
+        let has_receipt = self.routing.receipt.is_some();
         let mut guard = if has_receipt { lock.exclusive() } else { lock.shared() };
-        let (began, mut ended) = (Instant::now(), None);
-        let (mut commands, routes_by_default) = (0, self.executor.session.engine.routes_any());
+        let began = Instant::now();
+        let mut ended = None;
+        let mut commands = 0;
+        let routes_by_default = self.executor.session.engine.routes_any();
         self.executor.session.is_routed = false;
         if self.window.is_open() {
             self.prepare_together(parser, input);
@@ -219,14 +222,15 @@ impl Pipeline {
     fn prepare_together(&mut self, parser: &Parser, input: &[u8]) {
         let engine = &mut self.executor.session.engine;
         let is_read_from_quorum = |key: &[u8]| engine.level(key, Access::Read) != Consistency::One;
-        match self.window.is_open() {
+        if self.window.is_open() {
+            engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key))
+        } else if engine.is_tracked()
+            && self.fetched.followers == 0
+            && parser.ahead(input).next().and_then(likely_key).is_some_and(is_read_from_quorum)
+        {
             // A quorum read prefetches its keys itself, on the thread that sends the request.
-            false
-                if engine.is_tracked()
-                    && self.fetched.followers == 0
-                    && parser.ahead(input).next().and_then(likely_key).is_some_and(is_read_from_quorum) => {}
-            true => engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key)),
-            false => engine.prefetch(parser.ahead(input).filter_map(likely_key)),
+        } else {
+            engine.prefetch(parser.ahead(input).filter_map(likely_key))
         }
         engine.freeze_time();
     }

@@ -94,15 +94,16 @@ impl Pipeline {
     ) {
         self.executor.session.last_command = command.name;
         let session = &self.executor.session;
-        let (mut keys, interest) =
-            (Vec::from_iter(command.key_args(args).map(owned)), (command.interest)(args));
+        let mut keys = Vec::from_iter(command.key_args(args).map(owned));
+        let interest = (command.interest)(args);
         let destination = keys.pop_if(|_| command.has(flag::MOVES_ELEMENT));
         let group = command.group_reader.and_then(|reader| reader(args)).map(|(group, _)| owned(group));
         let waiter =
             session.engine.waiting().add(keys, destination, group, interest.unwrap_or(Interest::Take));
         self.turns.ticket = Some(waiter.ticket());
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        let (request, attempts) = (args.to_owned(), VecDeque::new());
+        let request = args.to_owned();
+        let attempts = VecDeque::new();
         let caching = session.tracking.as_ref().is_some_and(|tracking| tracking.caching);
         let fingerprint = args.from(0).fold(0, |hash, word| xxh3_64_with_seed(word, hash));
         let mut blocked = Box::new(Blocked {
@@ -158,8 +159,11 @@ impl Pipeline {
 
     /// Returns whether this node's copies show that the first attempt would find nothing.
     fn finds_nothing_here(&mut self, blocked: &mut Blocked) -> bool {
-        let (session, command, args) = (&self.executor.session, blocked.command, blocked.request.args());
-        let (engine, only_reads) = (&session.engine, command.has(flag::READONLY));
+        let session = &self.executor.session;
+        let command = blocked.command;
+        let args = blocked.request.args();
+        let engine = &session.engine;
+        let only_reads = command.has(flag::READONLY);
         let reader = command.group_reader.and_then(|reader| reader(args));
         let is_shown_empty = |key: &[u8]| {
             let is_empty = match reader {
@@ -226,8 +230,8 @@ impl Pipeline {
         if (is_paused || blocked.rounds > 0) && blocked.attempts.is_empty() {
             // A client counts as blocked only once it has its place.
             blocked.waiter.await_joined(blocked.deadline).await;
-            let (element, unblocked) =
-                (session.engine.await_element(&mut blocked.waiter, blocked.deadline), session.client.block());
+            let element = session.engine.await_element(&mut blocked.waiter, blocked.deadline);
+            let unblocked = session.client.block();
             let ended = match select(std::pin::pin!(unblocked), std::pin::pin!(element)).await {
                 Either::Left((how, _)) => Some(how),
                 Either::Right((may_succeed, _)) => (!may_succeed).then_some(Unblock::Timeout),
@@ -272,7 +276,8 @@ impl Pipeline {
 
     pub(super) fn end_blocking(&mut self) {
         if self.blocked.take().is_some() {
-            (self.executor.is_repeating, self.turns.ticket) = (false, None);
+            self.executor.is_repeating = false;
+            self.turns.ticket = None;
             self.executor.session.set_caching(false);
             self.executor.session.client.end_block();
         }

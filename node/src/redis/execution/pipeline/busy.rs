@@ -53,7 +53,8 @@ impl Pipeline {
             return None;
         }
         session.refresh_user();
-        let (authenticated, protocol) = (session.authenticated, session.protocol);
+        let authenticated = session.authenticated;
+        let protocol = session.protocol;
         parser.look_ahead(input, authenticated);
         if !COMMANDS.named(parser.ahead(input).next()?).is_some_and(needs_no_lock) {
             return None;

@@ -100,7 +100,8 @@ impl Pipeline {
     #[inline]
     fn add_step(&mut self, args: Args<'_>) -> Option<()> {
         let (command, key) = single_key(self.executor.finder.find(args.at(0))?, args)?;
-        let (engine, slot) = (&self.executor.session.engine, slot_of(key));
+        let engine = &self.executor.session.engine;
+        let slot = slot_of(key);
         if engine.is_tracked() && engine.level(key, command.access()) != Consistency::One {
             return None;
         }
@@ -120,8 +121,8 @@ impl Pipeline {
     /// Returns whether an owner may execute a request. A request that this node would refuse stays here.
     fn forwards(&self, command: &'static Command, key: &[u8], args: Args<'_>) -> bool {
         let session = &self.executor.session;
-        let (engine, access) =
-            (&session.engine, if command.has(flag::WRITE) { Access::Write } else { Access::Read });
+        let engine = &session.engine;
+        let access = if command.has(flag::WRITE) { Access::Write } else { Access::Read };
         // An owner sends change notices only for the keys that were fetched from it, and does not know whose
         // change it reports.
         let suits_tracking =
@@ -138,8 +139,8 @@ impl Pipeline {
     pub(super) async fn forward(&mut self) {
         let steps = &self.window.steps;
         let takes_turn = steps.len() > 1 && steps.iter().any(|step| step.command.has(flag::WRITE));
-        let (Session { engine, protocol, tracking, .. }, forwarded) =
-            (&self.executor.session, &mut self.window.forwarded);
+        let Session { engine, protocol, tracking, .. } = &self.executor.session;
+        let forwarded = &mut self.window.forwarded;
         let is_tracking = tracking.is_some();
         engine.forward(forwarded, *protocol == Protocol::Resp3, takes_turn).await;
         if is_tracking {

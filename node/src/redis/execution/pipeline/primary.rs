@@ -24,10 +24,12 @@ impl Pipeline {
         let Some(count) = self.load(&job).filter(|_| self.executor.session.engine.is_serving()) else {
             return JobResult::default();
         };
-        let (routing, deadline) =
-            (self.executor.session.engine.routing().clone(), Instant::now() + CLAIM_PATIENCE);
-        let (mut parser, mut input) = (Parser::default(), BytesMut::new());
-        let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
+        let routing = self.executor.session.engine.routing().clone();
+        let deadline = Instant::now() + CLAIM_PATIENCE;
+        let mut parser = Parser::default();
+        let mut input = BytesMut::new();
+        let mut output = BytesMut::new();
+        let mut replies = BytesMut::new();
         if let Some(id) = job.extension.id {
             self.begin_receipts(id, job.slot);
         }
@@ -72,7 +74,8 @@ impl Pipeline {
 
     /// Takes on the state of the job's connection. Returns the number of requests, or `None` for a malformed job.
     fn load(&mut self, job: &Job) -> Option<usize> {
-        let (session, transaction) = (&mut self.executor.session, &mut self.executor.transaction);
+        let session = &mut self.executor.session;
+        let transaction = &mut self.executor.transaction;
         session.protocol = if job.resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         session.select(Some(job.database).filter(|index| *index < crate::base::database::DATABASES)?);
         session.set_consistency(Levels { read: job.read, write: job.write });

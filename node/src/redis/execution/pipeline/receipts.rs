@@ -62,7 +62,8 @@ impl ReceiptDraft {
 impl Pipeline {
     /// Makes each batch of the job that was just loaded log a receipt with its changes.
     pub(super) fn begin_receipts(&mut self, id: JobId, slot: u16) {
-        let (requests, mut slots) = (self.routing.held.len(), Vec::new());
+        let requests = self.routing.held.len();
+        let mut slots = Vec::new();
         if !self.executor.session.engine.routing().has_one_primary() {
             slots.extend((0..requests).flat_map(|index| self.slots_of_held(index, slot)));
             slots.sort_unstable();
@@ -76,7 +77,8 @@ impl Pipeline {
     pub(super) fn open_receipt(&mut self, output: &[u8]) {
         let unanswered = self.routing.held.len() + usize::from(self.pending.is_some());
         if let Some(draft) = self.routing.receipt.as_mut().filter(|draft| draft.first.is_none()) {
-            (draft.first, draft.start) = (Some((draft.requests - unanswered) as u32), output.len());
+            draft.first = Some((draft.requests - unanswered) as u32);
+            draft.start = output.len();
             draft.earlier.clear();
         }
     }
@@ -85,8 +87,8 @@ impl Pipeline {
     pub(super) fn log_receipt(&mut self, output: &[u8]) {
         let (Some(draft), Some(slot)) = (&mut self.routing.receipt, self.routing.routed_for) else { return };
         let session = &self.executor.session;
-        let (gap, has_messages) =
-            (session.outgoing.first_missing_reply(), session.outgoing.has_early_reply());
+        let gap = session.outgoing.first_missing_reply();
+        let has_messages = session.outgoing.has_early_reply();
         let (replies, are_all) = draft.replies(gap.and_then(|gap| output.get(..gap)).unwrap_or(output));
         let Some(first) = draft.first.filter(|_| !replies.is_empty()) else { return };
         let receipt = Receipt { id: draft.id, first, slots: draft.slots.clone(), replies, has_messages };
@@ -119,10 +121,12 @@ impl Pipeline {
     /// crash, and many fail on an error.
     pub(super) async fn recover(&mut self, job: &LaneGuard<'_>, slot: u16, count: usize) -> JobResult {
         let session = &self.executor.session;
-        let (routing, client) = (session.engine.routing().clone(), session.client.clone());
-        let slots = match routing.has_one_primary() {
-            true => vec![vec![slot]; count],
-            false => (0..count).map(|index| self.slots_of_held(index, slot)).collect(),
+        let routing = session.engine.routing().clone();
+        let client = session.client.clone();
+        let slots = if routing.has_one_primary() {
+            vec![vec![slot]; count]
+        } else {
+            (0..count).map(|index| self.slots_of_held(index, slot)).collect()
         };
         let found = client.closed.run_until_cancelled(find_replies(&routing, job, slots)).await;
         let (found, has_messages) = found.unwrap_or_default();
@@ -148,8 +152,10 @@ async fn find_replies(
     slots: Vec<Vec<u16>>,
 ) -> (Vec<Bytes>, bool) {
     // By slot, the index up to which its primary has the replies.
-    let (mut replies, mut known) = (Vec::new(), BTreeMap::new());
-    let (requests, mut has_messages) = (slots.len(), false);
+    let mut replies = Vec::new();
+    let mut known = BTreeMap::new();
+    let requests = slots.len();
+    let mut has_messages = false;
     for (index, slots) in slots.into_iter().enumerate() {
         for slot in slots {
             if known.get(&slot).is_some_and(|end| index < *end) {
@@ -171,7 +177,8 @@ async fn find_replies(
 
 /// Appends those replies of a receipt that continue `replies`. Returns the index after its last one.
 fn append_replies(replies: &mut Vec<Bytes>, receipt: &Receipt) -> usize {
-    let (mut rest, mut index) = (&receipt.replies[..], receipt.first as usize);
+    let mut rest = &receipt.replies[..];
+    let mut index = receipt.first as usize;
     while let Some(reply) = try_split_reply(&mut rest) {
         if index == replies.len() {
             replies.push(Bytes::copy_from_slice(reply));

@@ -144,7 +144,8 @@ impl Pipeline {
 
     /// Answers a request that is not executed.
     pub(super) fn refuse(&mut self, args: Args<'_>, error: CommandError, output: &mut BytesMut) {
-        let (start, error) = (output.len(), self.executor.refuse(args, error).to_string());
+        let start = output.len();
+        let error = self.executor.refuse(args, error).to_string();
         self.executor.reply_error(&error, output);
         self.spans.execute(output, start);
         self.end_blocking();

@@ -74,7 +74,8 @@ impl Routing {
 
 impl Pipeline {
     pub(super) fn slot_of(&self, args: Args<'_>) -> Option<(&'static Command, u16)> {
-        let (command, executor) = (COMMANDS.named(args)?, &self.executor);
+        let command = COMMANDS.named(args)?;
+        let executor = &self.executor;
         let slot = self.routing.routed_for;
         Some((
             command,
@@ -284,7 +285,8 @@ impl Pipeline {
         let (mut job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
         let mut tracking = self.begin_tracking(count);
-        let (began, sent) = (Instant::now(), (!only_reads).then(|| routing.take_lane()));
+        let began = Instant::now();
+        let sent = (!only_reads).then(|| routing.take_lane());
         job.extension.id = sent.as_ref().map(|sent| sent.id);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
@@ -303,7 +305,8 @@ impl Pipeline {
         }
         let mut rest = &replies[..];
         for _ in 0..count.min(executed as usize) {
-            let (reply, start) = (split_reply(&mut rest), output.len());
+            let reply = split_reply(&mut rest);
+            let start = output.len();
             if let Some(request) = self.routing.held.pop_front() {
                 if count == 1 {
                     self.log_if_slow(request.args(), began.elapsed());
@@ -342,8 +345,11 @@ impl Pipeline {
 
     /// Returns the job for the leading requests that share a primary, their number, and whether they only read.
     fn job(&mut self, primary: &Peer, slot: u16) -> (Job, usize, bool) {
-        let (mut commands, mut count, mut only_reads) = (BytesMut::new(), 0, true);
-        let (held, mut transaction) = (std::mem::take(&mut self.routing.held), None);
+        let mut commands = BytesMut::new();
+        let mut count = 0;
+        let mut only_reads = true;
+        let held = std::mem::take(&mut self.routing.held);
+        let mut transaction = None;
         // The commands of a transaction or a script are checked against the user's permissions as they run.
         let mut needs_user = self.executor.transaction.open().is_some();
         if let Some(open) = self.executor.transaction.open() {
@@ -353,7 +359,8 @@ impl Pipeline {
             }
             #[cfg(feature = "scripts")]
             open.queued().for_each(|it| keep_source(&self.executor.session, it.command, it.args.args()));
-            (transaction, count) = (Some(self.executor.transaction.watched_versions()), 1);
+            transaction = Some(self.executor.transaction.watched_versions());
+            count = 1;
         }
         for args in held.iter().skip(count).map(OwnedArgs::args) {
             let Some((command, own)) = self.slot_of(args) else { break };
@@ -371,7 +378,8 @@ impl Pipeline {
             count += 1;
         }
         self.routing.held = held;
-        let (session, levels) = (&self.executor.session, self.executor.session.engine.levels());
+        let session = &self.executor.session;
+        let levels = self.executor.session.engine.levels();
         let mut job = Job {
             kind: JobOptions::kind_for(session, needs_user),
             slot,

@@ -52,7 +52,8 @@ impl Pipeline {
             return 0;
         }
         let requests = Vec::from_iter(parser.ahead(input).take_while(|args| run.includes(*args)));
-        let (count, start) = (requests.len(), output.len());
+        let count = requests.len();
+        let start = output.len();
         if count < 2 || session.server.monitors.has_any() || session.engine.waiters().may_list(&run.key) {
             return 0;
         }

@@ -31,7 +31,8 @@ impl Turns {
     pub(super) fn end_batch(&mut self) {
         self.visit = None;
         if self.held.is_none() {
-            (self.held_since, self.horizon) = (None, None);
+            self.held_since = None;
+            self.horizon = None;
         }
     }
 
@@ -58,7 +59,7 @@ fn spared_by(command: &Command, args: Args<'_>) -> Option<Interest> {
     }
 }
 
-fn may_change_any_key((command, args): (&Command, Args<'_>)) -> bool {
+fn may_change_any_key(command: &Command, args: Args<'_>) -> bool {
     let is_script = command.categories & category::SCRIPTING != 0 && command.is_coordinated();
     command.has(flag::FLUSHES) || is_script && command.key_args(args).next().is_none()
 }
@@ -72,14 +73,15 @@ impl Pipeline {
 
     #[inline(never)]
     fn enter_beside_waiters(&mut self, args: Args<'_>) -> bool {
-        let (Executor { session, transaction, finder, .. }, turns) = (&mut self.executor, &mut self.turns);
+        let Executor { session, transaction, finder, .. } = &mut self.executor;
+        let turns = &mut self.turns;
         let command = finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
         let runs =
             |it: &&Command| it.accepts(args.len()) && (it.never_queued || transaction.open().is_none());
         let Some(command) = command.or_else(|| COMMANDS.named(args)).filter(runs) else { return true };
         let open = transaction.open().filter(|_| command.is(Control::Exec));
         let is_awaited = |key| session.engine.waiters().may_list(key);
-        if open.is_none() && !command.key_args(args).any(is_awaited) && !may_change_any_key((command, args)) {
+        if open.is_none() && !command.key_args(args).any(is_awaited) && !may_change_any_key(command, args) {
             return true;
         }
         let requests = || {
@@ -87,10 +89,10 @@ impl Pipeline {
             queued.map(|queued| (queued.command, queued.args.args())).chain([(command, args)])
         };
         let keys = || requests().flat_map(|(command, args)| command.key_args(args));
-        let (waiters, visitor) =
-            (session.engine.waiters(), Visitor { ticket: turns.ticket, spares: spared_by(command, args) });
+        let waiters = session.engine.waiters();
+        let visitor = Visitor { ticket: turns.ticket, spares: spared_by(command, args) };
         turns.visit = None;
-        let followed = if requests().any(may_change_any_key) {
+        let followed = if requests().any(|(command, args)| may_change_any_key(command, args)) {
             waiters.follow_turns(&mut turns.horizon)
         } else {
             Ok(())
@@ -101,7 +103,10 @@ impl Pipeline {
                     && turns.ticket.is_none()
                     && requests().any(|(command, _)| command.may_write())
                     && keys().any(|key| session.engine.route_of(key) != Route::All);
-                (turns.visit, turns.held, turns.held_since, turns.horizon) = (visit, None, None, None);
+                turns.visit = visit;
+                turns.held = None;
+                turns.held_since = None;
+                turns.horizon = None;
                 true
             }
             Err(held) => {

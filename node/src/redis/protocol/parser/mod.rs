@@ -233,7 +233,8 @@ impl Parser {
             // Shrinking a share cannot fail.
             self.share.resize(0);
             if self.spans.capacity() > SPAN_CAPACITY_MAX {
-                (self.spans, self.first) = (Vec::new(), 0);
+                self.spans = Vec::new();
+                self.first = 0;
             }
         }
     }
@@ -242,8 +243,10 @@ impl Parser {
     fn finish(&mut self) -> Option<Request> {
         let bytes = self.base..self.base + self.at;
         let spans = self.first..self.spans.len();
-        (self.base, self.first) = (bytes.end, spans.end);
-        (self.at, self.searched) = (0, 0);
+        self.base = bytes.end;
+        self.first = spans.end;
+        self.at = 0;
+        self.searched = 0;
         (!spans.is_empty()).then_some(Request { bytes, spans })
     }
 
@@ -327,7 +330,8 @@ impl Parser {
     /// also detects errors.
     fn take_short_length(&mut self, request: &[u8]) -> Option<usize> {
         let (length, end) = short_length(request, self.at)?;
-        (self.at, self.searched) = (end, 0);
+        self.at = end;
+        self.searched = 0;
         Some(length)
     }
 

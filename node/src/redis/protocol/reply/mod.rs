@@ -88,9 +88,12 @@ impl<'a> Reply<'a> {
     /// error text.
     #[inline]
     pub(crate) fn complete(mut self, write: impl FnOnce(&mut Self) -> CommandResult) -> Option<String> {
-        let result = write(&mut self).and_then(|()| match self.overflowed() {
-            true => Err(CommandError::ReplyTooLong { limit: REPLY_BYTES_LIMIT }),
-            false => Ok(()),
+        let result = write(&mut self).and_then(|()| {
+            if self.overflowed() {
+                Err(CommandError::ReplyTooLong { limit: REPLY_BYTES_LIMIT })
+            } else {
+                Ok(())
+            }
         });
         let error = result.err()?.to_string();
         self.restart();

@@ -47,9 +47,10 @@ fn pack(out: &mut Output<'_>, value: &Value, depth: usize) -> mlua::Result<()> {
 fn pack_number(out: &mut Output<'_>, number: f64) -> mlua::Result<()> {
     let whole = truncate(number);
     if whole as f64 != number {
-        return match f64::from(number as f32) == number {
-            true => pack_tagged(out, 0xca, &(number as f32).to_be_bytes()),
-            false => pack_tagged(out, 0xcb, &number.to_be_bytes()),
+        return if f64::from(number as f32) == number {
+            pack_tagged(out, 0xca, &(number as f32).to_be_bytes())
+        } else {
+            pack_tagged(out, 0xcb, &number.to_be_bytes())
         };
     }
     let (tag, len) = match whole {
@@ -67,7 +68,8 @@ fn pack_number(out: &mut Output<'_>, number: f64) -> mlua::Result<()> {
 }
 
 fn pack_table(out: &mut Output<'_>, table: &Table, depth: usize) -> mlua::Result<()> {
-    let (mut len, mut last_index) = (0, Some(0));
+    let mut len = 0;
+    let mut last_index = Some(0);
     table.for_each(|key: Value, _: Value| {
         len += 1;
         last_index = last_index.and_then(|last| Some(index_of(&key)?.max(last)));

@@ -30,9 +30,10 @@ pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
             2 => (args.number(0)?.trunc(), args.number(1)?.trunc()),
             _ => return Err(Error::runtime("wrong number of arguments")),
         };
-        match low <= high {
-            true => Ok((fraction * (high - low + 1.0)).floor() + low),
-            false => Err(args.invalid(args.values.len() - 1, "interval is empty")),
+        if low <= high {
+            Ok((fraction * (high - low + 1.0)).floor() + low)
+        } else {
+            Err(args.invalid(args.values.len() - 1, "interval is empty"))
         }
     })?;
     math.add("randomseed", |args, _| {

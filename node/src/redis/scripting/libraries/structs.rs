@@ -120,7 +120,8 @@ impl<'a> Format<'a> {
 fn pack(args: &Arguments<'_>, budget: &Budget) -> mlua::Result<Vec<u8>> {
     let text = args.string(0)?.as_bytes();
     let mut format = Format::new(args, &text, budget)?;
-    let (mut out, mut index) = (Output::new(budget), 0);
+    let mut out = Output::new(budget);
+    let mut index = 0;
     while let Some((kind, size)) = format.next_field()? {
         let mut bytes = [0; INTEGER_BYTES_LIMIT];
         out.put(&bytes[..format.padding(out.bytes.len(), kind, size)])?;
@@ -150,7 +151,8 @@ fn pack(args: &Arguments<'_>, budget: &Budget) -> mlua::Result<Vec<u8>> {
 
 /// Returns the values and the position after them.
 fn unpack(args: &Arguments<'_>, budget: &Budget) -> mlua::Result<MultiValue> {
-    let (text, data) = (args.string(0)?.as_bytes(), args.string(1)?.as_bytes());
+    let text = args.string(0)?.as_bytes();
+    let data = args.string(1)?.as_bytes();
     let mut format = Format::new(args, &text, budget)?;
     let offset = usize::try_from(args.integer_or(2, 1)?).ok().and_then(|position| position.checked_sub(1));
     let mut offset = offset.ok_or_else(|| args.invalid(2, "offset must be 1 or greater"))?;

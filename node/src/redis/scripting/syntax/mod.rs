@@ -91,7 +91,8 @@ impl Parser<'_> {
     }
 
     fn statement(&mut self) -> Parsed {
-        let (keyword, line) = (self.fixed(), self.token.line);
+        let keyword = self.fixed();
+        let line = self.token.line;
         if !matches!(
             keyword,
             "if" | "while" | "do" | "for" | "repeat" | "function" | "local" | "return" | "break"
@@ -211,7 +212,8 @@ impl Parser<'_> {
             has_more = !self.function.is_variadic && self.accept(",")?;
         }
         self.expect(")")?;
-        let (start, arg_uses) = (self.output.offset(), self.arg_uses);
+        let start = self.output.offset();
+        let arg_uses = self.arg_uses;
         self.block()?;
         if self.function.is_variadic && self.arg_uses > arg_uses {
             self.output.insert(

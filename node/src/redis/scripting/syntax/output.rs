@@ -58,7 +58,8 @@ impl Output {
 
     pub(super) fn finish(mut self) -> Vec<u8> {
         self.insertions.sort_by_key(|(offset, _)| *offset);
-        let (mut source, mut copied) = (Vec::with_capacity(self.source.len()), 0);
+        let mut source = Vec::with_capacity(self.source.len());
+        let mut copied = 0;
         for (offset, text) in self.insertions {
             source.extend_from_slice(&self.source[copied..offset]);
             source.extend_from_slice(text.as_bytes());

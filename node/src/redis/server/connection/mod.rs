@@ -181,8 +181,8 @@ impl Connection<'_> {
                 &mut encryption.received
             });
             let room = buffer.capacity() - buffer.len();
-            let read = match unsent.is_empty() {
-                true => tokio::select! {
+            let read = if unsent.is_empty() {
+                tokio::select! {
                     biased;
                     () = &mut closed => 0,
                     read = stream.read_buf(buffer) => read?,
@@ -191,8 +191,9 @@ impl Connection<'_> {
                         self.send(false)?;
                         continue;
                     }
-                },
-                false => tokio::select! {
+                }
+            } else {
+                tokio::select! {
                     biased;
                     () = &mut closed => 0,
                     written = unsent.write(stream) => {
@@ -202,7 +203,7 @@ impl Connection<'_> {
                         continue;
                     }
                     read = read(stream, buffer) => read?,
-                },
+                }
             };
             if self.encryption.is_none() {
                 self.pipeline.count_received(read);

@@ -284,11 +284,12 @@ impl Sample {
 impl Trust {
     /// Records one judgement. Returns whether the clock's state changed.
     fn weigh(&mut self, deviation: Deviation, limit_ms: u64) -> bool {
-        let disagrees = match self.faulty {
-            false => deviation.certain_ms > limit_ms,
+        let disagrees = if self.faulty {
             // Recovery needs a smaller deviation than the fault limit, so that a clock near the limit does
             // not flap.
-            true => deviation.seeming_ms.unsigned_abs() <= limit_ms - limit_ms / 5,
+            deviation.seeming_ms.unsigned_abs() <= limit_ms - limit_ms / 5
+        } else {
+            deviation.certain_ms > limit_ms
         };
         self.against = if disagrees { self.against.saturating_add(1) } else { 0 };
         let changes = self.against >= JUDGEMENTS_NEEDED;

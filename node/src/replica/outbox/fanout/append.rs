@@ -40,7 +40,8 @@ impl Fanout {
         priority: Priority,
         tracker: Option<&Arc<AckTracker>>,
     ) -> bool {
-        let (slot, mut buffer) = (slot_of(key), Buffer::default());
+        let slot = slot_of(key);
+        let mut buffer = Buffer::default();
         if let Some(tracker) = tracker {
             tracker.add(slot);
         }
@@ -64,9 +65,10 @@ impl Fanout {
             return self.append_routed(routing, buffer, is_unit, is_quorum);
         }
         let peers = || queues.by_node.values();
-        let slowest = match is_quorum {
-            true => slowest_needed(peers().map(|queue| queue.rank()), peers().len() + 1),
-            false => Rank::LAST,
+        let slowest = if is_quorum {
+            slowest_needed(peers().map(|queue| queue.rank()), peers().len() + 1)
+        } else {
+            Rank::LAST
         };
         for queue in peers() {
             let is_needed = queue.rank() <= slowest;
@@ -79,9 +81,10 @@ impl Fanout {
         let mut routed: SmallVec<[(&PeerQueue, Target); 64]> = SmallVec::new();
         for (item, slot) in buffer.slots().enumerate() {
             // While a slot moves, its former owners must form a quorum too.
-            let slowest = match is_quorum && routing.of(slot).all(|(_, is_owner)| is_owner) {
-                true => slowest_needed(routing.of(slot).map(|(queue, _)| queue.rank()), routing.copies(slot)),
-                false => Rank::LAST,
+            let slowest = if is_quorum && routing.of(slot).all(|(_, is_owner)| is_owner) {
+                slowest_needed(routing.of(slot).map(|(queue, _)| queue.rank()), routing.copies(slot))
+            } else {
+                Rank::LAST
             };
             for (queue, is_owner) in routing.of(slot) {
                 routed.push((queue, Target { item, is_owner, is_needed: queue.rank() <= slowest }));
@@ -100,7 +103,8 @@ impl Fanout {
         is_unit: bool,
         targets: impl ExactSizeIterator<Item = Target> + Clone,
     ) {
-        let (mut logged, mut overflowed) = (0, 0);
+        let mut logged = 0;
+        let mut overflowed = 0;
         queue.change(|outbox| {
             let records = targets.clone().map(|target| &buffer.items[target.item]);
             let is_dropped =
@@ -116,10 +120,12 @@ impl Fanout {
                     // The remaining items are its copies for other slots.
                     break;
                 }
-                let offset = match item.is_repeat {
-                    _ if is_dropped => None,
-                    true => Some(outbox.sent()),
-                    false => outbox.push(pending, item.priority, is_unit && logged > 0),
+                let offset = if is_dropped {
+                    None
+                } else if item.is_repeat {
+                    Some(outbox.sent())
+                } else {
+                    outbox.push(pending, item.priority, is_unit && logged > 0)
                 };
                 let Some(offset) = offset else {
                     overflowed += 1;

@@ -90,7 +90,9 @@ impl Fanout {
         let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return false };
         let owners =
             queues.routing.as_ref().map_or(queues.by_node.len(), |routing| routing.copies(slot_of(key)));
-        let (mut delivered, mut is_awaited, mut is_hinted) = (0, false, false);
+        let mut delivered = 0;
+        let mut is_awaited = false;
+        let mut is_hinted = false;
         queues.of(key, |queue, is_owners| {
             match queue.outbox.try_lock().map(|mut outbox| (outbox.holds(key), outbox)) {
                 Some((holds, outbox)) if outbox.linked().is_none() => is_hinted |= holds,

@@ -90,7 +90,8 @@ impl PeerQueue {
     #[inline]
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut Outbox) -> R) -> R {
         let mut outbox = self.outbox.lock();
-        let (result, wakes) = (change(&mut outbox), outbox.wakes());
+        let result = change(&mut outbox);
+        let wakes = outbox.wakes();
         self.publish(&outbox);
         drop(outbox);
         if wakes {
@@ -351,7 +352,8 @@ impl PeerQueues {
     fn add(&mut self, peer: &NodeId, keys_limit: usize) -> Arc<PeerQueue> {
         let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {
             self.created += 1;
-            let (outbox, delay_us) = (RankedMutex::new(Outbox::new(keys_limit)), AtomicU32::new(u32::MAX));
+            let outbox = RankedMutex::new(Outbox::new(keys_limit));
+            let delay_us = AtomicU32::new(u32::MAX);
             let transit_from = AtomicU64::new(0);
             Arc::new(PeerQueue { outbox, wake: Notify::new(), number: self.created, delay_us, transit_from })
         });

@@ -36,9 +36,11 @@ impl Fanout {
         if !queues.by_node.values().any(|queue| queue.outbox.lock().has_units()) {
             return Vec::new();
         }
-        let (asker, mut awaited) = (queues.by_node.get(asker).map(|queue| queue.number), Vec::new());
+        let asker = queues.by_node.get(asker).map(|queue| queue.number);
+        let mut awaited = Vec::new();
         for key in keys {
-            let (mut is_delivered, mut best) = (false, None);
+            let mut is_delivered = false;
+            let mut best = None;
             queues.of(key, |queue, _| {
                 let mut outbox = queue.outbox.lock();
                 if !outbox.has_units() || !outbox.holds(key) {

@@ -15,7 +15,8 @@ impl Fanout {
     /// are connected and keep up, and this node is not among them.
     pub(crate) fn routing_for_unstored(&self, slot: u16, now_ms: u64) -> Option<u64> {
         let queues = self.queues.read();
-        let (routing, mut ready) = (queues.routing.as_ref().filter(|_| queues.requiring_copies == 0)?, 0);
+        let routing = queues.routing.as_ref().filter(|_| queues.requiring_copies == 0)?;
+        let mut ready = 0;
         for (queue, is_owner) in routing.of(slot) {
             let oldest = Hlc::from_bits(queue.transit_from.load(SeqCst));
             (is_owner && oldest.millis() >= now_ms.saturating_sub(BACKLOG_MS_MAX)).then_some(())?;
@@ -65,7 +66,8 @@ impl Fanout {
         if self.latest_unstored.load(SeqCst) == 0 {
             return;
         }
-        let (_storing, mut records) = (self.storing.lock(), Vec::new());
+        let _storing = self.storing.lock();
+        let mut records = Vec::new();
         for queue in self.queues.read().by_node.values() {
             queue.outbox.lock().take_unstored(&mut records);
         }

@@ -155,7 +155,8 @@ impl Outbox {
 
     /// Records that the peer may have missed writes that were never queued for it.
     pub(crate) fn mark_writes_missed(&mut self) {
-        (self.acquainted, self.is_from_start) = (false, false);
+        self.acquainted = false;
+        self.is_from_start = false;
         self.progress.handle_dropped_write();
     }
 
@@ -173,10 +174,12 @@ impl Outbox {
 
     /// Returns the delivery status of the keys handed over by sync. A failure is reported once.
     pub(crate) fn take_handoff_status(&mut self) -> HandoffStatus {
-        match std::mem::take(&mut self.has_dropped_handed) {
-            true => HandoffStatus::Failed,
-            false if self.delivered() < self.handed_until => HandoffStatus::UnderWay,
-            false => HandoffStatus::Done,
+        if std::mem::take(&mut self.has_dropped_handed) {
+            HandoffStatus::Failed
+        } else if self.delivered() < self.handed_until {
+            HandoffStatus::UnderWay
+        } else {
+            HandoffStatus::Done
         }
     }
 
@@ -200,6 +203,7 @@ impl Outbox {
         if self.making_up {
             self.made_up_until = self.handed_until;
         }
-        (self.acquainted, self.making_up) = (true, false);
+        self.acquainted = true;
+        self.making_up = false;
     }
 }

@@ -145,7 +145,8 @@ impl Outbox {
         } else {
             (Next::Frame, WakeOn::Nothing)
         };
-        (self.wake_on, self.rtt) = (wake_on, window.rtt);
+        self.wake_on = wake_on;
+        self.rtt = window.rtt;
         next
     }
 
@@ -194,7 +195,8 @@ impl Outbox {
     }
 
     fn take_segment(&mut self) -> Option<Taken> {
-        let (frame, segment) = (self.frames.back_mut()?, self.log.take()?);
+        let frame = self.frames.back_mut()?;
+        let segment = self.log.take()?;
         frame.end = segment.end();
         let is_linked = self.linked.is_some() && segment.start >= self.linked_at;
         Some(Taken { is_linked, has_units: self.units.end > segment.start, segment })
@@ -231,7 +233,8 @@ impl Outbox {
     pub(crate) fn postpone(&mut self, link: u64, key: &[u8], records: usize) {
         if let Some(frame) = self.latest_frame(link) {
             frame.repeated += records;
-            let (start, end) = (frame.start, frame.end);
+            let start = frame.start;
+            let end = frame.end;
             self.repeat(key, start, end);
         }
     }

@@ -243,7 +243,8 @@ impl Outbox {
 
     /// Requests a frame even if no record is unsent, because its header carries the flush watermark and the time.
     pub(crate) fn announce(&mut self) {
-        (self.announce, self.is_requested) = (true, true);
+        self.announce = true;
+        self.is_requested = true;
     }
 
     /// Requests a frame that states a later time than the link's last one could.
@@ -287,7 +288,8 @@ impl Outbox {
     pub(crate) fn connected(&mut self, incarnation: u64) -> u64 {
         self.rewind();
         self.link += 1;
-        (self.linked, self.linked_at) = (Some(incarnation), self.log.end());
+        self.linked = Some(incarnation);
+        self.linked_at = self.log.end();
         if self.progress.link(incarnation) {
             self.mark_writes_missed();
         }
@@ -321,12 +323,20 @@ impl Outbox {
     pub(crate) fn clear(&mut self, is_foreign: impl Fn(&[u8]) -> bool) {
         let foreign = Vec::from_iter(self.keys().filter(|key| is_foreign(key)).map(<[u8]>::to_vec));
         self.log.clear();
-        (self.keys, self.whole, self.frames, self.gaps, self.awaited) = Default::default();
-        (self.refused, self.refused_bytes) = Default::default();
+        self.keys = Default::default();
+        self.whole = Default::default();
+        self.frames = Default::default();
+        self.gaps = Default::default();
+        self.awaited = Default::default();
+        self.refused = Default::default();
+        self.refused_bytes = Default::default();
         self.progress.handle_undelivered_record();
         self.progress.handle_dropped_write();
         self.confirm_delivered();
-        (self.acquainted, self.is_from_start, self.overflowed, self.making_up) = Default::default();
+        self.acquainted = Default::default();
+        self.is_from_start = Default::default();
+        self.overflowed = Default::default();
+        self.making_up = Default::default();
         self.has_all_waiting = false;
         for key in foreign {
             self.push_key(&key, Priority::Foreign);

@@ -46,7 +46,8 @@ impl Outbox {
         if self.log.records() + self.refused.len() + records.len() <= self.keys_limit {
             return true;
         }
-        let (mut new, mut extra) = (BTreeSet::new(), HANDED_KEYS_LIMIT);
+        let mut new = BTreeSet::new();
+        let mut extra = HANDED_KEYS_LIMIT;
         for (pending, priority) in records.filter(|(pending, _)| !pending.is_attachment()) {
             extra = extra.min(priority.extra_keys());
             new.extend(Some(pending.record().key).filter(|key| !self.holds(key)));

@@ -118,12 +118,14 @@ impl Voter {
             ..Config::default()
         };
         let config = Arc::new(config.validate().map_err(io::Error::other)?);
-        let (storage, links) =
-            (Storage::new(peers.replica.clone()), Link::factory(peers.clone(), progress.clone(), group));
+        let storage = Storage::new(peers.replica.clone());
+        let links = Link::factory(peers.clone(), progress.clone(), group);
         let raft = Raft::new(peers.me.incarnation, config, links, storage.clone(), storage.clone());
-        let (quiet, stop) = (Quiet::new(), peers.stop.child_token());
+        let quiet = Quiet::new();
+        let stop = peers.stop.child_token();
         let raft = quiet.run(raft).await.map_err(io::Error::other)?;
-        let (running, stopped) = (raft.clone(), stop.clone());
+        let running = raft.clone();
+        let stopped = stop.clone();
         // The library's tasks do not end with the node by themselves.
         tokio::spawn(quiet.run(async move {
             stopped.cancelled().await;

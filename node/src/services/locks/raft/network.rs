@@ -59,13 +59,15 @@ impl Link {
         vote: VoteOf<Types>,
         snapshot: SnapshotOf<Types, Image>,
     ) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
-        let (transfer, Image { parts, is_partial }) = (self.peers.rng.lock().random(), snapshot.snapshot);
+        let transfer = self.peers.rng.lock().random();
+        let Image { parts, is_partial } = snapshot.snapshot;
         let count = parts.len();
         for (index, part) in parts.into_iter().enumerate() {
             let timeout = time_for(part.len());
             self.send(Message::SnapshotPart { transfer, index, part }, timeout).await?;
         }
-        let (vote, meta) = (Vote::of(vote), Meta::of(&snapshot.meta));
+        let vote = Vote::of(vote);
+        let meta = Meta::of(&snapshot.meta);
         match self
             .send(Message::Snapshot { transfer, count, is_partial, vote, meta }, INSTALL_TIMEOUT)
             .await?
@@ -157,7 +159,8 @@ impl RaftNetworkV2<Types> for Link {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let (vote, last) = (Vote::of(*request.from_leader()), request.last_log_id().copied().map(position));
+        let vote = Vote::of(*request.from_leader());
+        let last = request.last_log_id().copied().map(position);
         self.send(Message::Transfer { vote, successor: *request.to_node_id(), last }, time_for(0)).await?;
         Ok(Ok(()))
     }

@@ -77,8 +77,10 @@ impl Storage {
     /// Returns the end of the log, and the state after all of it, whether it is known to be committed or not.
     /// The voter's own state is left alone, because it may still answer requests.
     pub(super) fn replay(&self) -> io::Result<(Sealed, Option<Image>)> {
-        let (memory, now_ms) = (self.memory.lock(), self.now_ms());
-        let (mut machine, mut members) = (memory.machine.clone(), memory.membership.membership());
+        let memory = self.memory.lock();
+        let now_ms = self.now_ms();
+        let mut machine = memory.machine.clone();
+        let mut members = memory.membership.membership();
         let next = memory.applied.map_or(0, |applied| applied.index + 1);
         for (_, entry) in memory.log.range(next..).filter(|(_, entry)| Some(entry.log_id) > memory.applied) {
             match &entry.payload {
@@ -87,8 +89,8 @@ impl Storage {
                 EntryPayload::Blank => {}
             }
         }
-        let (last, sets) =
-            (memory.last().max(memory.applied).map(position), members.get_joint_config().clone());
+        let last = memory.last().max(memory.applied).map(position);
+        let sets = members.get_joint_config().clone();
         let image = machine.state().map(|_| machine.image(now_ms)).transpose()?;
         Ok((Sealed { last, sets, ..Sealed::default() }, image))
     }
@@ -103,7 +105,8 @@ impl RaftLogReader<Types> for Storage {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<EntryOf<Types>>> {
-        let (memory, mut bytes) = (self.memory.lock(), 0);
+        let memory = self.memory.lock();
+        let mut bytes = 0;
         let fits = |entry: &&EntryOf<Types>| {
             let has_room = bytes < APPEND_BYTES;
             bytes += entry_bytes(entry);
@@ -196,7 +199,8 @@ impl RaftStateMachine<Types> for Storage {
         mut entries: S,
     ) -> io::Result<()> {
         while let Some((entry, responder)) = entries.next().await.transpose()? {
-            let (mut memory, mut applied) = (self.memory.lock(), Applied::Done);
+            let mut memory = self.memory.lock();
+            let mut applied = Applied::Done;
             match entry.payload {
                 EntryPayload::Normal(command) => applied = memory.machine.apply(&command, self.now_ms())?,
                 EntryPayload::Membership(members) => {
@@ -221,8 +225,9 @@ impl RaftStateMachine<Types> for Storage {
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, image: Image) -> io::Result<()> {
         let machine = Machine::from_image(image, self.now_ms())?;
         let mut memory = self.memory.lock();
-        (memory.applied, memory.membership, memory.machine) =
-            (meta.last_log_id, meta.last_membership.clone(), machine);
+        memory.applied = meta.last_log_id;
+        memory.membership = meta.last_membership.clone();
+        memory.machine = machine;
         Ok(())
     }
 

@@ -82,11 +82,15 @@ pub(crate) struct KeyCopy {
 }
 
 async fn answer(replica: &Replica, request: &ExportRequest) -> ExportReply {
-    let (store, start) = (&replica.store, request.range.start);
+    let store = &replica.store;
+    let start = request.range.start;
     let mut served = Vec::from_iter(request.slots.iter().copied());
     served.retain(|slot| serves(replica, *slot));
-    let (mut copies, mut bytes, mut end) = (Vec::new(), 0, request.range.end);
-    let (mut deadline, mut has_disk_error) = (None::<Instant>, false);
+    let mut copies = Vec::new();
+    let mut bytes = 0;
+    let mut end = request.range.end;
+    let mut deadline = None::<Instant>;
+    let mut has_disk_error = false;
     'slots: for &slot in &served {
         let now_ms = replica.clock.due_ms();
         let items = store.versions(slot, if slot == start.slot { start.hash } else { 0 }, now_ms);

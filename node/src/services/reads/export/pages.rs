@@ -48,8 +48,15 @@ struct Page {
 impl Page {
     fn new(start: Position) -> Self {
         let end = Position { slot: SLOTS.min(usize::from(start.slot) + SLOTS_LIMIT) as u16, hash: 0 };
-        let (open, (covered, unanswered, unread)) = ((start.slot..end.slot).collect(), Default::default());
-        Self { range: start..end, copies: Vec::new(), open, covered, unanswered, unread }
+        let open = (start.slot..end.slot).collect();
+        Self {
+            range: start..end,
+            copies: Vec::new(),
+            open,
+            covered: Default::default(),
+            unanswered: Default::default(),
+            unread: Default::default(),
+        }
     }
 
     /// Returns the request for an owner of the slots that `holds` accepts.

@@ -83,7 +83,8 @@ impl ReadService {
         deadline: Instant,
     ) -> Result<(), PeerError> {
         let replica = &self.replica;
-        let (asked, mine) = (replica.store.compared.next_number(), snapshot(replica, &key.name));
+        let asked = replica.store.compared.next_number();
+        let mine = snapshot(replica, &key.name);
         let fingerprints =
             worker::occupy(|| mine.as_ref().map(Entry::range_fingerprints).unwrap_or_default());
         let request =
@@ -109,7 +110,7 @@ impl ReadService {
             }
             _ => {
                 let given =
-                    self.request_states(peer, &[key], (Wanted::Latest, LargeKeys::Whole), deadline).await?;
+                    self.request_states(peer, &[key], Wanted::Latest, LargeKeys::Whole, deadline).await?;
                 if !given.held.iter().all(|answer| answer.whole && answer.version.is_some()) {
                     return Err(PeerError::Protocol("the owner no longer holds the key"));
                 }
@@ -131,7 +132,8 @@ impl Serve<CompareRequest> for ReadService {
         let replica = &self.replica;
         self.invalidation.send_before_reply(from).await?;
         replica.follow(clock, Stamp::ZERO);
-        let (clock, at) = (replica.clock.send_time(), replica.store.position(&key));
+        let clock = replica.clock.send_time();
+        let at = replica.store.position(&key);
         let positions = Positions::of(replica, at, &self.connected_writers()).map(|(_, positions)| positions);
         let entry = positions.as_ref().and_then(|_| snapshot(replica, &key));
         let state = worker::occupy(|| State::of(entry?, &fingerprints, replica.fanout.whole_entry_bytes()));

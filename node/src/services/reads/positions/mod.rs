@@ -129,8 +129,11 @@ impl ReadService {
         lag: &Lag,
         deadline: Instant,
     ) -> Result<(), PeerError> {
-        let (replica, owner, me) = (&self.replica, actor_of(peer), ActorId::new(self.replica.incarnation));
-        let (mut is_late, mut turn) = (None, None);
+        let replica = &self.replica;
+        let owner = actor_of(peer);
+        let me = ActorId::new(self.replica.incarnation);
+        let mut is_late = None;
+        let mut turn = None;
         loop {
             let compared = replica.store.compared.comparison(key.at.hash, owner);
             if lag.is_over(compared, me, |writer| replica.merged_through(writer, key.at.slot)) {
@@ -169,7 +172,8 @@ impl ReadService {
 
     /// Waits a moment for this node's replication streams to reach these positions. Returns whether they have.
     async fn await_positions(&self, positions: &Positions, slot: u16, deadline: Instant) -> bool {
-        let (replica, began) = (&self.replica, Instant::now());
+        let replica = &self.replica;
+        let began = Instant::now();
         let merged_through = |writer| replica.merged_through(writer, slot);
         for (writer, time) in positions.lacking(ActorId::new(replica.incarnation), merged_through) {
             let may_deliver = |peer: &Peer| merged_through(writer) > Hlc::ZERO && !self.is_suspect(peer);
@@ -185,7 +189,8 @@ impl ReadService {
                 if Instant::now() >= until {
                     return false;
                 }
-                let (peer, prompt) = (peer.clone(), Prompt { clock: replica.clock.send_time().max(time) });
+                let peer = peer.clone();
+                let prompt = Prompt { clock: replica.clock.send_time().max(time) };
                 // If it fails, the wait ends by its timeout.
                 self.prompts
                     .spawn(&self.peers, writer, async move { _ = prompt.send(&peer, ANSWER_TIMEOUT).await });

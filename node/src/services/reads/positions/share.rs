@@ -34,14 +34,16 @@ impl Rpc for PullRequest {
 impl ReadService {
     /// Returns whether this node has merged all that `peer` now has of these large keys, which both own.
     pub(crate) async fn pull(self: &Arc<Self>, peer: &Peer, keys: &[Bytes]) -> bool {
-        let (keys, deadline) = (Key::locate_all(&self.replica.store, keys), Instant::now() + ANSWER_TIMEOUT);
+        let keys = Key::locate_all(&self.replica.store, keys);
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
         let given = timeout_at(deadline, self.fetch_batched(peer, &keys, Wanted::Latest, deadline)).await;
         matches!(given, Ok(Ok(given)) if given.is_whole())
     }
 
     /// Returns whether as many owners as `level` requires have merged this node's current copy of a large key.
     pub(crate) async fn share(&self, key: &Bytes, level: Consistency) -> bool {
-        let (replica, keys) = (&self.replica, Key::locate_all(&self.replica.store, [key]));
+        let replica = &self.replica;
+        let keys = Key::locate_all(&self.replica.store, [key]);
         // The other half of the time is left for sending the key whole.
         let limit = ANSWER_TIMEOUT.min(replica.consistency_patience / 2);
         let holders = self.connected_holders(&keys).into_iter();
@@ -67,17 +69,24 @@ impl Serve<PullRequest> for ReadService {
         from: &PeerInfo,
         PullRequest { key }: PullRequest,
     ) -> Result<ConfigProgress, RequestRefused> {
-        let (replica, store) = (&self.replica, &self.replica.store);
-        let (key, peer) = (Key::new(store, key), self.peers.sender(from).map_err(unavailable)?);
-        let (at, caught_up) = (key.at, replica.cluster.lock().progress().caught_up);
+        let replica = &self.replica;
+        let store = &self.replica.store;
+        let key = Key::new(store, key);
+        let peer = self.peers.sender(from).map_err(unavailable)?;
+        let at = key.at;
+        let caught_up = replica.cluster.lock().progress().caught_up;
         let mut pinned = Pinned::new(store);
         pinned.add(&[at]);
-        let check_held = || match store.serves_slot(at.slot.into()) && store.version_at(at).is_some() {
-            true => Ok(()),
-            false => Err(unavailable("this node does not hold the key")),
+        let check_held = || {
+            if store.serves_slot(at.slot.into()) && store.version_at(at).is_some() {
+                Ok(())
+            } else {
+                Err(unavailable("this node does not hold the key"))
+            }
         };
         check_held()?;
-        let (keys, deadline) = (Keys::from([key]), Instant::now() + ANSWER_TIMEOUT);
+        let keys = Keys::from([key]);
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
         let given = timeout_at(deadline, self.fetch_batched(&peer, &keys, Wanted::Latest, deadline)).await;
         if !given
             .map_err(unavailable)?

@@ -168,7 +168,8 @@ impl Search {
     pub(crate) fn add(&mut self, key: Bytes, sources: Sources, paces: &PeerLatencies, now: Instant) {
         let Sources { mut owners, others, out_of_sight } = sources;
         paces.sort(&mut owners, now);
-        let (owners, asked) = (owners.into(), Vec::new());
+        let owners = owners.into();
+        let asked = Vec::new();
         self.keys.insert(key, KeySearch { owners, others, asked, heard: false, unheard: out_of_sight });
     }
 

@@ -86,7 +86,8 @@ impl Outgoing {
         if !flags.has(Flags::UNITS) {
             return Vec::new();
         }
-        let (mut bodies, mut body) = (Vec::new(), vec![flags.0]);
+        let mut bodies = Vec::new();
+        let mut body = vec![flags.0];
         for item in &self.items {
             let Item::Logged(bytes) = item else { continue };
             for (_, record) in Records::new(0, bytes).filter(|(_, record)| record.is_attachment()) {
@@ -106,7 +107,8 @@ impl Outgoing {
         if self.bytes > piece_bytes {
             return None;
         }
-        let (mut body, mut payload) = (Vec::with_capacity(HEAD_BYTES + self.bytes), Vec::new());
+        let mut body = Vec::with_capacity(HEAD_BYTES + self.bytes);
+        let mut payload = Vec::new();
         codec::encode_onto(&mut body, &self.header).ok()?;
         for item in &self.items {
             match item {

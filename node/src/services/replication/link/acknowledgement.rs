@@ -79,7 +79,9 @@ fn retries_of(replica: &Replica, queue: &PeerQueue, refused: &[Dot]) -> Vec<(Byt
     let segments = queue.outbox.lock().oldest_frame();
     let refused: BTreeSet<Dot> = refused.iter().copied().collect();
     let newest = |key: &[u8]| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);
-    let (mut all_keys, mut keys, mut found) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut all_keys = BTreeSet::new();
+    let mut keys = BTreeSet::new();
+    let mut found = BTreeSet::new();
     for segment in &segments {
         for (offset, record) in segment.records().changes() {
             let decoded = || Some(record.to_entry(ActorId::new(replica.incarnation)).ok()?.newest());

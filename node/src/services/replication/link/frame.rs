@@ -143,7 +143,9 @@ impl<'a> Builder<'a> {
     fn has_read(&mut self) -> bool {
         let flushed = self.replica.store.flushed();
         if flushed > self.flushed {
-            (self.flushed, self.has_flush, self.reads) = (flushed, true, self.reads + 1);
+            self.flushed = flushed;
+            self.has_flush = true;
+            self.reads = self.reads + 1;
         }
         self.reads > self.extended_reads
     }
@@ -170,7 +172,7 @@ impl<'a> Builder<'a> {
         if self.has_flush {
             outbox.add_flush(link, flushed);
         }
-        let header = LogHeader::new(outbox.finish_frame(link)?, (clock, flushed), logged);
+        let header = LogHeader::new(outbox.finish_frame(link)?, clock, flushed, logged);
         drop(outbox);
         let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
         Some(Frame { batch, logged_until: logged.0, due })
@@ -196,8 +198,9 @@ impl<'a> Builder<'a> {
 
     fn add_records(&mut self, segment: &Segment, is_fresh: bool, has_units: bool) {
         let is_plain = |record: Record<'_>| is_fresh && record.form().is_inline() || record.is_attachment();
-        let (mut records, mut plain, mut stale) =
-            (segment.records(), segment.start..segment.start, BTreeMap::new());
+        let mut records = segment.records();
+        let mut plain = segment.start..segment.start;
+        let mut stale = BTreeMap::new();
         for count in 0_usize.. {
             if count.is_multiple_of(PREFETCH_LIMIT) {
                 let next = records.clone().take(PREFETCH_LIMIT).filter(|(_, record)| !is_plain(*record));
@@ -210,7 +213,8 @@ impl<'a> Builder<'a> {
             }
             let bytes = (records.offset() - offset) as usize;
             if is_plain(record) {
-                (plain.end, self.bytes) = (records.offset(), self.bytes + bytes);
+                plain.end = records.offset();
+                self.bytes = self.bytes + bytes;
                 continue;
             }
             let before = std::mem::replace(&mut plain, records.offset()..records.offset());
@@ -235,10 +239,12 @@ impl<'a> Builder<'a> {
 
     fn is_full(&self, is_within_unit: bool, has_units: bool) -> bool {
         self.bytes
-            >= match is_within_unit {
-                true => UNIT_BYTES_LIMIT,
-                false if has_units && self.reads > 0 => EXTENDED_BYTES_LIMIT,
-                false => self.bytes_limit,
+            >= if is_within_unit {
+                UNIT_BYTES_LIMIT
+            } else if has_units && self.reads > 0 {
+                EXTENDED_BYTES_LIMIT
+            } else {
+                self.bytes_limit
             }
     }
 

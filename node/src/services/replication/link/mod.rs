@@ -149,7 +149,8 @@ impl SendLoop<'_> {
     }
 
     fn window(&self, may_gather: bool) -> Window {
-        let (faults, rtt) = (self.answers.replica.store.fault_points(), self.peer.rtt());
+        let faults = self.answers.replica.store.fault_points();
+        let rtt = self.peer.rtt();
         let full_frames = faults.limit(Limit::BatchesInFlight, FRAMES_IN_FLIGHT);
         let frames = if rtt < NEAR { full_frames.min(FRAMES_IN_FLIGHT_NEAR) } else { full_frames };
         Window { frames, full_frames, may_gather, rtt }
@@ -280,7 +281,8 @@ fn encode(
     }
     let mut cut = Cut::new(&batch, piece_bytes, bytes_limit);
     if let Err(CodecError::TooLarge { limit }) = cut {
-        let (before, small_bytes) = (batch.items.len(), FRAME_BYTES_LIMIT.min(bytes_limit / 2));
+        let before = batch.items.len();
+        let small_bytes = FRAME_BYTES_LIMIT.min(bytes_limit / 2);
         batch.items.retain(|item| matches!(item, Item::Logged(_)) || item.bytes() <= small_bytes);
         let left_out = before - batch.items.len();
         replica.fanout.interrupt_deliveries();

@@ -436,7 +436,7 @@ fn frames_state_the_time_of_the_writes_that_they_complete() {
     let [a, b] = linked(engines());
     let (here, writer, mut wire) = (a.engine(), ActorId::new(a.incarnation), Wire::connect(&a, &b));
     let asked = b.delivery_request(writer, true).expect("it waits");
-    let report = a.delivery_report((&b.node, ActorId::new(b.incarnation)), asked.0.clone());
+    let report = a.delivery_report(&b.node, ActorId::new(b.incarnation), asked.0.clone());
     b.handle_delivery_report(writer, asked, report, b.clock.send_time());
     let merged = || b.merged_through(writer, slot_of(KEY));
     here.set_plain(KEY, "v");

@@ -46,7 +46,8 @@ impl Grant {
     /// Ends the grant of an incarnation that holds no slots, unless it has sent a later heartbeat.
     pub(super) fn handle_release(&mut self, from: u64, sequence: u64) {
         if self.holder == Some(from) && sequence >= self.sequence {
-            (self.until_ms, self.stamps_end_ms) = (0, None);
+            self.until_ms = 0;
+            self.stamps_end_ms = None;
         }
     }
 }
@@ -80,15 +81,18 @@ impl Primaries {
         // A grant of an earlier incarnation does not matter if no other node can hold the lease.
         let is_free = self.grant.holder.is_none()
             && (heartbeat.is_renewal || self.voters.members == [self.incarnation]);
-        let (is_holder, grant) = (self.grant.holder == Some(from), &mut self.grant);
+        let is_holder = self.grant.holder == Some(from);
+        let grant = &mut self.grant;
         let is_taken = !is_holder && !is_free && self.now_ms < grant.until_ms;
         if is_taken || has_released || heartbeat.placed < self.voters.placed {
             return false;
         }
         if !is_holder {
-            (grant.deposed_stamps_end_ms, grant.sequence) = (grant.stamps_end_ms.take(), 0);
+            grant.deposed_stamps_end_ms = grant.stamps_end_ms.take();
+            grant.sequence = 0;
         }
-        (grant.holder, grant.until_ms) = (Some(from), self.now_ms + GRANT_MS);
+        grant.holder = Some(from);
+        grant.until_ms = self.now_ms + GRANT_MS;
         grant.sequence = grant.sequence.max(heartbeat.sequence);
         grant.stamps_end_ms = grant.stamps_end_ms.max(Some(heartbeat.stamps_end_ms));
         true

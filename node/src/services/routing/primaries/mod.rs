@@ -192,7 +192,9 @@ impl Primaries {
     pub(super) fn handle_need(&mut self) {
         if !std::mem::replace(&mut self.is_needed, true) {
             // The members have not reported distant candidates yet.
-            (self.leads, self.claiming, self.has_news) = (SlotSet::none(), SlotSet::none(), true);
+            self.leads = SlotSet::none();
+            self.claiming = SlotSet::none();
+            self.has_news = true;
         }
     }
 
@@ -210,8 +212,11 @@ impl Primaries {
         self.tenure.handle_voters(&voters, self.now_ms);
         self.continuing
             .retain(|node, incarnation| connected.contains_key(node) || voters.members.contains(incarnation));
-        (self.owners, self.voters, self.servable) = (owners, voters, servable);
-        (self.is_serving, self.evicts) = (is_serving, evicts);
+        self.owners = owners;
+        self.voters = voters;
+        self.servable = servable;
+        self.is_serving = is_serving;
+        self.evicts = evicts;
         let has_new_members = self.update_members(connected, writes);
         if has_new_members {
             self.has_news |= self.is_needed;
@@ -223,7 +228,8 @@ impl Primaries {
     fn update_members(&mut self, connected: BTreeMap<NodeId, Connection>, writes: u64) -> bool {
         let is_gone = |node: &NodeId, member: &mut Member| connected.get(node) != Some(&member.connection);
         let gone = Vec::from_iter(self.members.extract_if(.., is_gone));
-        let (mut has_changed, members) = (!gone.is_empty(), self.members.len() as u32 + 1);
+        let mut has_changed = !gone.is_empty();
+        let members = self.members.len() as u32 + 1;
         for (node, Member { connection: (incarnation, _), candidacy, .. }) in gone {
             self.absent.insert(node, Absent { incarnation, members, writes_before: writes });
             candidacy.iter().for_each(|theirs| self.fall_behind(&theirs.holds));
@@ -246,7 +252,8 @@ impl Primaries {
             let needs_sync = self.syncs_since_ms.is_some();
             self.members.insert(node, Member { connection, candidacy: None, own_side, needs_sync });
             // The member may have led the same slots meanwhile, so they must be claimed again.
-            (self.leads, self.claiming) = (SlotSet::none(), SlotSet::none());
+            self.leads = SlotSet::none();
+            self.claiming = SlotSet::none();
             has_changed = true;
         }
         has_changed
@@ -268,12 +275,14 @@ impl Primaries {
             if self.is_needed {
                 self.releasing = &self.releasing | &without(self.first.clone(), &first);
             }
-            (self.leads, self.claiming) = (&self.leads & &first, &self.claiming & &first);
+            self.leads = &self.leads & &first;
+            self.claiming = &self.claiming & &first;
             self.idle_since_catch_up = &self.idle_since_catch_up & &first;
             self.first = first;
         }
         if self.awaits_lease() {
-            (self.leads, self.claiming) = (SlotSet::none(), SlotSet::none());
+            self.leads = SlotSet::none();
+            self.claiming = SlotSet::none();
             self.fall_behind(&SlotSet::all());
         }
         self.update_catch_up();

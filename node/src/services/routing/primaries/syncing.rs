@@ -52,7 +52,8 @@ impl Primaries {
     pub(crate) fn handle_synced(&mut self, session: &DueSession) {
         let member = self.members.get_mut(&session.node).filter(|it| it.connection.0 == session.incarnation);
         let Some(member) = member.filter(|_| session.round == self.sync_round) else { return };
-        (member.needs_sync, self.was_paused) = (false, false);
+        member.needs_sync = false;
+        self.was_paused = false;
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.unsynced.remove(&session.node);
             catch_up.synced.insert(session.incarnation);
@@ -67,7 +68,8 @@ impl Primaries {
 
     /// The members may have closed their connections and gone on, although the connections still look open.
     pub(super) fn handle_pause(&mut self) {
-        (self.was_paused, self.syncs_since_ms) = (true, None);
+        self.was_paused = true;
+        self.syncs_since_ms = None;
         self.sync_round += 1;
         self.withdraw_to_sync();
     }
@@ -84,7 +86,8 @@ impl Primaries {
                 || waited_ms >= SYNC_PATIENCE_MS && is_uncovered()
         };
         if is_over {
-            (self.was_paused, self.syncs_since_ms) = (false, None);
+            self.was_paused = false;
+            self.syncs_since_ms = None;
             self.members.values_mut().for_each(|member| member.needs_sync = false);
         }
     }
@@ -118,7 +121,8 @@ impl Primaries {
         }
         let has_data = |node: &&NodeId| self.candidacy_of(node).is_none_or(|it| it.is_serving);
         let unsynced = self.members.keys().filter(has_data).cloned().collect();
-        let (voters, synced) = (self.voters.clone(), BTreeSet::from([self.incarnation]));
+        let voters = self.voters.clone();
+        let synced = BTreeSet::from([self.incarnation]);
         self.idle_since_catch_up = &self.idle_since_catch_up | &slots;
         self.catch_up = Some(CatchUp { slots, since_ms: self.now_ms, voters, unsynced, synced });
         self.sync_round += 1;
@@ -129,8 +133,8 @@ impl Primaries {
         let Some(catch_up) = &mut self.catch_up else { return };
         catch_up.unsynced.retain(|node| self.members.contains_key(node));
         let patience_ms = if self.evicts { CATCH_UP_PATIENCE_EVICTING_MS } else { CATCH_UP_PATIENCE_MS };
-        let (is_finished, is_overdue) =
-            (catch_up.unsynced.is_empty(), self.now_ms - catch_up.since_ms >= patience_ms);
+        let is_finished = catch_up.unsynced.is_empty();
+        let is_overdue = self.now_ms - catch_up.since_ms >= patience_ms;
         let suffices =
             !self.needs_majority || catch_up.voters.have_all_writes(|voter| catch_up.synced.contains(&voter));
         if suffices && (is_finished || is_overdue) {

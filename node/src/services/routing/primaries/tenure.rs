@@ -81,7 +81,9 @@ impl Tenure {
     /// Gives up the lease, after its commands have ended. Unless a majority has their writes, they get no reply.
     pub(super) fn release(&mut self, sequence: u64, is_replicated: bool) {
         self.interruptions += u64::from(self.has_lease() && !is_replicated);
-        (self.lease_end_ms, self.has_expired, self.released) = (None, false, sequence);
+        self.lease_end_ms = None;
+        self.has_expired = false;
+        self.released = sequence;
         self.granted_ms.clear();
     }
 

@@ -23,7 +23,7 @@ fn full_and_large() -> (Arc<Replica>, Arc<Replica>) {
 }
 
 fn run_scoped(from: &Replica, to: &Replica, scope: Scope) -> Report {
-    let mut session = SyncSession::new((to.node.clone(), actor(to)), 99, false).with_scope(scope);
+    let mut session = SyncSession::new(to.node.clone(), actor(to), 99, false).with_scope(scope);
     loop {
         match next(&mut session, from) {
             Ok((number, request)) => {

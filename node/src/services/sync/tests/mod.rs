@@ -83,7 +83,7 @@ fn run_with(
     skip_young: bool,
     mut passed: impl FnMut(&SyncRequest, &SyncReply),
 ) -> (Report, usize) {
-    let mut session = SyncSession::new((b.node.clone(), actor(b)), 99, skip_young);
+    let mut session = SyncSession::new(b.node.clone(), actor(b), 99, skip_young);
     let (mut bytes, mut asked) = (0, Vec::new());
     for _ in 0..100_000 {
         match session.step(a, Instant::now()).expect("goes on") {
@@ -191,7 +191,7 @@ fn invalid_requests_and_replies_change_nothing() {
     for request in hostile {
         assert!(answer(&a, &b, request.clone()).is_err(), "{request:?}");
     }
-    let begin = || SyncSession::new((b.node.clone(), actor(&b)), 1, true);
+    let begin = || SyncSession::new(b.node.clone(), actor(&b), 1, true);
     let root = |compared| SyncReply::Root { clock: Hlc::ZERO, given: None, told: None, compared };
     for reply in
         [SyncReply::Compare { compared: vec![0].into() }, SyncReply::Done, root(vec![1, 2, 3].into())]

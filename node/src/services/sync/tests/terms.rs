@@ -65,7 +65,7 @@ fn missed_flush_is_applied_before_the_comparison() {
 fn session_aborts_if_configurations_differ() {
     let (a, b) = acquainted_and_idle();
     let begin = || {
-        let mut session = SyncSession::new((b.node.clone(), actor(&b)), 1, true);
+        let mut session = SyncSession::new(b.node.clone(), actor(&b), 1, true);
         let (number, _) = next(&mut session, &a).expect("a root");
         (session, number)
     };

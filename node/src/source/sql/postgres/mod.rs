@@ -62,7 +62,8 @@ impl Database for Postgres {
     }
 
     async fn select(&self, layout: &Layout, keys: &[&[u8]]) -> Result<Found, Failure> {
-        let (key, value) = (as_bytes(&layout.key), as_bytes(&layout.value));
+        let key = as_bytes(&layout.key);
+        let value = as_bytes(&layout.value);
         let statement = format!("SELECT {key}, {value} {}", from_rows(layout));
         let keys = key_texts(layout, keys.iter().copied());
         let rows = self.pool.read(&statement, &[(&keys, Type::TEXT_ARRAY)]).await?;
@@ -89,7 +90,8 @@ impl Database for Postgres {
     ) -> Result<usize, Failure> {
         let condition = below.map_or_else(|| "TRUE".into(), |_| layout.is_marker_below("$2"));
         let statement = format!("DELETE {} AND {condition} RETURNING TRUE", from_rows(layout));
-        let (keys, below) = (key_texts(layout, keys.iter().copied()), below.map(|below| below.0.to_vec()));
+        let keys = key_texts(layout, keys.iter().copied());
+        let below = below.map(|below| below.0.to_vec());
         let transaction = self.pool.begin().await?;
         let deleted =
             transaction.query(&statement, &[(&keys, Type::TEXT_ARRAY), (&below, Type::BYTEA)]).await;
@@ -127,7 +129,8 @@ async fn upsert(
 ) -> Result<(), Failure> {
     // A locked row cannot be deleted before its update, and batches that lock in the same order do not
     // deadlock.
-    let (key, rows) = (&layout.key, from_rows(layout));
+    let key = &layout.key;
+    let rows = from_rows(layout);
     let lock = format!("SELECT {} {rows} ORDER BY t.{} FOR NO KEY UPDATE", as_bytes(key), key.name);
     let keys = key_texts(layout, changes.iter().map(|change| change.key));
     let locked: BTreeSet<Vec<u8>> = keys_of(&transaction.query(&lock, &[(&keys, Type::TEXT_ARRAY)]).await?)?;
@@ -201,7 +204,9 @@ fn new_value(layout: &Layout) -> String {
 }
 
 fn update_statement(layout: &Layout, set: &str) -> String {
-    let (table, key, is_older) = (&layout.table, &layout.key.name, layout.is_older_than("batch.s"));
+    let table = &layout.table;
+    let key = &layout.key.name;
+    let is_older = layout.is_older_than("batch.s");
     format!("UPDATE {table} AS t {set} FROM {BATCH} WHERE t.{key} = {} AND {is_older}", new_key(layout))
 }
 
@@ -212,7 +217,8 @@ fn insert_statement(layout: &Layout) -> String {
         layout.insert("OVERRIDING SYSTEM VALUE SELECT", [&new_key(layout), &new_value(layout), "batch.s"]);
     let stamp = format!("excluded.{}", layout.stamp.as_ref().map_or("", |stamp| &stamp.name));
     let set = layout.set(&format!("excluded.{}", layout.value.name), &stamp);
-    let (key, is_older) = (&layout.key.name, layout.is_older_than(&stamp));
+    let key = &layout.key.name;
+    let is_older = layout.is_older_than(&stamp);
     format!("{insert} FROM {BATCH} ON CONFLICT ({key}) DO UPDATE {set} WHERE {is_older}")
 }
 

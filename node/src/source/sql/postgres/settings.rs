@@ -166,7 +166,8 @@ fn password_from_file(wanted: [&str; 4]) -> Option<String> {
 }
 
 fn password_in(line: &str, wanted: [&str; 4]) -> Option<String> {
-    let (mut fields, mut chars) = (vec![String::new()], line.chars());
+    let mut fields = vec![String::new()];
+    let mut chars = line.chars();
     while let Some(char) = chars.next() {
         match char {
             ':' if fields.len() <= wanted.len() => fields.push(String::new()),

@@ -73,7 +73,8 @@ impl Store {
     }
 
     fn may_be_elsewhere(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
-        let (here, is_served) = (shard.slot(slot % SLOTS_PER_SHARD), self.served.contains(slot));
+        let here = shard.slot(slot % SLOTS_PER_SHARD);
+        let is_served = self.served.contains(slot);
         let may_be_elsewhere = || {
             !is_served
                 || here.on_disk(hash).is_some()
@@ -139,7 +140,8 @@ impl Store {
     pub(crate) fn conclude(&self, key: &[u8], evidence: &Evidence, now_ms: u64) -> Verdict {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        let (mut copies, mut doubts) = (evidence.copies.clone(), evidence.doubts.clone());
+        let mut copies = evidence.copies.clone();
+        let mut doubts = evidence.doubts.clone();
         for copy in &mut copies {
             if !self.progress.covers_copy(copy.owner, slot as u16, copy.read) {
                 // Only its epoch or version can prove such a copy current.
@@ -151,7 +153,8 @@ impl Store {
             Some(record) if !self.may_drop(slot, record) => return Verdict::Held,
             Some(record) => {
                 // No write is sent to a node that does not serve the slot. If no owner has a copy, this one is as old as its latest write.
-                let (is_served, version) = (self.served.contains(slot), record.version(shard.actors()));
+                let is_served = self.served.contains(slot);
+                let version = record.version(shard.actors());
                 let read =
                     if is_served { Hlc::MAX } else { record.look(shard.actors(), |held| held.newest().time) };
                 if is_served || copies.is_empty() {
@@ -187,9 +190,10 @@ impl Store {
                 !doubt.lacking.iter().all(|owner| is_recent && has_answered(owner))
             };
             let was_owed = || self.progress.doubt_from_debts(hash).is_some();
-            return match doubts.iter().any(is_missed) || was_owed() {
-                true => Verdict::StaleElsewhere,
-                false => Verdict::Absent,
+            return if doubts.iter().any(is_missed) || was_owed() {
+                Verdict::StaleElsewhere
+            } else {
+                Verdict::Absent
             };
         };
         let is_concurrent = |doubt: &Doubt| doubt.is_delta && doubt.write.time > evidence.until;
@@ -245,7 +249,7 @@ impl Store {
     pub(crate) fn drop_stale(&self, key: &[u8]) {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, |record, _| record.key() == key);
+        self.remove_record_if(&mut shard, slot, hash, Cause::Stale, |record, _| record.key() == key);
         self.pins.with(hash, |pin| pin.unproven = None);
     }
 
@@ -258,7 +262,8 @@ impl Store {
     pub(in crate::store) fn remove_record_if(
         &self,
         shard: &mut Shard,
-        (slot, hash): (usize, u64),
+        slot: usize,
+        hash: u64,
         cause: Cause,
         may_go: impl Fn(&Record, &crate::store::Actors) -> bool,
     ) -> bool {
@@ -271,7 +276,7 @@ impl Store {
             // Other policies count no uses.
             let was_used =
                 self.memory.limit.policy != EvictionPolicy::AllKeysLfu || record.access() & USES > 0;
-            disk.offer((record.key(), hash), &entry, was_used, &self.invalidations);
+            disk.offer(record.key(), hash, &entry, was_used, &self.invalidations);
             open.list(OnDisk::new(hash, &entry, database_of(record.key())));
         }
         open.record_ghost(hash, &record);
@@ -300,7 +305,9 @@ impl Store {
 
     /// Raises the horizon, and remembers the writes in a record until every owner has confirmed them.
     fn note_lost(&self, shard: &mut Shard, at: (usize, u64), record: &Record, cause: Cause) {
-        let (stamp, floor, is_queued) = (record.stamp(shard.actors()), self.floor_time(), cause.is_queued());
+        let stamp = record.stamp(shard.actors());
+        let floor = self.floor_time();
+        let is_queued = cause.is_queued();
         let may_be_undelivered = cause != Cause::Delivered && !self.held.contains(at.0);
         let contributed = record.with_writes(shard.actors(), |entry, writes| {
             self.note_contributions(entry);

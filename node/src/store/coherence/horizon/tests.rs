@@ -171,7 +171,7 @@ fn delta_that_arrives_during_a_fruitless_recall_does_not_become_the_key() {
 fn new_owner_drops_and_refuses_copies_below_inherited_horizon() {
     let store = store_of(ME, EvictionPolicy::AllKeysLru);
     send(&store, value("old", 100), OTHER, 100);
-    store.inherit_horizon(slot_of(KEY), (at(200), at(300)), SlotContents::Unchecked);
+    store.inherit_horizon(slot_of(KEY), at(200), at(300), SlotContents::Unchecked);
     assert_eq!(get(&store, KEY, 0), None);
     assert_eq!(send(&store, value("old", 100), OTHER, 250), Applied::Discarded);
 }
@@ -301,7 +301,7 @@ fn inherited_horizon_spares_served_and_copied_values_and_a_node_that_evicts_noth
     ] {
         let store = store_of(ME, policy);
         send(&store, value("old", 100), OTHER, 100);
-        store.inherit_horizon(slot_of(KEY), (at(200), at(300)), contents);
+        store.inherit_horizon(slot_of(KEY), at(200), at(300), contents);
         assert_eq!((get(&store, KEY, 0), store.highest_horizon()), (Some("old".into()), horizon));
     }
 }

@@ -19,7 +19,8 @@ impl Claim {
     /// Locks the folder and creates an empty records file in it.
     pub(super) fn take(dir: &Path) -> io::Result<(Self, File)> {
         fs::create_dir_all(dir)?;
-        let (marker, records) = (dir.join(MARKER), dir.join(RECORDS));
+        let marker = dir.join(MARKER);
+        let records = dir.join(RECORDS);
         // Check this before creating a marker, which would claim another program's file.
         if is_there(&records)? && !is_there(&marker)? {
             return Err(foreign(&records));

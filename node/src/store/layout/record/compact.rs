@@ -66,7 +66,8 @@ struct Parts<'a> {
 impl Compact {
     /// Encodes a register. Returns `None` if the entry is not a register or does not fit the compact format.
     pub(super) fn encode(key: &[u8], entry: &Entry, access: u16, actors: &mut Actors) -> Option<Self> {
-        let (stamp, expiry) = (entry.stamp(), entry.expiry());
+        let stamp = entry.stamp();
+        let expiry = entry.expiry();
         if expiry.stamp != stamp || !entry.is_plain() {
             return None;
         }
@@ -107,7 +108,7 @@ impl Compact {
         }
         let parts = self.parts();
         let stamp = mint(stamp(&parts, actors))?;
-        begin_register(out, VALUE, (self.key(), self.access()), (stamp, parts.actor), expires_at_ms);
+        begin_register(out, VALUE, (self.key(), self.access()), stamp, parts.actor, expires_at_ms);
         out.extend_from_slice(value);
         self.assign(out);
         Some(stamp)
@@ -191,7 +192,8 @@ impl Compact {
     #[inline(always)]
     pub(super) fn register(&self, actors: &Actors) -> Option<Register<'_>> {
         let parts = self.parts();
-        let (value, stamp) = (parts.value, stamp(&parts, actors));
+        let value = parts.value;
+        let stamp = stamp(&parts, actors);
         self.is_live().then_some(Register { value, stamp, expires_at_ms: parts.expires_at_ms })
     }
 
@@ -251,7 +253,8 @@ impl Compact {
 
     #[inline(always)]
     fn parts(&self) -> Parts<'_> {
-        let (flags, mut rest) = (self.0[0], self.split().1);
+        let flags = self.0[0];
+        let mut rest = self.split().1;
         let time = Hlc::from_bits(rest.get_u64_le());
         let actor = rest.get_u16_le();
         let seq = varint::take(&mut rest);
@@ -281,7 +284,7 @@ fn write_register(
         return None;
     }
     let flags = kind | (further as u8) << EXTRA_DOTS_SHIFT;
-    begin_register(out, flags, name, (stamp, actors.intern(stamp.actor)?), expires_at_ms);
+    begin_register(out, flags, name, stamp, actors.intern(stamp.actor)?, expires_at_ms);
     for dot in seen.iter().skip(1) {
         out.extend_from_slice(&actors.intern(dot.actor)?.to_le_bytes());
         varint::put(out, dot.seq);
@@ -301,7 +304,8 @@ fn begin_register(
     out: &mut Vec<u8>,
     flags: u8,
     name: (&[u8], u16),
-    (stamp, actor): (Stamp, u16),
+    stamp: Stamp,
+    actor: u16,
     expires_at_ms: Option<u64>,
 ) {
     Compact::begin(out, flags | if expires_at_ms.is_some() { EXPIRES } else { 0 }, name);
@@ -324,7 +328,8 @@ fn extra_dots(flags: u8) -> usize {
 
 #[inline]
 fn further(parts: &Parts<'_>, actors: &Actors) -> SmallVec<[Dot; EXTRA_DOTS_LIMIT]> {
-    let (mut rest, mut dots) = (parts.further, SmallVec::new());
+    let mut rest = parts.further;
+    let mut dots = SmallVec::new();
     while !rest.is_empty() {
         dots.push(Dot { actor: actors.get(rest.get_u16_le()), seq: varint::take(&mut rest) });
     }

@@ -77,7 +77,7 @@ impl Record {
                     return Some(before);
                 }
                 let version = note_change(&draft, Some(before), by, &mut writes);
-                encode(out, (key, compact.access()), (&draft, version, &writes), actors)?;
+                encode(out, (key, compact.access()), &draft, version, &writes, actors)?;
                 drop(draft);
                 compact.assign(out);
                 Some(version)
@@ -89,7 +89,7 @@ impl Record {
                 let version = note_change(&draft, Some(before), by, writes);
                 drop(draft);
                 if entry.may_pack()
-                    && let Some(packed) = Packed::encode(key, (entry, writes), *access, actors, None)
+                    && let Some(packed) = Packed::encode(key, entry, writes, *access, actors, None)
                 {
                     *self = Self::Compact(packed);
                 }
@@ -107,13 +107,14 @@ impl Record {
         change: &mut Rewrite<'_, I>,
     ) -> Option<Option<(Self, u64)>> {
         WORKSPACE.with_borrow_mut(|(scratch, out)| {
-            let (mut draft, mut writes) = (Draft::absent(scratch), LastWrites::default());
+            let mut draft = Draft::absent(scratch);
+            let mut writes = LastWrites::default();
             change(&mut draft, input).then_some(())?;
             if !draft.has_changed() {
                 return Some(None);
             }
             let version = note_change(&draft, None, by, &mut writes);
-            encode(out, (key, 0), (&draft, version, &writes), actors)?;
+            encode(out, (key, 0), &draft, version, &writes, actors)?;
             Some(Some((Self::Compact(Compact::from_bytes(out)), version)))
         })
     }
@@ -159,7 +160,7 @@ fn note_change(
 ) -> u64 {
     let version = draft.version();
     if before != Some(version) {
-        writes.note_stamps(writer, (draft.header().stamp(), draft.newest()), floor);
+        writes.note_stamps(writer, draft.header().stamp(), draft.newest(), floor);
     }
     version
 }
@@ -168,11 +169,13 @@ fn note_change(
 fn encode(
     out: &mut Vec<u8>,
     name: (&[u8], u16),
-    (draft, version, writes): (&Draft<'_>, u64, &LastWrites),
+    draft: &Draft<'_>,
+    version: u64,
+    writes: &LastWrites,
     actors: &mut Actors,
 ) -> Option<()> {
     draft.register().and_then(|header| Compact::write_header(out, name, header, actors)).or_else(|| {
-        Packed::begin(out, name, version, (writes, draft.newest()), actors)?;
+        Packed::begin(out, name, version, writes, draft.newest(), actors)?;
         draft.pack(out, &mut |actor| actors.intern(actor)).then_some(())
     })
 }

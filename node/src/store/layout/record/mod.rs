@@ -116,13 +116,15 @@ impl Record {
             None => (None, None),
         };
         if entry.may_pack()
-            && let Some(packed) = Packed::encode(key, (&entry, &writes), access, actors, compact)
+            && let Some(packed) = Packed::encode(key, &entry, &writes, access, actors, compact)
         {
             return Self::Compact(packed);
         }
         Self::Whole(match whole {
             Some(mut whole) => {
-                (whole.entry, whole.writes, whole.access) = (entry, writes, access);
+                whole.entry = entry;
+                whole.writes = writes;
+                whole.access = access;
                 whole
             }
             None => Box::new(Whole { key: key.into(), entry, access, writes, reported_fields: 0 }),

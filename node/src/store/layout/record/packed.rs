@@ -38,13 +38,14 @@ impl<'a> Packed<'a> {
     /// has no packed form.
     pub(super) fn encode(
         key: &[u8],
-        (entry, writes): (&Entry, &LastWrites),
+        entry: &Entry,
+        writes: &LastWrites,
         access: u16,
         actors: &mut Actors,
         spare: Option<Compact>,
     ) -> Option<Compact> {
         Compact::build(spare, |out| {
-            Self::begin(out, (key, access), entry.version(), (writes, entry.newest()), actors)?;
+            Self::begin(out, (key, access), entry.version(), writes, entry.newest(), actors)?;
             entry.pack(out, &mut |actor| actors.intern(actor)).then_some(())
         })
     }
@@ -54,7 +55,8 @@ impl<'a> Packed<'a> {
         out: &mut Vec<u8>,
         name: (&[u8], u16),
         version: u64,
-        (writes, newest): (&LastWrites, Stamp),
+        writes: &LastWrites,
+        newest: Stamp,
         actors: &mut Actors,
     ) -> Option<()> {
         let lists_writes = writes.as_slice() != [(newest.actor, newest.time)];

@@ -27,7 +27,8 @@ impl Shard {
         mut expire: impl FnMut(&[u8], &mut Entry) -> bool,
         field_expired: impl Fn(&[u8]),
     ) -> (Option<Place>, usize) {
-        let (mut at, mut seen) = (from, 0);
+        let mut at = from;
+        let mut seen = 0;
         let Due { local_ms: now_ms, agreed_ms } = now;
         let elements_ms = agreed_ms / ELEMENT_EXPIRY_INTERVAL_MS * ELEMENT_EXPIRY_INTERVAL_MS;
         while let Some(index) = self.due.next_reached(at.slot, now) {
@@ -56,9 +57,10 @@ impl Shard {
                 if !is_due && record.report_expired_fields(now_ms) {
                     field_expired(record.key());
                 }
-                match is_due || record.has_due_elements(elements_ms) {
-                    true => due.push((Box::<[u8]>::from(record.key()), is_due)),
-                    false => self.due.note_found(Due::of(record, now_ms.saturating_add(1))),
+                if is_due || record.has_due_elements(elements_ms) {
+                    due.push((Box::<[u8]>::from(record.key()), is_due))
+                } else {
+                    self.due.note_found(Due::of(record, now_ms.saturating_add(1)))
                 }
             }
             let is_read = at.bucket >= buckets;
@@ -66,10 +68,12 @@ impl Shard {
                 self.due.end_slot();
             }
             for (key, is_due) in due {
-                let (hash, mut slot) = (digest_key.key_hash(&key), self.slot_mut(digest_key, index));
-                match is_due {
-                    true => slot.expire_if_due(hash, &key, now_ms, &mut expire),
-                    false => slot.purge(hash, &key, elements_ms, now_ms),
+                let hash = digest_key.key_hash(&key);
+                let mut slot = self.slot_mut(digest_key, index);
+                if is_due {
+                    slot.expire_if_due(hash, &key, now_ms, &mut expire)
+                } else {
+                    slot.purge(hash, &key, elements_ms, now_ms)
                 }
             }
             if !is_read {

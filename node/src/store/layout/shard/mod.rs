@@ -203,7 +203,7 @@ impl Shard {
             return Err(read);
         }
         let access = record.access();
-        let used = self.usage.read(access, (slot, hash), records, now_ms);
+        let used = self.usage.read(access, slot, hash, records, now_ms);
         if used != access {
             record.set_access(used);
         }
@@ -266,7 +266,8 @@ impl Shard {
 
     fn prune_tombstones(&mut self, digest_key: &DigestKey) {
         let before = self.tombstone_queue.bytes();
-        let (slots, actors) = (&self.slots, &self.actors);
+        let slots = &self.slots;
+        let actors = &self.actors;
         self.tombstone_queue.prune(|queued| {
             let mut records = slots[usize::from(queued.slot)].find_hash(digest_key, queued.hash);
             records.any(|record| !record.is_live() && record.version(actors) == queued.version)

@@ -30,7 +30,9 @@ impl Shard {
         hint: Hint,
         now_ms: u64,
     ) -> bool {
-        let (hash, uses, records) = (hint.at.hash, u16::from(hint.uses), self.counts.live + self.counts.dead);
+        let hash = hint.at.hash;
+        let uses = u16::from(hint.uses);
+        let records = self.counts.live + self.counts.dead;
         let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
         if let Some(record) = self.slots[slot].records.find_mut(hash, same) {
             record.set_access(self.usage.hinted(record.access(), uses, records, now_ms));
@@ -51,7 +53,8 @@ impl Shard {
         ageing: usize,
         see: &mut dyn FnMut(u64, usize, &Record, &Actors),
     ) -> usize {
-        let (mut seen, mut prefetched) = (0, 0);
+        let mut seen = 0;
+        let mut prefetched = 0;
         let start = self.hand;
         let mut slots_passed = 0;
         while seen < looks {

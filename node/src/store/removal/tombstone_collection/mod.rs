@@ -76,7 +76,9 @@ impl Store {
         now: impl Fn() -> Hlc,
         hooks: Hooks<'_>,
     ) -> Collected {
-        let (mut collected, mut left, mut kept) = (Collected::default(), limit, 0);
+        let mut collected = Collected::default();
+        let mut left = limit;
+        let mut kept = 0;
         let mut has_shrunk = false;
         // Most queues are empty most of the time, and locking a shard for a change costs several times as much.
         for index in
@@ -96,13 +98,14 @@ impl Store {
                 {
                     popped += 1;
                     let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
-                    match self.clear(&mut shard, (slot, queued), rule, hooks) {
+                    match self.clear(&mut shard, slot, queued, rule, hooks) {
                         Some(Removal::Collected) => collected.collected += 1,
                         Some(_) => collected.forced += 1,
                         None => {}
                     }
                 }
-                (left, unseen) = (left - popped, unseen - popped);
+                left = left - popped;
+                unseen = unseen - popped;
                 has_shrunk |= shard.tombstone_queue.len() < queued_before;
                 if popped < TOMBSTONES_PER_LOCK {
                     kept += shard.tombstone_queue.kept();
@@ -120,18 +123,21 @@ impl Store {
     fn clear(
         &self,
         shard: &mut Shard,
-        (slot, queued): (usize, QueuedTombstone),
+        slot: usize,
+        queued: QueuedTombstone,
         rule: Rule,
         (before, is_delivered): Hooks<'_>,
     ) -> Option<Removal> {
-        let (index, hash) = (usize::from(queued.slot), queued.hash);
+        let index = usize::from(queued.slot);
+        let hash = queued.hash;
         let is_it =
             |record: &Record, actors: &Actors| !record.is_live() && record.version(actors) == queued.version;
         let record = shard
             .slot(index)
             .find_hash(&self.digest_key, hash)
             .find(|record| is_it(record, shard.actors()))?;
-        let (key, entry) = (record.key(), record.to_entry(shard.actors()));
+        let key = record.key();
+        let entry = record.to_entry(shard.actors());
         if !is_past(&entry, rule.until) {
             // The entry expired by a clock that was ahead, so retry it later.
             shard.change_tombstone_queue(|queue| queue.put_back(queued));
@@ -144,13 +150,15 @@ impl Store {
             && is_held
             && (rule.lacks_members || self.has_evicted_keys())
             && self.may_evict(key, || true);
-        let is_guarded = || match is_held {
-            true if needs_debt && self.may_evict(key, || false) => true,
-            true => {
+        let is_guarded = || {
+            if !is_held {
+                is_delivered(key)
+            } else if needs_debt && self.may_evict(key, || false) {
+                true
+            } else {
                 self.has_merged(slot, hash, &entry)
                     && !self.progress.may_absent_member_precede(slot, entry.dots())
             }
-            false => is_delivered(key),
         };
         let is_guarded = !(is_held && self.copied.contains(slot)) && (is_complete || is_guarded());
         if !is_guarded && !rule.forces {
@@ -171,9 +179,10 @@ impl Store {
         } else {
             Removal::Forced
         };
-        match needs_debt {
-            true => _ = self.remove_record_if(shard, (slot, hash), Cause::Memory(false), is_it),
-            false => _ = self.remove(shard, index, hash, why, |_, entry| entry.version() == queued.version),
+        if needs_debt {
+            _ = self.remove_record_if(shard, slot, hash, Cause::Memory(false), is_it);
+        } else {
+            _ = self.remove(shard, index, hash, why, |_, entry| entry.version() == queued.version);
         }
         Some(why)
     }
@@ -202,8 +211,10 @@ impl Store {
         if self.evicts_any() {
             return Pressure::Low;
         }
-        let (dead, kept) = (self.tombstones(), self.kept_tombstones());
-        let (cost, room) = (self.memory.dead_cost(), self.memory.bytes_limit() / TOMBSTONES_SHARE);
+        let dead = self.tombstones();
+        let kept = self.kept_tombstones();
+        let cost = self.memory.dead_cost();
+        let room = self.memory.bytes_limit() / TOMBSTONES_SHARE;
         let is_short =
             cost > room || self.memory.is_nearly_full() && cost > room / 64 || self.memory.exceeded();
         if kept > limit.saturating_add(KEPT_LIMIT)
@@ -253,7 +264,8 @@ impl Store {
     }
 
     fn is_full_of_dead(&self) -> bool {
-        let (limit, used) = (self.memory.bytes_limit(), self.memory.used());
+        let limit = self.memory.bytes_limit();
+        let used = self.memory.used();
         let is_removable = self.tombstones() > self.kept_tombstones();
         let live_bytes_limit = if is_removable { limit } else { limit - limit / TOMBSTONES_SHARE };
         // Requests that do not wait, such as a running script, must not grow the store without bound.
@@ -288,16 +300,11 @@ impl Store {
                 let Some(record) = found.filter(|record| is_it(record, shard.actors())) else { continue };
                 let is_queued =
                     record.look(shard.actors(), |held| self.may_be_unacknowledged(index, record.key(), held));
-                match is_queued || self.is_unevictable(record.key(), queued.hash) {
-                    true => spared = Some(queued),
-                    false => {
-                        has_gone = self.remove_record_if(
-                            &mut shard,
-                            (slot, queued.hash),
-                            Cause::Memory(false),
-                            is_it,
-                        );
-                    }
+                if is_queued || self.is_unevictable(record.key(), queued.hash) {
+                    spared = Some(queued);
+                } else {
+                    has_gone =
+                        self.remove_record_if(&mut shard, slot, queued.hash, Cause::Memory(false), is_it);
                 }
             }
             spared.into_iter().for_each(|queued| shard.tombstone_queue.requeue_unstamped(queued));

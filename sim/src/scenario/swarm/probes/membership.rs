@@ -160,9 +160,10 @@ pub(super) async fn probe_long_outage(stage: &mut Stage) -> Checked {
     }
     let (meter, began) = (stage.cluster.meter(), Instant::now());
     let is_cut_off = ending != Ending::Forgotten && stage.rng.random();
-    match is_cut_off {
-        true => stage.cluster.cut(Cut::BothWays, &[away], &others),
-        false => stage.cluster.crash(away),
+    if is_cut_off {
+        stage.cluster.cut(Cut::BothWays, &[away], &others)
+    } else {
+        stage.cluster.crash(away)
     }
     check_detection(stage, away, began).await?;
     let key = stage.name("during-outage");
@@ -186,9 +187,10 @@ pub(super) async fn probe_long_outage(stage: &mut Stage) -> Checked {
     require_elapsed(rule, began, due_after.saturating_sub(stage.trips(2))..=Duration::MAX)?;
     check_only_change(stage, &meter, away, 1)?;
 
-    match is_cut_off {
-        true => stage.cluster.join_sides(),
-        false => stage.start(away).await?,
+    if is_cut_off {
+        stage.cluster.join_sides()
+    } else {
+        stage.start(away).await?
     }
     let unaware = || dissenter(stage, away, |state| state == Some(MemberState::Healthy));
     stage.within("a node that returns is reconnected soon", DOWN_BOUND, unaware).await?;

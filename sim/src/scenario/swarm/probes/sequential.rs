@@ -86,9 +86,10 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         let mut session = Session::draw(&stage.cache(node)?, level, &mut stage.rng);
         let began = Instant::now();
         let expires = stage.rng.random_ratio(1, 25);
-        let Compared { keys, difference, is_write, reads_collection, asks_owners } = match expires {
-            true => model.expire(&mut session, &mut stage.rng).await?,
-            false => model.operate(&mut session, &mut stage.rng).await?,
+        let Compared { keys, difference, is_write, reads_collection, asks_owners } = if expires {
+            model.expire(&mut session, &mut stage.rng).await?
+        } else {
+            model.operate(&mut session, &mut stage.rng).await?
         };
         let is_right = difference.is_none() || keys.iter().any(|key| stage.was_evicted(key));
         require(is_right, "a healthy cluster answers like a single map", || {

@@ -100,7 +100,8 @@ impl<'a> Sorter<'a> {
 
     /// Sorts the elements, and returns those within `LIMIT`.
     fn sorted(&self, elements: Vec<Bytes>) -> Result<Vec<Bytes>, CommandError> {
-        let (mut weighted, mut budget) = (Vec::with_capacity(elements.len()), Budget::default());
+        let mut weighted = Vec::with_capacity(elements.len());
+        let mut budget = Budget::default();
         for element in elements {
             let value = match self.options.by {
                 Some(pattern) => pattern.look_up(self.engine, database_of(self.key), &element)?,
@@ -136,7 +137,8 @@ impl<'a> Sorter<'a> {
     fn store(&self, elements: &[Bytes], destination: &[u8]) -> CommandResult {
         /// At least the memory that a list needs for an element, apart from its value.
         const ELEMENT_BYTES: usize = 64;
-        let (mut values, mut budget) = (Vec::new(), Budget::default());
+        let mut values = Vec::new();
+        let mut budget = Budget::default();
         for value in self.values(elements) {
             let value = value?.unwrap_or_default();
             budget.take(ELEMENT_BYTES + value.len())?;

@@ -23,7 +23,8 @@ impl<'a> Pattern<'a> {
     /// Returns `None` if the argument has no `*`.
     pub(super) fn parse(argument: &'a [u8]) -> Option<Self> {
         let star = memchr::memchr(b'*', argument)?;
-        let (prefix, rest) = (&argument[..star], &argument[star + 1..]);
+        let prefix = &argument[..star];
+        let rest = &argument[star + 1..];
         Some(match memchr::memmem::find(rest, b"->").filter(|arrow| arrow + 2 < rest.len()) {
             Some(arrow) => Self { prefix, suffix: &rest[..arrow], field: Some(&rest[arrow + 2..]) },
             None => Self { prefix, suffix: rest, field: None },

@@ -53,7 +53,8 @@ impl Claim {
 
     /// Parses the options of `XCLAIM`, and returns the argument of `LASTID`.
     fn parse_options(&mut self, options: Args<'_>, now_ms: u64) -> Result<StreamId, CommandError> {
-        let (mut words, mut last_id) = (options.from(0), StreamId::MIN);
+        let mut words = options.from(0);
+        let mut last_id = StreamId::MIN;
         while let Some(option) = words.next() {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             let unknown = || GroupError::UnknownClaimOption(text(option));
@@ -80,8 +81,10 @@ impl Claim {
     }
 
     fn apply(self, writer: &mut GroupWriter<'_, '_>, id: StreamId) -> Result<Outcome, CommandError> {
-        let (group, now_ms) = (writer.group(), writer.now_ms());
-        let (present, exists) = (group.pending_entry(id), group.stream.range(id..=id).next().is_some());
+        let group = writer.group();
+        let now_ms = writer.now_ms();
+        let present = group.pending_entry(id);
+        let exists = group.stream.range(id..=id).next().is_some();
         let counted = |before: u64| Pending {
             id,
             consumer: self.consumer,
@@ -150,8 +153,10 @@ pub(crate) fn xclaim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
 }
 
 pub(crate) fn xautoclaim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (mut claim, start) = (Claim::parse(args, "XAUTOCLAIM")?, id::parse_start(args.at(5))?);
-    let (mut count, mut words) = (DEFAULT_COUNT, args.from(6));
+    let mut claim = Claim::parse(args, "XAUTOCLAIM")?;
+    let start = id::parse_start(args.at(5))?;
+    let mut count = DEFAULT_COUNT;
+    let mut words = args.from(6);
     while let Some(option) = words.next() {
         if option.eq_ignore_ascii_case(b"justid") {
             claim.lists_ids = true;
@@ -168,7 +173,9 @@ pub(crate) fn xautoclaim(session: &mut Session, args: Args<'_>, reply: &mut Repl
             let group = writer.group();
             group.pending(from?).next().map(|pending| pending.id)
         };
-        let (mut next, mut claimed, mut deleted) = (first_from(writer, Some(start)), Vec::new(), Vec::new());
+        let mut next = first_from(writer, Some(start));
+        let mut claimed = Vec::new();
+        let mut deleted = Vec::new();
         for _ in 0..count.saturating_mul(LOOKS_PER_CLAIM) {
             let Some(id) = next.filter(|_| claimed.len() + deleted.len() < count) else { break };
             match claim.apply(writer, id)? {

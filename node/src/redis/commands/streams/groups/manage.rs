@@ -19,7 +19,8 @@ struct Options {
 
 impl Options {
     fn parse(args: Args<'_>, may_make_stream: bool) -> Result<Self, CommandError> {
-        let (mut options, mut words) = (Self::default(), args.from(5));
+        let mut options = Self::default();
+        let mut words = args.from(5);
         while let Some(option) = words.next() {
             if may_make_stream && option.eq_ignore_ascii_case(b"mkstream") {
                 options.makes_stream = true;
@@ -40,7 +41,8 @@ fn bad_syntax(args: Args<'_>) -> CommandError {
 }
 
 pub(crate) fn create(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (Options { makes_stream, entries_read }, name) = (Options::parse(args, true)?, args.at(3));
+    let Options { makes_stream, entries_read } = Options::parse(args, true)?;
+    let name = args.at(3);
     session.engine.write(args.at(2), |key| -> CommandResult {
         let present = key.stream()?.get().map(|it| (StreamMetadata::of(it), Group::open(it, name).is_some()));
         if present.is_none() && !makes_stream {

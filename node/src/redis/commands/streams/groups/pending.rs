@@ -65,7 +65,8 @@ impl<'a> Listing<'a> {
 }
 
 pub(crate) fn xpending(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let (listing, now_ms) = (Listing::parse(args)?, session.engine.now_ms());
+    let listing = Listing::parse(args)?;
+    let now_ms = session.engine.now_ms();
     session.engine.read(args.at(1), |view| {
         let (group, _) =
             group_of(view, args.at(2))?.ok_or_else(|| no_key_or_group(args.at(1), args.at(2)))?;

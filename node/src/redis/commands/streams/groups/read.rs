@@ -66,7 +66,8 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
         exists.then_some(()).ok_or_else(|| missing(key))?;
         parse_start(start)?;
     }
-    let (mut parts, mut served) = (BytesMut::with_capacity(REPLY_BYTES_USUAL), 0);
+    let mut parts = BytesMut::with_capacity(REPLY_BYTES_USUAL);
+    let mut served = 0;
     for (key, start) in options.streams(args) {
         let before = parts.len();
         let mut part = Part {
@@ -131,9 +132,12 @@ impl Part<'_> {
         reader: Reader<'_>,
         count: usize,
     ) -> Result<Option<bool>, CommandError> {
-        let (group, room, usual) = (writer.group(), self.room, count.min(ENTRIES_USUAL));
-        let (stream, mut entries, mut delivered) =
-            (group.stream, Vec::with_capacity(usual), Vec::<Position>::with_capacity(usual));
+        let group = writer.group();
+        let room = self.room;
+        let usual = count.min(ENTRIES_USUAL);
+        let stream = group.stream;
+        let mut entries = Vec::with_capacity(usual);
+        let mut delivered = Vec::<Position>::with_capacity(usual);
         // Entries are pending already only after `SETID` or a merge. One search usually rules that out for all.
         let mut may_be_pending = false;
         for entry in writer.cursor.undelivered(stream).take(count) {
@@ -161,7 +165,8 @@ impl Part<'_> {
         }
         entries.into_iter().for_each(|entry| write_entry(entry, &mut self.reply));
         let counters = Counters::of(stream);
-        let (consumer, delivered_ms) = (ConsumerId::of(reader.consumer), writer.now_ms());
+        let consumer = ConsumerId::of(reader.consumer);
+        let delivered_ms = writer.now_ms();
         for &position in &delivered {
             let id = position.id;
             writer.cursor.entries_read = counters.read_after(&writer.cursor, id);
@@ -188,8 +193,10 @@ impl Part<'_> {
         count: usize,
     ) -> Result<bool, CommandError> {
         writer.check_room(name, 0)?;
-        let (group, delivered_ms) = (writer.group(), writer.now_ms());
-        let (stream, from) = (group.stream, id::next(after).unwrap_or(StreamId::MAX));
+        let group = writer.group();
+        let delivered_ms = writer.now_ms();
+        let stream = group.stream;
+        let from = id::next(after).unwrap_or(StreamId::MAX);
         let pending =
             group.pending_of(ConsumerId::of(name), from).filter(|it| !writer.awaits_entry(*it)).take(count);
         let mut pending = Vec::from_iter(pending.take_while(|it| self.admits(stream.range(it.id..=it.id))));

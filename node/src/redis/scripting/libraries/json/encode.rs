@@ -52,11 +52,13 @@ impl Encoder<'_> {
 
     /// Returns the length of a table that is encoded as an array. An empty table is an object.
     fn array_len(&self, table: &Table) -> mlua::Result<Option<i64>> {
-        let (mut len, mut items) = (0, 0_i64);
+        let mut len = 0;
+        let mut items = 0_i64;
         for pair in table.pairs::<Value, Value>() {
             self.out.budget.charge(0)?;
             let Some(index) = index_of(&pair?.0) else { return Ok(None) };
-            (len, items) = (len.max(index), items + 1);
+            len = len.max(index);
+            items = items + 1;
         }
         let Settings { sparse_ratio, sparse_safe_len, encodes_sparse_as_object, .. } = self.settings;
         let is_sparse = sparse_ratio > 0 && len > items * sparse_ratio && len > sparse_safe_len;

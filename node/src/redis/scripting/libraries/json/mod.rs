@@ -108,7 +108,9 @@ fn install_instance(cjson: &Library<'_>, instance: &Instance) -> mlua::Result<()
     cjson.table.set("null", Value::NULL)?;
     cjson.table.set("_NAME", "cjson")?;
     cjson.table.set("_VERSION", "2.1.0")?;
-    let (encoder, decoder, shared_budget) = (instance.clone(), instance.clone(), Arc::clone(cjson.budget));
+    let encoder = instance.clone();
+    let decoder = instance.clone();
+    let shared_budget = Arc::clone(cjson.budget);
     cjson.add("encode", move |args, budget| {
         let text = encode::encode(only_argument(args)?, encoder.settings(args.lua), budget)?;
         args.lua.create_string(text)
@@ -165,7 +167,8 @@ impl Parameter {
             }
             (Self::Integer(_, range), _) => {
                 let number = Some(args.integer_or(index, 0)?).filter(|number| range.contains(number));
-                let (low, high) = (range.start(), range.end());
+                let low = range.start();
+                let high = range.end();
                 number
                     .ok_or_else(|| args.invalid(index, &format!("expected integer between {low} and {high}")))
             }
