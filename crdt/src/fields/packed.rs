@@ -177,7 +177,7 @@ impl Totals {
 
     /// Like [`of`](Self::of), for an element that is one put without a counter.
     #[inline]
-    pub(super) fn of_put(name: &[u8], name_hash: u64, (stamp, value): (Stamp, PayloadRef<'_>)) -> Self {
+    pub(super) fn of_put(name: &[u8], name_hash: u64, stamp: Stamp, value: PayloadRef<'_>) -> Self {
         let sum = name_hash.max(1).wrapping_add(put_fingerprint(stamp, Stamp::ZERO, name_hash));
         Self { visible: 1, counted: 0, spent: 0, heap: name.len() + value.heap_bytes(), len: 1, sum }
     }

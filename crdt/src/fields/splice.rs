@@ -77,7 +77,7 @@ fn sole_put<'a>(
 }
 
 #[inline]
-fn pack_sole_put(to: &mut Packer<'_>, name: &[u8], (stamp, value): (Stamp, PayloadRef<'_>)) {
+fn pack_sole_put(to: &mut Packer<'_>, name: &[u8], stamp: Stamp, value: PayloadRef<'_>) {
     to.bytes(name);
     to.sized(|to| {
         to.count(SOLE_PUT);
@@ -156,7 +156,8 @@ impl<'a> PackedFields<'a> {
     pub(crate) fn apply(
         &mut self,
         name: &[u8],
-        (operation, stamp): (Operation<'_>, Stamp),
+        operation: Operation<'_>,
+        stamp: Stamp,
         buffers: &mut Buffers,
         effect: &mut Effect,
     ) -> Option<()> {
@@ -174,11 +175,13 @@ impl<'a> PackedFields<'a> {
         let mut to = Packer { out: next, base: std::mem::replace(&mut self.base, Base::new(stamp)) };
         let mut packed = Some(());
         let is_kept = if let Some(old) = sole_put(self.kind, element, &to.base)
-            && let Some(new) = operation.replacement(old.map(|(stamp, _)| stamp), &buffers.seen, effect)
+            && let Some((new_stamp, value)) =
+                operation.replacement(old.map(|(stamp, _)| stamp), &buffers.seen, effect)
         {
-            let before = old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
-            self.totals.replace(before, Totals::of_put(name, name_hash, new));
-            pack_sole_put(&mut to, name, new);
+            let before = old
+                .map_or_else(Totals::default, |(stamp, value)| Totals::of_put(name, name_hash, stamp, value));
+            self.totals.replace(before, Totals::of_put(name, name_hash, new_stamp, value));
+            pack_sole_put(&mut to, name, new_stamp, value);
             true
         } else {
             let mut field =
@@ -270,18 +273,20 @@ impl<'a> SolePut<'a> {
     pub(crate) fn pack(&self, stamp: Stamp, to: &mut Packer<'_>) -> [u64; 2] {
         let name = self.name;
         let first = self.first;
-        let new = (stamp, self.value);
+        let value = self.value;
         let mut totals = self.totals;
         let name_hash = xxh3_64(name);
-        let before = self.old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
-        totals.replace(before, Totals::of_put(name, name_hash, new));
+        let before = self
+            .old
+            .map_or_else(Totals::default, |(stamp, value)| Totals::of_put(name, name_hash, stamp, value));
+        totals.replace(before, Totals::of_put(name, name_hash, stamp, value));
         to.stamp(stamp);
         to.count(1);
         to.dot(first);
         to.number(stamp.seq - first.seq);
         totals.pack(to);
         to.out.extend_from_slice(self.others[0]);
-        pack_sole_put(to, name, new);
+        pack_sole_put(to, name, stamp, value);
         to.out.extend_from_slice(self.others[1]);
         [(self.totals.sum, self.last), (totals.sum, stamp.seq)]
             .map(|(sum, last)| sum.wrapping_add(run_fingerprint(first.actor, first.seq, last, 0)))

@@ -91,7 +91,7 @@ impl Durations {
             if count > 0.0 && rank <= count {
                 return Duration::try_from_secs_f64((lower + (upper - lower) * rank / count) / 1e6).ok();
             }
-            rank = rank - count;
+            rank -= count;
             lower = upper;
         }
         None

@@ -157,7 +157,7 @@ pub(crate) struct Tracer {
 }
 
 impl Tracer {
-    pub(crate) fn new((sink, share): (Arc<dyn SpanSink>, f64), seed: u64) -> Self {
+    pub(crate) fn new(sink: Arc<dyn SpanSink>, share: f64, seed: u64) -> Self {
         let rng = Mutex::new(SmallRng::seed_from_u64(seed));
         Self { sink, share, rng, follows_any: AtomicBool::new(false), followed: Mutex::default() }
     }
@@ -196,7 +196,8 @@ impl Tracer {
     /// Starts the span of an operation. An operation without a parent is a Redis command.
     pub(crate) fn operation<'a>(
         &self,
-        (name, writes): (&'static str, bool),
+        name: &'static str,
+        writes: bool,
         parent: Option<TraceParent>,
         keys: impl Iterator<Item = &'a [u8]>,
     ) -> OpenSpan {

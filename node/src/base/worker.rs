@@ -142,8 +142,7 @@ pub(crate) fn try_write<T>(lock: &RwLock<T>, patience: Duration) -> Option<RwLoc
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::mpsc;
+    use std::sync::{Arc, mpsc};
 
     use super::*;
 

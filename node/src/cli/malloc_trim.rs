@@ -160,7 +160,8 @@ impl Heap {
         let mut can_compact = true;
         loop {
             trim();
-            let (Some(resident), used) = (resident_bytes(), self.engine.memory().used_bytes) else { return };
+            let Some(resident) = resident_bytes() else { return };
+            let used = self.engine.memory().used_bytes;
             if let Some(ceiling) = self.ceiling.lock().as_mut() {
                 ceiling.handle_round(resident, can_compact, Instant::now());
             }

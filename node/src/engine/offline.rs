@@ -41,7 +41,7 @@ impl Engine {
         let me = PeerInfo { node, incarnation, started_ms: 0, addr: ([127, 0, 0, 1], 0).into() };
         let tuning = Tuning::default();
         let rng = SmallRng::seed_from_u64(incarnation);
-        let peers = Peers::new((me, Weak::new()), replica, tuning.suspicion, rng, None);
+        let peers = Peers::new(me, Weak::new(), replica, tuning.suspicion, rng, None);
         Self::new(Services::new(Arc::new(peers), mpsc::channel(1).0, &tuning), None)
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn offline_replica(
         conflicts,
         namespaces,
         strong: StrongPrefixes::default(),
-        node: name.clone(),
+        node: name,
         incarnation: actor,
         clock: NodeClock::new(wall, ActorId::new(actor), 500, store.standstill().clone()),
         store,

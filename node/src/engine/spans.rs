@@ -21,7 +21,8 @@ impl Engine {
     #[inline]
     pub(crate) fn span(&self, key: &[u8], access: Access) -> Option<Box<OpenSpan>> {
         let parent = **self.trace.as_ref()?;
-        let operation = if access == Access::Write { ("write", true) } else { ("read", false) };
-        Some(Box::new(self.tracer()?.operation(operation, Some(parent), std::iter::once(key))))
+        let writes = access == Access::Write;
+        let name = if writes { "write" } else { "read" };
+        Some(Box::new(self.tracer()?.operation(name, writes, Some(parent), std::iter::once(key))))
     }
 }

@@ -47,7 +47,8 @@ pub(crate) fn actor_of(peer: &Peer) -> ActorId {
 
 impl Peers {
     pub(crate) fn new(
-        (me, transport): (PeerInfo, Weak<Transport>),
+        me: PeerInfo,
+        transport: Weak<Transport>,
         replica: Arc<Replica>,
         suspicion: Duration,
         rng: SmallRng,

@@ -74,7 +74,7 @@ impl Coverage {
         let is_same_cluster = std::mem::replace(&mut self.lineage, lineage) == lineage;
         if !is_same_cluster || self.holds != *holds {
             self.holds = holds.clone();
-            self.changes = self.changes + 1;
+            self.changes += 1;
             self.changed = clock;
             self.held.values_mut().chain([&mut self.held_from_start]).for_each(|runs| _ = runs.retain(holds));
             self.offered.clear();
@@ -106,9 +106,15 @@ impl Coverage {
 
     /// Records the merged writes that a peer had at its time `clock`, in the slots of a session that has succeeded.
     /// Returns those that count, now that this node has pulled all that the peer had at its time `pulled`.
-    pub(crate) fn pulled(&mut self, peer: ActorId, offer: (Hlc, Vec<Layer>), pulled: Hlc) -> Vec<Layer> {
+    pub(crate) fn pulled(
+        &mut self,
+        peer: ActorId,
+        clock: Hlc,
+        layers: Vec<Layer>,
+        pulled: Hlc,
+    ) -> Vec<Layer> {
         // Large entries arrive after their session, so only an earlier offer may be complete.
-        let offers = self.offered.remove(&peer).into_iter().chain([offer]);
+        let offers = self.offered.remove(&peer).into_iter().chain([(clock, layers)]);
         let (complete, open): (Vec<_>, Vec<_>) = offers.partition(|(clock, _)| *clock <= pulled);
         self.offered.extend(open.into_iter().next().map(|offer| (peer, offer)));
         complete.into_iter().flat_map(|(_, layers)| layers).collect()

@@ -19,7 +19,7 @@
 //! **A tombstone may go** once every member has it and no older copy of its key is left in flight or at a non-owner.
 //! It may go without an absent member, after `accept_loss_after` or when it needs its room, if the merged writes
 //! cover all that it removed: that member's copies are then recognised as dead. `replica/progress/round.rs` finds
-//! the times for both cases, and `Store::clear` applies them to each record.
+//! the times for both cases, and `Store::may_tombstone_go` applies them to each record.
 //!
 //! This module does no I/O. Other modules use the [questions] and [inputs] of [`Progress`]. Only `replica/progress/`,
 //! which combines the evidence with the configuration and the outboxes, may import [evidence].

@@ -18,17 +18,21 @@ use crate::store::{Delivery, Pinned};
 const CONCURRENT_READS: usize = 32;
 
 /// The approximate maximum bytes and time for one batch of disk reads.
-type Limit = (usize, Duration);
+#[derive(Clone, Copy)]
+struct Limit {
+    bytes: usize,
+    time: Duration,
+}
 
 /// The limit for one response to a peer.
-const PEER_RESPONSE_LIMIT: Limit = (1 << 20, Duration::from_millis(500));
+const PEER_RESPONSE_LIMIT: Limit = Limit { bytes: 1 << 20, time: Duration::from_millis(500) };
 
 /// A response to a peer also loads at most this fraction (1/n) of the memory limit, so that a small cache
 /// keeps its hot keys.
 const PEER_RESPONSE_SHARE: u64 = 16;
 
 /// The limit for one operation or batch. Keys beyond the limit are treated as evicted.
-const OPERATION_LIMIT: Limit = (64 << 20, Duration::from_secs(2));
+const OPERATION_LIMIT: Limit = Limit { bytes: 64 << 20, time: Duration::from_secs(2) };
 
 impl Replica {
     /// Loads the `keys` that are on disk. The keys must be pinned.
@@ -69,8 +73,10 @@ impl Replica {
         let share = usize::try_from(self.store.memory_use().max_bytes / PEER_RESPONSE_SHARE)
             .ok()
             .filter(|bytes| *bytes > 0);
-        let bytes_limit = share.map_or(PEER_RESPONSE_LIMIT.0, |share| share.min(PEER_RESPONSE_LIMIT.0));
-        let (pinned, read) = self.read_from_disk(&positions, (bytes_limit, PEER_RESPONSE_LIMIT.1)).await;
+        let bytes_limit =
+            share.map_or(PEER_RESPONSE_LIMIT.bytes, |share| share.min(PEER_RESPONSE_LIMIT.bytes));
+        let (pinned, read) =
+            self.read_from_disk(&positions, Limit { bytes: bytes_limit, ..PEER_RESPONSE_LIMIT }).await;
         asked.truncate(read.max(1));
         Some(pinned)
     }
@@ -94,16 +100,12 @@ impl Replica {
     }
 
     /// Loads and pins as many of `positions` as the limit allows. Returns the pins and their count.
-    async fn read_from_disk(
-        &self,
-        positions: &[Position],
-        (bytes_limit, time_limit): Limit,
-    ) -> (Pinned<'_>, usize) {
+    async fn read_from_disk(&self, positions: &[Position], limit: Limit) -> (Pinned<'_>, usize) {
         let mut pinned = Pinned::new(&self.store);
         let began = Instant::now();
         let mut read = 0;
         let mut bytes = 0;
-        while read < positions.len() && bytes < bytes_limit && began.elapsed() < time_limit {
+        while read < positions.len() && bytes < limit.bytes && began.elapsed() < limit.time {
             // Start with small batches, because the entries may be large.
             let next = &positions[read..positions.len().min(read + (read + 1).min(CONCURRENT_READS))];
             read += next.len();

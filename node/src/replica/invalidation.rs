@@ -65,12 +65,13 @@ impl Replica {
     #[inline]
     pub(crate) fn show<'a>(&self, key: &[u8], version: impl FnOnce() -> (Stamp, &'a Tags)) {
         if self.shown.is_watched() && self.namespaces.now().cascades_key(key) {
-            self.record_read(tag_of_key(key), version());
+            let (newest, tags) = version();
+            self.record_read(tag_of_key(key), newest, tags);
         }
     }
 
     #[cold]
-    fn record_read(&self, tag: u64, (newest, tags): (Stamp, &Tags)) {
+    fn record_read(&self, tag: u64, newest: Stamp, tags: &Tags) {
         self.shown.show(tag, newest, Instant::now());
         if !tags.parents().is_empty() {
             self.shown.show_parents(tag, tags.parents(), Instant::now());

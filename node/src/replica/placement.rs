@@ -365,7 +365,7 @@ impl Replica {
         let is_kept = |key: &Bytes| self.store.is_pinned(key) || self.store.is_former(slot_of(key).into());
         for key in foreign_copies.iter().filter(|key| !is_kept(key)) {
             if self.fanout.holds(key) {
-                self.drop_if_kept_for_absent(key, Consistency::Quorum)
+                self.drop_if_kept_for_absent(key, Consistency::Quorum);
             } else {
                 had_room &= self.offer(key);
             }

@@ -31,8 +31,7 @@ use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
 #[cfg(feature = "scripts")]
 use crate::services::long_scripts::Kill;
-use crate::services::progress::MergedRequest;
-use crate::services::progress::{Confirm, LastConfirmation};
+use crate::services::progress::{Confirm, LastConfirmation, MergedRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{

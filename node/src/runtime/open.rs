@@ -82,9 +82,14 @@ impl Runtime {
         let (sync_kicks, kicked) = mpsc::channel(PENDING_SYNCS_LIMIT);
         let events = broadcast::channel(EVENTS_LIMIT).0;
         let replica = replica(&config, &environment, digest_key, incarnation, events.clone());
-        let link = (me.clone(), Arc::downgrade(&transport));
-        let peers =
-            Arc::new(Peers::new(link, replica.clone(), config.tuning.suspicion, rng, environment.observer));
+        let peers = Arc::new(Peers::new(
+            me.clone(),
+            Arc::downgrade(&transport),
+            replica.clone(),
+            config.tuning.suspicion,
+            rng,
+            environment.observer,
+        ));
         let seeds: Vec<Seed> = config.seeds.iter().map(|text| Seed::new(text)).collect();
         let runtime = Arc::new(Self {
             to_forget: Mutex::default(),
@@ -208,7 +213,7 @@ fn replica(
         route: config.route,
         partition: config.partition,
         phase: Phase::default(),
-        tracer: config.traces.clone().map(|traces| Tracer::new(traces, incarnation)),
+        tracer: config.traces.clone().map(|(sink, share)| Tracer::new(sink, share, incarnation)),
         status: StatusSource::new(config.cluster.to_string()),
         event_log: EventLog::default(),
         invalidated: Notify::new(),

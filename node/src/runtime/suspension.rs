@@ -31,7 +31,8 @@ impl Runtime {
         let asked_ms = self.replica.clock.steady_ms();
         let requests = self.replica.cluster.lock().lease_requests(asked_ms);
         for (member, request) in requests {
-            let (runtime, Some(peer)) = (Arc::clone(self), self.peers.by_incarnation(member)) else {
+            let runtime = Arc::clone(self);
+            let Some(peer) = self.peers.by_incarnation(member) else {
                 continue;
             };
             self.peers.spawn(async move {
@@ -48,7 +49,8 @@ impl Runtime {
     /// Starts draining if the cluster waits for this node.
     pub(super) fn drain_if_missing(self: &Arc<Self>) {
         let due = self.replica.cluster.lock().pending_drain().map(|(epoch, slots)| (epoch, slots.clone()));
-        let (runtime, Some((epoch, slots))) = (Arc::clone(self), due) else { return };
+        let runtime = Arc::clone(self);
+        let Some((epoch, slots)) = due else { return };
         self.draining.spawn(&self.peers, (), async move {
             if runtime.drain_slots(epoch, &slots).await.is_some() {
                 tracing::info!(slots = slots.len(), "handed over this node's data for the suspended slots");

@@ -170,7 +170,8 @@ impl Archive {
     pub(crate) async fn write_part(
         &self,
         id: SnapshotId,
-        (writer, number): (&NodeId, u32),
+        writer: &NodeId,
+        number: u32,
         slots: Option<(u16, u16)>,
         part: &Part,
     ) -> Result<PartFile, SnapshotError> {

@@ -11,9 +11,7 @@ use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
-use crate::progress::ANY_WRITER;
-use crate::progress::Copy;
-use crate::progress::EvictedWrite;
+use crate::progress::{ANY_WRITER, Copy, EvictedWrite};
 use crate::store::invalidations::Hidden;
 
 /// How an entry arrived.
@@ -81,7 +79,18 @@ struct Checks {
 }
 
 /// A key with its slot and hash.
-pub(super) type Located<'a> = (usize, u64, &'a [u8]);
+#[derive(Clone, Copy)]
+pub(super) struct Located<'a> {
+    pub(super) slot: usize,
+    pub(super) hash: u64,
+    pub(super) key: &'a [u8],
+}
+
+/// An entry to merge, and the writer to which the change is attributed.
+struct IncomingEntry {
+    entry: Entry,
+    writer: ActorId,
+}
 
 impl Delivery {
     /// Returns the writer whose confirmations cover the writes in an entry.
@@ -132,7 +141,7 @@ impl Store {
         let mut shard = match brought {
             // The caller holds locks that a running script may need, so it must not wait for one.
             Delivery::FromLog => self.lock(slot / SLOTS_PER_SHARD),
-            _ => self.lock_for_merge((slot, hash, key), &incoming),
+            _ => self.lock_for_merge(Located { slot, hash, key }, &incoming),
         };
         if let Delivery::FromDisk(hidden) = brought {
             if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
@@ -146,7 +155,7 @@ impl Store {
         if !apply_flush(key, &mut incoming, shard.flushed()) {
             return Applied::Flushed;
         }
-        let at = (slot, hash, key);
+        let at = Located { slot, hash, key };
         let writer = brought.writer_of(&incoming);
         let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
         if has_horizon
@@ -186,7 +195,14 @@ impl Store {
             let version =
                 |shard: &Shard| shard.slot(index).find(hash, key).map(|held| held.version(shard.actors()));
             let before_fetch = (!is_held && brought == Delivery::AsHeld).then(|| version(&shard));
-            let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, checks, is_collected);
+            let applied = self.merge(
+                &mut shard,
+                at,
+                IncomingEntry { entry: incoming, writer },
+                now_ms,
+                checks,
+                is_collected,
+            );
             if let Some(before) = before_fetch {
                 let after = version(&shard);
                 self.pins.with(hash, |pin| pin.note_fetched(before, after));
@@ -225,7 +241,7 @@ impl Store {
             None => {
                 !self.has_horizon(&shard, slot, key)
                     || !self.may_evict(key, || delta.expiry().at_ms.is_some())
-                    || self.is_after_losses(&shard, (slot, hash, key), delta)
+                    || self.is_after_losses(&shard, Located { slot, hash, key }, delta)
             }
         }
     }
@@ -242,7 +258,7 @@ impl Store {
     }
 
     /// Whether an entry for an absent key began after everything that this node has lost of the key.
-    fn is_after_losses(&self, shard: &Shard, (slot, hash, _): Located<'_>, entry: &Entry) -> bool {
+    fn is_after_losses(&self, shard: &Shard, Located { slot, hash, .. }: Located<'_>, entry: &Entry) -> bool {
         let is_since_recall =
             |pin: &mut Pin| pin.absent_since.is_some_and(|asked| entry.newest().time > asked);
         entry.stamp().time > shard.recent.horizon(slot) || self.pins.with(hash, is_since_recall) == Some(true)
@@ -254,7 +270,7 @@ impl Store {
     pub(super) fn replaces_fresh_start(
         &self,
         shard: &Shard,
-        (slot, hash, key): Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         epoch: Stamp,
     ) -> bool {
         let held =
@@ -268,13 +284,13 @@ impl Store {
     fn is_current(
         &self,
         shard: &Shard,
-        (slot, hash, key): Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         entry: &Entry,
         brought: Delivery,
     ) -> bool {
         let epoch = entry.stamp().time;
         let newest = entry.newest().time;
-        if self.is_after_losses(shard, (slot, hash, key), entry) {
+        if self.is_after_losses(shard, Located { slot, hash, key }, entry) {
             return true;
         }
         let may_evict = self.may_evict(key, || entry.expiry().at_ms.is_some());
@@ -312,7 +328,7 @@ impl Store {
     fn discard(
         &self,
         shard: &mut Shard,
-        (slot, hash, key): Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         entry: Entry,
         now_ms: u64,
         brought: Delivery,
@@ -326,7 +342,7 @@ impl Store {
                 shard.recent.raise_horizon(slot, time);
             }
             if time > self.floor_time() {
-                shard.recent.push((slot, hash), writer, EvictedWrite { time, version }, entry.is_delta());
+                shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, entry.is_delta());
                 self.memory.note_recent();
             }
             let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
@@ -361,14 +377,21 @@ impl Store {
         now_ms: u64,
         wanted: impl Fn(&Entry) -> bool,
     ) {
-        let (_, hash, key) = at;
+        let Located { hash, key, .. } = at;
         let unproven = self.pins.with(hash, |pin| pin.unproven.take()).flatten();
         let Some(unproven) = unproven.map(|it| *it).filter(|it| wanted(&it.merged)) else { return };
         for mut entry in unproven.ended.into_iter().chain([unproven.merged]) {
             entry.expire(now_ms);
             self.hide_incoming(key, &mut entry, true);
             if apply_flush(key, &mut entry, shard.flushed()) {
-                self.merge(shard, at, (entry, ANY_WRITER), now_ms, Checks::default(), |_, _| false);
+                self.merge(
+                    shard,
+                    at,
+                    IncomingEntry { entry, writer: ANY_WRITER },
+                    now_ms,
+                    Checks::default(),
+                    |_, _| false,
+                );
             }
         }
     }
@@ -376,8 +399,8 @@ impl Store {
     fn merge(
         &self,
         shard: &mut Shard,
-        (slot, hash, key): Located<'_>,
-        (mut incoming, writer): (Entry, ActorId),
+        Located { slot, hash, key }: Located<'_>,
+        IncomingEntry { entry: mut incoming, writer }: IncomingEntry,
         now_ms: u64,
         Checks { may_ask, fences }: Checks,
         is_collected: impl FnOnce(&Entry, bool) -> bool,
@@ -386,7 +409,7 @@ impl Store {
         if let Some(contents) = incoming.contents_mut() {
             contents.set_unbroken_since(self.contributed_until());
         }
-        let at = (slot, hash, key);
+        let at = Located { slot, hash, key };
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         // Apply a due local expiry before the merge, so that no older value becomes visible again.
         self.expire_if_due(&mut slot, hash, key, now_ms);
@@ -409,12 +432,12 @@ impl Store {
                 let was_live = !incoming.is_dead(now_ms);
                 let is_removed = if was_live {
                     // The other owners of a former slot would not hear of the removal without a tombstone.
-                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.0)
-                } else if !self.held.contains(at.0) && self.pins.contains(hash) {
+                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.slot)
+                } else if !self.held.contains(at.slot) && self.pins.contains(hash) {
                     // A request that has fetched a foreign key needs its state, even if that is dead.
                     false
                 } else {
-                    is_collected(&incoming, self.has_had(at.0, hash, &incoming))
+                    is_collected(&incoming, self.has_had(at.slot, hash, &incoming))
                 };
                 if is_removed {
                     return Applied::Collected(Dead {
@@ -461,7 +484,7 @@ impl Store {
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            if is_rebased && merged.changed && self.held.contains(at.0) && self.may_any_evict() {
+            if is_rebased && merged.changed && self.held.contains(at.slot) && self.may_any_evict() {
                 Applied::Rebased(merged)
             } else {
                 applied(merged)

@@ -215,7 +215,7 @@ impl Store {
                     record.read(shard.actors(), |entry| (entry.newest().time, entry.version()));
                 EvictedWrite { time, version }
             });
-            written.into_iter().for_each(|write| shard.recent.push((slot, hash), self.actor, write, false));
+            written.into_iter().for_each(|write| shard.recent.push(slot, hash, self.actor, write, false));
             self.memory.note_recent();
         }
         self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go) > 0

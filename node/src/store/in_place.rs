@@ -6,7 +6,7 @@
 use rumour_crdt::{ActorId, Draft, Entry, Merged, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
-use super::layout::record::{SmallRecord, VALUE_BYTES_LIMIT};
+use super::layout::record::{Authorship, SmallRecord, VALUE_BYTES_LIMIT};
 use super::layout::shard::{Shard, Target};
 use super::{SLOTS_PER_SHARD, Store};
 use crate::base::database::database_of;
@@ -64,13 +64,14 @@ impl Store {
     /// [`modify`](Self::modify), [`keep_within_limit`](Self::keep_within_limit) must follow.
     pub(crate) fn rewrite(
         &self,
-        (key, value): (&[u8], &[u8]),
+        key: &[u8],
+        value: &[u8],
         is_blind: bool,
         now_ms: u64,
         write: &mut impl InPlaceChange<Input = [u8]>,
     ) -> Option<u16> {
         let (slot, hash) = self.locate(key);
-        let at = (slot, hash, key);
+        let at = Located { slot, hash, key };
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if value.len() > VALUE_BYTES_LIMIT || !is_blind && self.lacks(&shard, slot, hash, key) {
             return None;
@@ -92,7 +93,7 @@ impl Store {
     /// [`apply`](Self::apply).
     pub(crate) fn apply_record(&self, key: &[u8], record: WriteRecord<'_>, now_ms: u64) -> Option<Merged> {
         let (slot, hash) = self.locate(key);
-        let at = (slot, hash, key);
+        let at = Located { slot, hash, key };
         let epoch = record.epoch();
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         if epoch < shard.flushed() && database_of(key) == 0
@@ -120,14 +121,14 @@ impl Store {
     fn rewrite_as<C: InPlaceChange>(
         &self,
         shard: &mut Shard,
-        (slot, hash, key): Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         writer: ActorId,
         now_ms: u64,
         input: &C::Input,
         change: &mut C,
     ) -> bool {
         let target = Target { slot: slot % SLOTS_PER_SHARD, hash, key };
-        let by = (writer, self.floor_time());
+        let by = Authorship { writer, floor: self.floor_time() };
         let rewritten = shard.rewrite(&self.digest_key, target, now_ms, |record, version, actors| {
             if self.invalidations.is_unswept()
                 && record.is_live()
@@ -137,14 +138,15 @@ impl Store {
             }
             let advanced = record.as_small(actors).and_then(|small| change.try_shortcut(small, input));
             advanced.or_else(|| {
-                record.rewrite((key, version), by, actors, input, &mut |draft, input| {
+                record.rewrite(key, version, by, actors, input, &mut |draft, input| {
                     change.try_draft(draft, input)
                 })
             })
         });
         rewritten.unwrap_or_else(|| {
             shard.slot_mut(&self.digest_key, target.slot).create(
-                (hash, key),
+                hash,
+                key,
                 by,
                 now_ms,
                 input,
@@ -155,7 +157,7 @@ impl Store {
 
     /// Returns whether a whole key of this epoch needs no comparison with what this node may have evicted.
     fn is_clear_of_evictions(&self, shard: &Shard, at: Located<'_>, epoch: Stamp) -> bool {
-        let (slot, hash, key) = at;
+        let Located { slot, hash, key } = at;
         let is_held = self.held.contains(slot);
         if is_held && !self.has_horizon(shard, slot, key) {
             return true;
@@ -168,7 +170,7 @@ impl Store {
 
     /// Returns a copy of the key's entry if an observer is installed.
     #[inline]
-    fn observed(&self, shard: &Shard, (slot, hash, key): Located<'_>) -> Option<Entry> {
+    fn observed(&self, shard: &Shard, Located { slot, hash, key }: Located<'_>) -> Option<Entry> {
         let _ = self.observer.as_ref()?;
         Some(shard.slot(slot % SLOTS_PER_SHARD).find(hash, key)?.to_entry(shard.actors()))
     }

@@ -46,6 +46,7 @@ use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::{SLOTS, SLOTS_PER_SHARD, slot_of};
 use crate::progress::{OpenWrites, Progress};
 use crate::store::invalidations::Invalidations;
+use apply::Located;
 pub(crate) use apply::{Applied, Dead, Delivery, Sender, is_written_only_by};
 pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
@@ -300,7 +301,7 @@ impl Store {
         modify: impl FnOnce(&mut Option<Entry>, bool) -> R,
     ) -> R {
         let (index, hash) = self.locate(key);
-        let mut shard = self.lock_for_write((index, hash, key), now_ms);
+        let mut shard = self.lock_for_write(Located { slot: index, hash, key }, now_ms);
         let lacks = self.lacks(&shard, index, hash, key);
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
         let mut slot = shard.slot_mut(&self.digest_key, index % SLOTS_PER_SHARD);

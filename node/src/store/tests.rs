@@ -90,7 +90,7 @@ impl Store {
         now_ms: u64,
         write: &mut Rewrite<'_, [u8]>,
     ) -> Option<u16> {
-        self.rewrite((key, value), is_blind, now_ms, &mut WithoutShortcut(write))
+        self.rewrite(key, value, is_blind, now_ms, &mut WithoutShortcut(write))
     }
 }
 

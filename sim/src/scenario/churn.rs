@@ -73,9 +73,9 @@ async fn rolling(world: World, nodes: usize) -> Figures {
         for &node in &all {
             if in_good_order {
                 // Entries that the node fails to hand over may be lost. The ledger allows for that.
-                drop(cluster.stop(node).await)
+                drop(cluster.stop(node).await);
             } else {
-                cluster.crash(node)
+                cluster.crash(node);
             }
             pass(cluster, Duration::from_millis(rng.random_range(0..6_000))).await;
             start(cluster, node).await;

@@ -126,7 +126,7 @@ impl Clients<'_> {
                         // A write that changes nothing must not send the key either.
                         _ = cache.set_of(key_of(value_type)).remove("absent").await?;
                     } else {
-                        add(&cache, value_type, member..member + 1).await?
+                        add(&cache, value_type, member..member + 1).await?;
                     }
                 }
                 Ok::<(), CacheError>(())

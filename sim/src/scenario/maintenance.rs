@@ -38,7 +38,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let away = rng.random_range(0..nodes);
     maintain(&cluster, rng.random_range(0..nodes), away, WINDOW).await;
     if rng.random() {
-        cluster.crash(away)
+        cluster.crash(away);
     } else {
         _ = cluster.stop(away).await;
     }
@@ -62,9 +62,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         world.violation("missing copies are counted", format!("{short:?}"));
     }
     if rng.random() {
-        maintain(&cluster, restarted, away, Duration::ZERO).await
+        maintain(&cluster, restarted, away, Duration::ZERO).await;
     } else {
-        pass(&cluster, WINDOW - BOUND).await
+        pass(&cluster, WINDOW - BOUND).await;
     }
     eventually(&cluster, "maintenance ends", BOUND, async || {
         others

@@ -147,9 +147,9 @@ async fn cut_when_slots_move(cluster: Cluster, apart: Option<Apart>, mut rng: Sm
         }
         for _ in 0..rng.random_range(1..=5) {
             if links {
-                cut_links(&cluster, &mut rng)
+                cut_links(&cluster, &mut rng);
             } else {
-                cut_in_two(&cluster, &mut rng)
+                cut_in_two(&cluster, &mut rng);
             }
             // Most partitions are short, because the races of interest last only a few round trips.
             sleep(Duration::from_millis(CUT_MS_MAX.powf(rng.random_range(0.3..1.0)) as u64)).await;

@@ -355,9 +355,7 @@ impl<'a> Draft<'a> {
             Form::None | Form::Counter => {}
             Form::Packed(fields) => {
                 self.is_spoiled = self.is_spoiled
-                    || fields
-                        .apply(name, (operation, self.latest), &mut self.scratch.fields, effect)
-                        .is_none();
+                    || fields.apply(name, operation, self.latest, &mut self.scratch.fields, effect).is_none();
             }
             Form::Entry(entry) => {
                 let data = entry.contents_mut().map(|contents| contents.data_mut(self.latest));

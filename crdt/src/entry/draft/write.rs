@@ -26,7 +26,7 @@ pub(super) struct Recording {
 
 impl Recording {
     /// Adds seen dots. Those of consecutive writes form one range.
-    fn add_range(&mut self, (first, last): (Dot, u64)) {
+    fn add_range(&mut self, first: Dot, last: u64) {
         match self.ranges.last_mut() {
             Some((start, end)) if start.actor == first.actor && end.checked_add(1) == Some(first.seq) => {
                 *end = last;
@@ -61,11 +61,14 @@ impl<'a> Draft<'a> {
     pub fn ground(&mut self, kind: Kind, origin: impl FnOnce() -> (Stamp, u64)) -> bool {
         match self.kind() {
             Some(held) => held == kind,
-            None => self.ground_first(kind, origin()),
+            None => {
+                let (nothing, unbroken_since) = origin();
+                self.ground_first(kind, nothing, unbroken_since)
+            }
         }
     }
 
-    fn ground_first(&mut self, kind: Kind, (nothing, unbroken_since): (Stamp, u64)) -> bool {
+    fn ground_first(&mut self, kind: Kind, nothing: Stamp, unbroken_since: u64) -> bool {
         if self.is_absent {
             self.header = Header::register(nothing, &[], None, None);
         }
@@ -187,7 +190,7 @@ impl<'a> Draft<'a> {
     #[inline]
     fn record_dots(&mut self, dots: Option<&DotSet>) {
         if let Some(dots) = dots.filter(|_| self.is_recording) {
-            dots.ranges().for_each(|range| self.scratch.recording.add_range(range));
+            dots.ranges().for_each(|(first, last)| self.scratch.recording.add_range(first, last));
         }
     }
 
@@ -206,7 +209,7 @@ impl<'a> Draft<'a> {
         if self.is_recording {
             let kind = self.kind();
             let recording = &mut self.scratch.recording;
-            effect.replaced.iter().for_each(|dot| recording.add_range((*dot, dot.seq)));
+            effect.replaced.iter().for_each(|dot| recording.add_range(*dot, dot.seq));
             let put = if let Operation::Replace(put) = operation { put } else { None };
             let base = recording.base.take().unwrap_or_else(|| Base::new(stamp));
             let mut to = Packer { out: &mut recording.elements, base };

@@ -31,9 +31,9 @@ pub(super) fn usable_listing(xml: &str) -> Result<String, &'static str> {
     for piece in pieces {
         let (object, rest) = piece.split_once("</Contents>").ok_or("the listing is malformed")?;
         if element(object, "Key").is_some_and(is_usable_key) {
-            usable.extend(["<Contents>", piece])
+            usable.extend(["<Contents>", piece]);
         } else {
-            usable.push_str(rest)
+            usable.push_str(rest);
         }
     }
     Ok(usable)

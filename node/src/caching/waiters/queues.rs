@@ -78,7 +78,8 @@ impl Queues {
     /// Adds a waiter. One that is queued already keeps its place.
     pub(crate) fn join(
         &mut self,
-        (ticket, is_remote): (Ticket, bool),
+        ticket: Ticket,
+        is_remote: bool,
         Wait { interest, sources, destination, group }: &Wait,
         now: Instant,
         state_of: impl Fn(&[u8], Option<&[u8]>) -> KeyState,

@@ -21,8 +21,7 @@ impl Primary {
             destination: destination.map(Bytes::from),
             group: None,
         };
-        self.0
-            .update(|it| it.join((ticket(number), true), &wait, Instant::now(), |_, _| KeyState::default()));
+        self.0.update(|it| it.join(ticket(number), true, &wait, Instant::now(), |_, _| KeyState::default()));
     }
 
     fn change(&self, key: &str, elements: usize) {
@@ -127,7 +126,7 @@ fn each_group_has_its_own_line() {
         let wait = Wait { interest: Interest::Consume, sources, destination: None, group };
         primary
             .0
-            .update(|it| it.join((ticket(number), true), &wait, Instant::now(), |_, _| KeyState::default()));
+            .update(|it| it.join(ticket(number), true, &wait, Instant::now(), |_, _| KeyState::default()));
     }
     let state =
         |group: Option<&[u8]>| KeyState { version: 1, elements: usize::from(group != Some(&b"idle"[..])) };

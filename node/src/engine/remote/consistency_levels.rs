@@ -201,7 +201,8 @@ impl Engine {
 
     /// Records that the next write follows a read, and the keys on which the owners differed in that read.
     fn note_differing(&self, mut keys: BTreeSet<Bytes>) {
-        let (Some(tracker), store) = (&self.tracker, &self.inner.store) else { return };
+        let Some(tracker) = &self.tracker else { return };
+        let store = &self.inner.store;
         let is_large = |key: &Bytes| store.serves(key) && store.is_large_at(store.position(key));
         let large = keys.extract_if(.., is_large).collect();
         tracker.set_blind_write(None);

@@ -78,8 +78,8 @@ impl ListWriter<'_, '_> {
         let mut bytes = 0;
         for value in values.clone() {
             check_value(value.len())?;
-            len = len + 1;
-            bytes = bytes + positioned_bytes(value);
+            len += 1;
+            bytes += positioned_bytes(value);
         }
         if bytes > 0 {
             match self.key.check_room(bytes) {

@@ -6,8 +6,7 @@ use rumour_crdt::Entry;
 use super::Written;
 use crate::engine::{Engine, View, Writer};
 use crate::error::CacheError;
-use crate::progress::LongWrite;
-use crate::progress::Transfer;
+use crate::progress::{LongWrite, Transfer};
 use crate::replica::outbox::Change;
 use crate::store::Held;
 

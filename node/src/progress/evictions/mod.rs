@@ -24,7 +24,7 @@ impl Progress {
     /// Returns the doubts about the other owners' copies of a key, given the `recent` evictions of its shard.
     pub(crate) fn doubts(&self, recent: &RecentEvictions, slot: usize, hash: u64) -> Vec<Doubt> {
         let OwnerKnowledge { confirmations, debts } = &*self.owners.lock();
-        let mut doubts = recent.doubts((slot, hash), confirmations);
+        let mut doubts = recent.doubts(slot, hash, confirmations);
         doubts.extend(debts.doubt(hash, confirmations));
         doubts
     }

@@ -124,7 +124,8 @@ impl RecentEvictions {
 
     pub(crate) fn push(
         &mut self,
-        (slot, hash): (usize, u64),
+        slot: usize,
+        hash: u64,
         writer: ActorId,
         write: EvictedWrite,
         is_delta: bool,
@@ -191,7 +192,7 @@ impl RecentEvictions {
     }
 
     /// Returns the reasons, other than debts, why copies of a key may be stale.
-    pub(crate) fn doubts(&self, (slot, hash): (usize, u64), confirmations: &Confirmations) -> Vec<Doubt> {
+    pub(crate) fn doubts(&self, slot: usize, hash: u64, confirmations: &Confirmations) -> Vec<Doubt> {
         let write = EvictedWrite { time: self.horizon(slot), version: 0 };
         let mut doubts =
             vec![Doubt::new(write, Vec::new(), self.forgotten.max(confirmations.floor_adopted()))];
@@ -213,7 +214,7 @@ impl RecentEvictions {
     }
 
     /// Returns whether a write to this key later than `time` may have been evicted. Ignores debts.
-    pub(crate) fn may_have_evicted_after(&self, (slot, hash): (usize, u64), time: Hlc) -> bool {
+    pub(crate) fn may_have_evicted_after(&self, slot: usize, hash: u64, time: Hlc) -> bool {
         let known = || self.waiting.of(hash).chain(self.settled.of(hash));
         self.horizon(slot) > time && (self.forgotten > time || known().any(|one| one.write.time > time))
     }
@@ -245,7 +246,7 @@ impl Review<'_> {
             && lacking()
                 .any(|owner| self.confirmations.is_connected(owner) || self.confirmations.is_joining());
         for owner in lacking().filter(|_| !waits) {
-            self.debts.add(owner, (slot, hash), (writer, write), self.clock);
+            self.debts.add(owner, slot, hash, writer, write, self.clock);
         }
         self.writers[index].2 |= waits;
         waits
@@ -260,7 +261,8 @@ mod tests {
 
     const ME: ActorId = ActorId::new(1);
     const OWNER: ActorId = ActorId::new(2);
-    const KEY: (usize, u64) = (3, 77);
+    const SLOT: usize = 3;
+    const HASH: u64 = 77;
     const WRITE: EvictedWrite = EvictedWrite { time: Hlc::from_parts(900, 0), version: 1 };
 
     /// A shard that has evicted a write of this node, which the other owner has not confirmed.
@@ -274,8 +276,8 @@ mod tests {
         fn new(is_connected: bool) -> Self {
             let (mut recent, mut confirmations) = (RecentEvictions::default(), Confirmations::new(ME));
             confirmations.track(&[OwnerView { actor: OWNER, is_connected }], Hlc::from_bits(1));
-            recent.raise_horizon(KEY.0, WRITE.time);
-            recent.push(KEY, ME, WRITE, false);
+            recent.raise_horizon(SLOT, WRITE.time);
+            recent.push(SLOT, HASH, ME, WRITE, false);
             Self { recent, confirmations, debts: Debts::new(ME) }
         }
 
@@ -290,7 +292,7 @@ mod tests {
                 due,
                 writers: &mut writers,
             });
-            (writers.iter().any(|(.., waits)| *waits), debts.doubt(KEY.1, confirmations).is_some())
+            (writers.iter().any(|(.., waits)| *waits), debts.doubt(HASH, confirmations).is_some())
         }
     }
 
@@ -320,10 +322,11 @@ mod tests {
             [(1_000, false), (999 + RETENTION_MS, false), (1_000 + RETENTION_MS, true)]
         {
             assert_eq!(evicted.review(now_ms, None), (false, false));
-            let asked = [(KEY, before), (KEY, WRITE.time), ((KEY.0, 78), before), ((4, 78), before)];
-            let answers = asked.map(|(key, time)| evicted.recent.may_have_evicted_after(key, time));
+            let asked = [(SLOT, HASH, before), (SLOT, HASH, WRITE.time), (SLOT, 78, before), (4, 78, before)];
+            let answers =
+                asked.map(|(slot, hash, time)| evicted.recent.may_have_evicted_after(slot, hash, time));
             assert_eq!(answers, [true, false, is_forgotten, false], "at {now_ms} ms");
-            let doubts = evicted.recent.doubts(KEY, &evicted.confirmations);
+            let doubts = evicted.recent.doubts(SLOT, HASH, &evicted.confirmations);
             assert_eq!(doubts.last().map(|doubt| doubt.settled), Some(Hlc::from_parts(1_000, 0)));
             assert_eq!(evicted.recent.is_empty(), is_forgotten);
         }
@@ -333,10 +336,10 @@ mod tests {
     fn evictions_of_a_key_are_merged_until_they_are_reviewed() {
         let mut evicted = Evicted::new(true);
         let later = EvictedWrite { time: Hlc::from_parts(950, 0), version: 2 };
-        evicted.recent.push(KEY, ME, later, true);
+        evicted.recent.push(SLOT, HASH, ME, later, true);
         evicted.review(1_000, None);
-        evicted.recent.push(KEY, ME, later, true);
-        let doubts = evicted.recent.doubts(KEY, &evicted.confirmations);
+        evicted.recent.push(SLOT, HASH, ME, later, true);
+        let doubts = evicted.recent.doubts(SLOT, HASH, &evicted.confirmations);
         let waiting = Vec::from_iter(doubts[1..].iter().map(|doubt| (doubt.write, doubt.is_delta)));
         assert_eq!(waiting, [(EvictedWrite { version: 0, ..later }, false), (later, true)]);
     }
@@ -348,7 +351,7 @@ mod tests {
         let mut recent = RecentEvictions::default();
         for hash in 1..2_000 {
             let clock = Hlc::from_parts(hash * 100, 0);
-            recent.push((0, hash), actor, EvictedWrite { time: clock, version: 1 }, false);
+            recent.push(0, hash, actor, EvictedWrite { time: clock, version: 1 }, false);
             let writers = &mut Vec::new();
             recent.review(&mut Review {
                 confirmations: &confirmations,

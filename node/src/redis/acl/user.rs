@@ -168,7 +168,7 @@ impl User {
         (self.name.clone(), Self { passwords: Vec::new(), ..self.clone() }.rules())
     }
 
-    pub(crate) fn restored((name, rules): &(String, String)) -> Option<Self> {
+    pub(crate) fn restored(name: &str, rules: &str) -> Option<Self> {
         Self::new(name).with(rules.split(' ').map(str::as_bytes)).ok()
     }
 

@@ -2,11 +2,10 @@
 //! ones.
 
 use bytes::Bytes;
-use rumour_crdt::{Fields, Payload};
+use rumour_crdt::{Fields, Kind, Payload};
 
 use crate::engine::View;
 use crate::redis::protocol::parse_i64;
-use rumour_crdt::Kind;
 
 /// Sizes up to which Redis uses its compact encodings.
 const EMBEDDED_BYTES_LIMIT: usize = 44;

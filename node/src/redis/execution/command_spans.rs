@@ -45,7 +45,7 @@ impl CommandSpans {
         self.until_next = tracer.map_or(u64::MAX, Tracer::commands_until_next);
         let command = COMMANDS.named(args).filter(|_| session.authenticated);
         self.next = tracer.zip(command).map(|(tracer, command)| {
-            tracer.operation((command.name, command.has(flag::WRITE)), None, command.key_args(args))
+            tracer.operation(command.name, command.has(flag::WRITE), None, command.key_args(args))
         });
     }
 

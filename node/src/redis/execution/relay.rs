@@ -46,9 +46,9 @@ impl Executor {
         let Some(command) = COMMANDS.named(args) else { return };
         self.session.last_command = command.name;
         if self.transaction.open().is_some() {
-            self.relay_transaction(answer, tracking, reply)
+            self.relay_transaction(answer, tracking, reply);
         } else {
-            reply.written(answer)
+            reply.written(answer);
         }
         self.record_relayed(command, args, answer, tracking);
         self.session.set_caching(false);

@@ -177,9 +177,9 @@ impl<T: Target> Calls<'_, T> {
         }
         if command.has(flag::DENYOOM) {
             if self.is_admitted || self.has_written {
-                session.engine.check_overdraft()?
+                session.engine.check_overdraft()?;
             } else {
-                session.engine.check_memory()?
+                session.engine.check_memory()?;
             }
         }
         if command.has(flag::WRITE) && self.kill_switch.as_ref().is_some_and(|switch| !switch.disarm()) {

@@ -20,8 +20,8 @@ fn length_of_first(replies: &[u8]) -> Option<usize> {
         let line = replies.get(end..)?;
         let line = &line[..=memchr::memchr(b'\n', line)?];
         let count = || usize::try_from(parse_i64(line[1..].trim_ascii_end())?).ok();
-        end = end + line.len();
-        missing = missing - 1;
+        end += line.len();
+        missing -= 1;
         match line[0] {
             b'$' | b'=' => end = end.checked_add(count().map_or(0, |bytes| bytes.saturating_add(2)))?,
             b'*' | b'~' | b'>' => missing = missing.checked_add(count().unwrap_or(0))?,

@@ -48,8 +48,11 @@ impl<'a> Calls<'a> {
 
     /// Handles a request of the prelude. One function serves all requests, because it is bound for each run.
     pub(super) fn handle(&mut self, lua: &Lua, request: &Request) -> mlua::Result<Answer> {
-        match request.0 {
-            CALL | CHECK_PERMISSION => return self.handle_command(lua, request),
+        let (kind, name, key, values) = request;
+        match *kind {
+            CALL | CHECK_PERMISSION => {
+                return self.handle_command(lua, *kind, name.as_ref(), key.as_ref(), values);
+            }
             USE_RESP2 => self.protocol = Protocol::Resp2,
             USE_RESP3 => self.protocol = Protocol::Resp3,
             _ => self.budget.watch(self.host.runs_long()),
@@ -66,7 +69,14 @@ impl<'a> Calls<'a> {
         self.protocol
     }
 
-    fn handle_command(&mut self, lua: &Lua, (kind, name, key, values): &Request) -> mlua::Result<Answer> {
+    fn handle_command(
+        &mut self,
+        lua: &Lua,
+        kind: u8,
+        name: Option<&BString>,
+        key: Option<&BString>,
+        values: &MultiValue,
+    ) -> mlua::Result<Answer> {
         let failure = |text: &str| Ok((text.into_lua(lua)?, Some(false)));
         if name.is_none() && values.is_empty() {
             return failure("ERR Please specify at least one argument for this redis lib call");
@@ -89,7 +99,7 @@ impl<'a> Calls<'a> {
             spans.push(Span::new(start, request.len()));
         }
         let args = Args::new(request, spans);
-        if *kind == CHECK_PERMISSION {
+        if kind == CHECK_PERMISSION {
             return match self.host.is_permitted(args) {
                 Ok(is_permitted) => Ok((Value::Boolean(is_permitted), None)),
                 Err(text) => failure(&format!("ERR {}", text.strip_prefix("ERR ").unwrap_or(&text))),

@@ -248,7 +248,8 @@ async fn serve_sentinel(
     tls: Option<&DoorTls>,
     stop: &CancellationToken,
 ) {
-    let (Some(port), engine) = (port, &server.engine) else { return };
+    let Some(port) = port else { return };
+    let engine = &server.engine;
     tracing::info!(addr = %port.addr, master = %server.sentinel.name, "serving Sentinel clients");
     engine.announce_sentinel(port.addr);
     let own_addr =

@@ -142,7 +142,7 @@ impl Sentinel {
             if engine.probe(node, FAILOVER_LIMIT).await {
                 *probed = Some((node.clone(), sent));
             } else {
-                sleep(TICK).await
+                sleep(TICK).await;
             }
         }
     }

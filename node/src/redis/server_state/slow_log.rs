@@ -44,7 +44,8 @@ impl SlowLog {
         args: Args<'_>,
         took: Duration,
         at_ms: u64,
-        (peer, client): (SocketAddr, String),
+        peer: SocketAddr,
+        client: String,
     ) {
         self.requests.truncate(ENTRIES_LIMIT - 1);
         self.requests.push_front(SlowRequest {

@@ -71,11 +71,10 @@ impl Session {
     /// Tracks what a job has read, and delivers the invalidations that it has delayed. `record` is what follows the
     /// job's replies. It is empty if the primary was lost.
     pub(crate) async fn finish_forwarded(&mut self, job: ForwardedTracking, record: &[u8]) {
-        let (Some(tracking), ForwardedTracking { hold, known, mut read, mut written, declared }) =
-            (&mut self.tracking, job)
-        else {
+        let Some(tracking) = &mut self.tracking else {
             return;
         };
+        let ForwardedTracking { hold, known, mut read, mut written, declared } = job;
         let uses = codec::decode::<KeyUses>(record).ok();
         if let Some(uses) = &uses {
             written.retain(|key| uses.keys.get(key).is_some_and(|used| used.is_written));
@@ -118,7 +117,8 @@ impl Session {
 
     /// Tracks the keys that have these versions here, and invalidates the others.
     async fn track_versions(&mut self, cached: Vec<(Bytes, ShownVersion)>) {
-        let (Some(tracking), engine) = (&mut self.tracking, &self.engine) else { return };
+        let Some(tracking) = &mut self.tracking else { return };
+        let engine = &self.engine;
         // An owner sends change notices only for the keys that were fetched from it.
         let notices = engine.notices();
         let keys = Vec::from_iter(cached.iter().map(|(key, _)| &key[..]));

@@ -185,7 +185,7 @@ impl AckTracker {
             let acknowledged = &mut state.changes.entry(slot).or_default().acknowledged;
             match acknowledged.iter_mut().find(|by| by.incarnation == incarnation) {
                 Some(by) => {
-                    by.changes = by.changes + 1;
+                    by.changes += 1;
                     by.progress = progress;
                 }
                 None => acknowledged.push(Acknowledged { incarnation, changes: 1, progress }),

@@ -29,12 +29,8 @@ use tokio::time::Instant;
 use super::Replica;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::CollectedKey;
-use crate::progress::Layer;
-use crate::progress::Progress;
-use crate::progress::evidence::Coverage;
-use crate::progress::evidence::DirectAccess;
-use crate::progress::evidence::Marks;
+use crate::progress::evidence::{Coverage, DirectAccess, Marks};
+use crate::progress::{CollectedKey, Layer, Progress};
 use crate::store::{Dead, Evictable, Pressure};
 use floor::{Absences, Floor};
 use former_slots::FormerSlots;
@@ -163,7 +159,8 @@ impl Replica {
     pub(crate) fn inherit_merged(
         &self,
         peer: ActorId,
-        (clock, mut layers): (Hlc, Vec<Layer>),
+        clock: Hlc,
+        mut layers: Vec<Layer>,
         slots: &SlotSet,
         changes: u64,
     ) {
@@ -174,7 +171,7 @@ impl Replica {
             let now = self.clock.send_time().max(clock);
             state
                 .coverage
-                .pulled(peer, (clock, layers), pulled)
+                .pulled(peer, clock, layers, pulled)
                 .into_iter()
                 .for_each(|layer| self.progress().merged().add(layer, now));
             state.reviewed = None;

@@ -8,11 +8,8 @@ use rumour_crdt::{ActorId, Hlc};
 
 use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::Capacity;
-use crate::progress::Confirmed;
-use crate::progress::evidence::DirectAccess;
-use crate::progress::evidence::{OwnerSlots, OwnerView};
-use crate::progress::later;
+use crate::progress::evidence::{DirectAccess, OwnerSlots, OwnerView};
+use crate::progress::{Capacity, Confirmed, later};
 use crate::replica::Replica;
 
 /// A stamp may be a moment older than the clock when its write begins, so confirmations stay this far behind.
@@ -65,6 +62,27 @@ impl Filling {
         self.unfilled = &self.unfilled & &!slots;
     }
 
+    /// Decides whether copying is still in progress, or must start again.
+    fn update_activity(
+        &mut self,
+        is_established: bool,
+        is_any_alive: bool,
+        has_caught_up: bool,
+        holds: &SlotSet,
+    ) {
+        match (is_established, self.is_active) {
+            // A founder has no peer to copy from.
+            (true, _) if !is_any_alive => {
+                self.unfilled = SlotSet::none();
+                self.is_active = false;
+            }
+            (true, _) => self.is_active &= !has_caught_up || !(&self.unfilled & holds).is_empty(),
+            // This node has switched to another cluster.
+            (false, false) => self.gain(&SlotSet::all()),
+            (false, true) => {}
+        }
+    }
+
     #[cfg(test)]
     pub(crate) fn finish(&mut self) {
         self.unfilled = SlotSet::none();
@@ -83,22 +101,19 @@ impl Replica {
                 Vec::from_iter(actors.iter().map(|actor| (*actor, cluster.progress_of(actor.get()))));
             (cluster.routes(), places, progress, cluster.is_established(), cluster.has_caught_up())
         };
+
         let has_joined = !self.cluster.lock().is_joining();
         let is_joining = !has_joined || self.is_settling.load(SeqCst);
         if is_joining {
             self.fanout.confirm_from_start(|| self.clock.is_pristine());
         }
+
         let holds = self.slot_state.lock().holds.clone();
         let owners = Vec::from_iter(
             actors.iter().map(|&actor| OwnerView { actor, is_connected: is_connected(actor) }),
         );
-        let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
-        let mut confirmed = self.fanout.confirmed(before.min(self.logged_until()));
-        if self.clock.is_pristine() && !self.fanout.has_logged() && self.is_filling() {
-            // This node has nothing of its own yet. No merged state would be confirmed for any owner until it has
-            // synced with that owner.
-            confirmed = actors.iter().map(|owner| (*owner, before)).collect();
-        }
+        let confirmed = self.confirmed_own_writes(&actors);
+
         let mut filling = self.filling.lock();
         let clock = self.clock.send_time();
         if filling.started == Hlc::ZERO {
@@ -108,22 +123,14 @@ impl Replica {
         if !is_any_alive {
             filling.alone_until = agreed;
         } else if agreed > filling.alone_until {
-            self.store.raise_floor(agreed)
+            self.store.raise_floor(agreed);
         }
+
         if filling.is_active && is_any_alive {
             self.progress().owners().debts.note_filling(&filling.unfilled, later(clock, NEW_OWNER_GRACE));
         }
-        match (is_established, filling.is_active) {
-            // A founder has no peer to copy from.
-            (true, _) if !is_any_alive => {
-                filling.unfilled = SlotSet::none();
-                filling.is_active = false;
-            }
-            (true, _) => filling.is_active &= !has_caught_up || !(&filling.unfilled & &holds).is_empty(),
-            // This node has switched to another cluster.
-            (false, false) => filling.gain(&SlotSet::all()),
-            (false, true) => {}
-        }
+        filling.update_activity(is_established, is_any_alive, has_caught_up, &holds);
+
         let may_evict = self.store.is_eviction_enabled();
         let confirmations = &mut self.progress().owners().confirmations;
         confirmations.track(&owners, clock);
@@ -131,9 +138,11 @@ impl Replica {
             confirmations.date_first_owners(clock);
         }
         progress.into_iter().for_each(|(owner, progress)| confirmations.set_progress(owner, progress));
+
         let is_owner = |(owner, _): &(ActorId, Hlc)| actors.contains(owner);
         let confirmed = Confirmed(confirmed.into_iter().filter(is_owner).collect());
         confirmations.report(ActorId::new(self.incarnation), &confirmed, clock);
+
         let assigned =
             Some((routes.as_ref().map(|routes| routes.owners.configuration().epoch()), places.clone()));
         if filling.assigned != assigned {
@@ -146,6 +155,18 @@ impl Replica {
             confirmations.assign(slots_of, clock);
         }
         confirmations.finish_tracking(is_joining);
+    }
+
+    /// Returns the time up to which each peer has this node's own writes.
+    fn confirmed_own_writes(&self, owners: &[ActorId]) -> Vec<(ActorId, Hlc)> {
+        let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
+        let confirmed = self.fanout.confirmed(before.min(self.logged_until()));
+        if self.clock.is_pristine() && !self.fanout.has_logged() && self.is_filling() {
+            // This node has nothing of its own yet. No merged state would be confirmed for any owner until it has
+            // synced with that owner.
+            return owners.iter().map(|owner| (*owner, before)).collect();
+        }
+        confirmed
     }
 
     /// Returns the incarnations that may be owed purges, whether any of them may be running, and the watermark.

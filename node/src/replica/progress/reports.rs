@@ -10,10 +10,8 @@ use tokio::time::Instant;
 use super::State;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::Mark;
 use crate::progress::evidence::DirectAccess;
-use crate::progress::later;
-use crate::progress::{DeliveryReport, DeliveryRequest};
+use crate::progress::{DeliveryReport, DeliveryRequest, Mark, later};
 use crate::replica::Replica;
 
 /// Maximum number of members in a request or a report.
@@ -163,7 +161,8 @@ impl Replica {
     pub(crate) fn handle_delivery_report(
         &self,
         writer: ActorId,
-        (request, changes): (DeliveryRequest, u64),
+        request: DeliveryRequest,
+        changes: u64,
         answer: DeliveryReport,
         clock: Hlc,
     ) {

@@ -219,6 +219,7 @@ impl Replica {
             let cluster = self.cluster.lock();
             (cluster.other_members(), cluster.accept_loss_after())
         };
+
         let alive =
             configured.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
         let (owners, absent) = {
@@ -229,7 +230,7 @@ impl Replica {
             let absent = Vec::from_iter(absent.map(|owner| (*owner, watermarks.reported_at(*owner))));
             (owners, absent)
         };
-        let me = ActorId::new(self.incarnation);
+
         let clock = self.clock.send_time();
         let is_owner = |actor: &ActorId| owners.contains(actor);
         let were_left_behind = state.absences.left_behind();
@@ -238,23 +239,33 @@ impl Replica {
         } else if absent.is_empty() && were_left_behind.is_empty() {
             self.progress().merged().end_absences();
         }
+
         state.absences.track(&absent, is_owner, clock);
         state.absences.readmit(clock, |member| {
             let confirmations = &self.progress().owners().confirmations;
             (!confirmations.needs_repair(member)).then(|| confirmations.own_until(member))
         });
+
+        self.forget_former_owners(state, &owners);
+        let ended =
+            configured.iter().map(|(member, _)| ActorId::new(*member)).filter(|member| !is_owner(member));
+        self.set_unawaited(state, ended.collect());
+
+        if !were_left_behind.is_empty() && state.absences.left_behind().is_empty() {
+            self.store.invalidations().take_owed();
+        }
+        (owners, accept_loss_after)
+    }
+
+    /// Drops the state about other nodes that are not among `owners`.
+    fn forget_former_owners(&self, state: &mut State, owners: &[ActorId]) {
+        let me = ActorId::new(self.incarnation);
+        let is_owner = |actor: &ActorId| owners.contains(actor);
         state.reports.retain(|writer, _| is_owner(writer));
         state.logged.retain(|writer, _| is_owner(writer));
         state.overflows.retain(|owner, _| is_owner(owner));
         state.coverage.retain(|writer| *writer == me || is_owner(writer));
         self.removals.apart.lock().retain(|node, _| *node == me || is_owner(node));
-        let ended =
-            configured.iter().map(|(member, _)| ActorId::new(*member)).filter(|member| !is_owner(member));
-        self.set_unawaited(state, ended.collect());
-        if !were_left_behind.is_empty() && state.absences.left_behind().is_empty() {
-            self.store.invalidations().take_owed();
-        }
-        (owners, accept_loss_after)
     }
 
     /// Makes the store keep the dead records of the slots that awaited members report as copied. Returns whether these
@@ -391,7 +402,7 @@ impl Replica {
         let refuse_older = || _ = self.removals.stale_before_ms.fetch_max(known_at.millis(), Relaxed);
         let may_release = |key: &[u8]| self.is_delivered(key, enough);
         let collected =
-            self.store.collect(rule, limit, || self.clock.send_time(), (&refuse_older, &may_release));
+            self.store.collect(rule, limit, || self.clock.send_time(), &refuse_older, &may_release);
         self.counters.collected.add(collected.collected);
         self.counters.collected_forced.add(collected.forced);
         collected

@@ -109,9 +109,9 @@ fn idle_writer_is_asked_once_more_after_the_owners_have_changed() {
     let ([node, writer, _], _) = written();
     let (actor, at) = (ActorId::new(writer.incarnation), |ms| Hlc::from_parts(ms, 0));
     let ask_at = |ms| {
-        let asked = node.delivery_request(actor, true).expect("a waiting node always asks");
-        let report = writer.delivery_report(&node.node, ActorId::new(node.incarnation), asked.0.clone());
-        node.handle_delivery_report(actor, asked, report, at(ms));
+        let (request, changes) = node.delivery_request(actor, true).expect("a waiting node always asks");
+        let report = writer.delivery_report(&node.node, ActorId::new(node.incarnation), request.clone());
+        node.handle_delivery_report(actor, request, changes, report, at(ms));
     };
     let is_due = || node.delivery_request(actor, false).is_some();
     ask_at(998_999);

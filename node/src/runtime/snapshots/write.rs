@@ -153,7 +153,7 @@ impl PortionWriter {
             let Some(item) = walk.items.pop() else {
                 let slot = walk.slots[walk.next];
                 walk.items = store.versions(slot, 0, now_ms);
-                walk.next = walk.next + 1;
+                walk.next += 1;
                 if !walk.items.is_empty() && store.invalidations().is_unswept() {
                     store.sweep_slot(usize::from(slot), now_ms);
                 }
@@ -161,7 +161,9 @@ impl PortionWriter {
             };
             match store.entries_at(item.at, usize::MAX, now_ms, &mut walk.copies) {
                 Found::Entries(entries) => {
-                    entries.into_iter().for_each(|one| self.add_owned(item.at.slot, one, now_ms));
+                    entries
+                        .into_iter()
+                        .for_each(|(key, entry)| self.add_owned(item.at.slot, key, entry, now_ms));
                 }
                 Found::OnDisk(item) => on_disk.push(item),
                 Found::TooLarge(_) => {}
@@ -177,14 +179,14 @@ impl PortionWriter {
             SnapshotError::Unavailable(format!("the disk tier of {} failed: {error}", runtime.me.node))
         })?;
         for (item, found) in items.iter().zip(read) {
-            found
-                .into_iter()
-                .for_each(|one| self.add_owned(item.at.slot, one, runtime.replica.clock.due_ms()));
+            found.into_iter().for_each(|(key, entry)| {
+                self.add_owned(item.at.slot, key, entry, runtime.replica.clock.due_ms());
+            });
         }
         Ok(())
     }
 
-    fn add_owned(&mut self, slot: u16, (key, entry): (Bytes, Entry), now_ms: u64) {
+    fn add_owned(&mut self, slot: u16, key: Bytes, entry: Entry, now_ms: u64) {
         self.keys += u64::from(entry.kind(now_ms).is_some() && database_of(&key) != JOURNAL);
         let (first, last) = self.part_slots.unwrap_or((slot, slot));
         self.part_slots = Some((first.min(slot), last.max(slot)));
@@ -202,8 +204,10 @@ impl PortionWriter {
 
     async fn close_part(&mut self, runtime: &Runtime) -> Outcome<()> {
         let archive = &runtime.snapshots()?.archive;
-        let name = (&runtime.me.node, self.files.len() as u32);
-        self.files.push(archive.write_part(self.id, name, self.part_slots.take(), &self.part).await?);
+        let number = self.files.len() as u32;
+        self.files.push(
+            archive.write_part(self.id, &runtime.me.node, number, self.part_slots.take(), &self.part).await?,
+        );
         worker::occupy(|| self.part.entries.clear());
         self.part_bytes = 0;
         Ok(())

@@ -76,7 +76,8 @@ impl ForwardedCommands {
     /// Adds a command that `encode` appends to a buffer. Returns its index.
     pub(crate) fn push(
         &mut self,
-        (key, slot): (&[u8], u16),
+        key: &[u8],
+        slot: u16,
         is_update: bool,
         encode: impl FnOnce(&mut BytesMut),
     ) -> usize {

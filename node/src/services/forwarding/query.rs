@@ -9,8 +9,7 @@ use rumour_crdt::Stamp;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::ForwardingService;
-use super::QueryRequest;
+use super::{ForwardingService, QueryRequest};
 use crate::peers::PeerError;
 use crate::services::reads::Search;
 

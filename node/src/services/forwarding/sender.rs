@@ -10,13 +10,11 @@ use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::ForwardingService;
 use super::links::Link;
 use super::queue::{Batch, BatchResult, OwnerQueue};
-use super::{Forward, ForwardUpdates};
+use super::{Forward, ForwardUpdates, ForwardingService};
 use crate::peers::{PeerError, Probe, Rpc};
-use crate::services::reads::ANSWER_TIMEOUT;
-use crate::services::reads::gather;
+use crate::services::reads::{ANSWER_TIMEOUT, gather};
 
 /// The pause before each probe of an owner that has failed.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);

@@ -12,10 +12,8 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep};
 
-use super::ForwardingService;
-use super::HasMerged;
-use super::LAG_LIMIT;
 use super::links::{Affinity, Links};
+use super::{ForwardingService, HasMerged, LAG_LIMIT};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve};
 use crate::services::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};

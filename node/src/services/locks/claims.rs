@@ -169,9 +169,9 @@ impl LockService {
     ) -> Result<Option<(Claim, u64)>, LockError> {
         let deadline = self.ensure_group(tries_until.min(Instant::now() + PATIENCE)).await?;
         let request = Acquire { may_wait: Instant::now() < waits_until, ..request };
-        let submitted = self.submit(|number| Operation::Acquire(number, request))?;
-        let claim = Claim { service: self.clone(), number: submitted.0 };
-        let deadline = match self.outcome(submitted, deadline).await? {
+        let (number, outcome) = self.submit(|number| Operation::Acquire(number, request))?;
+        let claim = Claim { service: self.clone(), number };
+        let deadline = match self.outcome(number, outcome, deadline).await? {
             Outcome::Held(_) => tries_until.max(deadline),
             Outcome::Waiting => waits_until,
             Outcome::Deadlock(cycle) => return Err(LockError::Deadlock { cycle }),

@@ -139,7 +139,7 @@ impl LockService {
         let generation = record.generation;
         let is_complete = record.losses == before.losses;
         if is_complete {
-            tracing::info!(generation, "the lock group has recovered all its state")
+            tracing::info!(generation, "the lock group has recovered all its state");
         } else {
             tracing::warn!(generation, "the lock group has lost its locks, and strong keys may be older");
         }

@@ -270,7 +270,8 @@ impl LockService {
     /// Waits for the outcome of a submitted operation, and turns the refusals of all operations into errors.
     pub(super) async fn outcome(
         &self,
-        (ticket, outcome): (u64, oneshot::Receiver<Outcome>),
+        ticket: u64,
+        outcome: oneshot::Receiver<Outcome>,
         deadline: Instant,
     ) -> Result<Outcome, LockError> {
         let _withdrawn = Withdrawal { service: self, ticket };
@@ -307,7 +308,8 @@ impl LockService {
             commit.quarantine_ms = commit.quarantine_ms.max(with_margin(limit_ms));
         }
         let deadline = self.ensure_group(deadline).await?;
-        Ok(match self.outcome(self.submit(|_| Operation::Commit(commit))?, deadline).await? {
+        let (ticket, outcome) = self.submit(|_| Operation::Commit(commit))?;
+        Ok(match self.outcome(ticket, outcome, deadline).await? {
             Outcome::Committed { version, is_contended } => Some((version, is_contended)),
             _ => None,
         })

@@ -12,8 +12,7 @@ use tokio::time::Instant;
 
 use crate::cluster::placement::Lineage;
 use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, actor_of};
-use crate::progress::Layer;
-use crate::progress::{DeliveryReport, DeliveryRequest};
+use crate::progress::{DeliveryReport, DeliveryRequest, Layer};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
 use crate::store::Evictable;
@@ -97,7 +96,7 @@ impl ProgressService {
         if let Ok(report) = request.send(&writer, REQUEST_TIMEOUT).await
             && let Ok(clock) = self.peers.advance_clock_past(report.clock)
         {
-            self.replica.handle_delivery_report(actor_of(&writer), (request, slot_changes), report, clock);
+            self.replica.handle_delivery_report(actor_of(&writer), request, slot_changes, report, clock);
         }
     }
 }

@@ -331,9 +331,9 @@ impl Subscriber {
         backlog.bytes -= taken;
         if backlog.deliveries.is_empty() {
             // A burst must not leave a large buffer with each of thousands of subscribers.
-            backlog.deliveries.shrink_to(64)
+            backlog.deliveries.shrink_to(64);
         } else {
-            self.mailbox.inbox.arrive()
+            self.mailbox.inbox.arrive();
         }
     }
 }

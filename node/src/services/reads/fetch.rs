@@ -91,13 +91,14 @@ impl ReadService {
         wanted: Wanted,
         intent: Intent,
     ) -> BoxFuture<'a, Fetched> {
-        self.fetch_until(keys, (wanted, intent), Instant::now() + FETCH_TIMEOUT)
+        self.fetch_until(keys, wanted, intent, Instant::now() + FETCH_TIMEOUT)
     }
 
     fn fetch_until<'a>(
         self: &'a Arc<Self>,
         keys: Vec<Bytes>,
-        (wanted, intent): Need,
+        wanted: Wanted,
+        intent: Intent,
         deadline: Instant,
     ) -> BoxFuture<'a, Fetched> {
         Box::pin(async move {
@@ -109,7 +110,7 @@ impl ReadService {
             let (served, foreign): (Vec<Key>, Vec<Key>) = asking.keys.iter().cloned().partition(is_served);
             let foreign = OptionFuture::from(
                 (!foreign.is_empty())
-                    .then(|| Box::pin(self.fetch_foreign(foreign, (wanted, intent), asked, deadline))),
+                    .then(|| Box::pin(self.fetch_foreign(foreign, wanted, intent, asked, deadline))),
             );
             let (foreign, mut fetched) =
                 tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
@@ -146,7 +147,7 @@ impl ReadService {
                 }
             }
             if !abandoned.is_empty() {
-                fetched.join(self.fetch_until(abandoned, (wanted, intent), deadline).await);
+                fetched.join(self.fetch_until(abandoned, wanted, intent, deadline).await);
             }
             fetched
         })
@@ -156,7 +157,8 @@ impl ReadService {
     async fn fetch_foreign(
         self: &Arc<Self>,
         keys: Vec<Key>,
-        (wanted, intent): Need,
+        wanted: Wanted,
+        intent: Intent,
         asked: Hlc,
         deadline: Instant,
     ) -> Fetched {

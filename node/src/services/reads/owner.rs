@@ -55,8 +55,8 @@ impl ReadService {
         let mut fetched = Fetched { large, ..Fetched::default() };
         let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline);
         let mut evicted = BTreeSet::new();
-        let take = |answered, search: &mut Search| {
-            self.record_answer(answered, search, &mut fetched, &mut evicted);
+        let take = |(source, keys, given), search: &mut Search| {
+            self.record_answer(&source, keys, given, search, &mut fetched, &mut evicted);
         };
         let ended = self.run_search(self.search(keys), deadline, ask, take).await;
         for (key, in_doubt) in ended {
@@ -117,17 +117,19 @@ impl ReadService {
 
     fn record_answer(
         &self,
-        (source, keys, given): Answered,
+        source: &NodeId,
+        keys: Vec<Bytes>,
+        given: Option<Given>,
         search: &mut Search,
         fetched: &mut Fetched,
         evicted: &mut BTreeSet<Bytes>,
     ) {
         let Some(given) = given else {
-            return self.record_no_answer(&source, &keys, search);
+            return self.record_no_answer(source, &keys, search);
         };
         for (key, held) in keys.into_iter().zip(given.held) {
             let store = &self.replica.store;
-            if !search.answered(&source, &key, held.whole) || !held.whole {
+            if !search.answered(source, &key, held.whole) || !held.whole {
                 continue;
             }
             if held.is_omitted {

@@ -180,7 +180,7 @@ impl RemovalService {
                 && let Some(link) = service.peers.by_name(&owner)
             {
                 if service.sync.compare_former(&link, &slots, *patience).await {
-                    replica.release_former_slots(|_| slots)
+                    replica.release_former_slots(|_| slots);
                 } else {
                     failures += 1;
                 }

@@ -16,7 +16,7 @@ pub const LOG_WRITER: ActorId = ActorId::new(2);
 /// Returns the body of a log frame with a valid header and these records.
 pub fn log_frame(records: &[u8]) -> Vec<u8> {
     let end = FrameEnd { has_units: true, may_reject: true, ..FrameEnd::default() };
-    let header = LogHeader::new(end, Hlc::ZERO, Stamp::ZERO, (Hlc::ZERO, 0));
+    let header = LogHeader::new(end, Hlc::ZERO, Stamp::ZERO, Hlc::ZERO, 0);
     [&codec::encode(&header).unwrap_or_default()[..], records].concat()
 }
 

@@ -55,12 +55,7 @@ pub(crate) struct LogHeader {
 
 impl LogHeader {
     /// Every write through `logged_until` lies before the offset `log_end`.
-    pub(super) fn new(
-        frame: FrameEnd,
-        clock: Hlc,
-        flushed: Stamp,
-        (logged_until, log_end): (Hlc, u64),
-    ) -> Self {
+    pub(super) fn new(frame: FrameEnd, clock: Hlc, flushed: Stamp, logged_until: Hlc, log_end: u64) -> Self {
         let FrameEnd { end, acknowledged, complete, is_awaited, has_units, may_reject, runs_version } = frame;
         let flags = Flags::default().with(Flags::AWAITED, is_awaited).with(Flags::UNITS, has_units);
         let logged = runs_version.map(|runs_version| LoggedTime { runs_version, until: logged_until });
@@ -145,7 +140,7 @@ mod tests {
 
     /// Handles a frame whose time equals the end of the log, and returns the time that is reached.
     fn step(progress: &mut LogProgress, frame: FrameEnd, log_end: u64, is_merged: bool) -> Option<u64> {
-        let header = LogHeader::new(frame, Hlc::ZERO, Stamp::ZERO, (Hlc::from_bits(log_end), log_end));
+        let header = LogHeader::new(frame, Hlc::ZERO, Stamp::ZERO, Hlc::from_bits(log_end), log_end);
         progress.handle_frame(frame.end, is_merged, Some(&header)).map(|logged| logged.until.bits())
     }
 
@@ -186,7 +181,7 @@ mod tests {
 
     #[test]
     fn attachments_behind_a_gap_wait_for_a_header_and_take_bounded_memory() {
-        let header = LogHeader::new(frame(40, 30, 40), Hlc::ZERO, Stamp::ZERO, (Hlc::ZERO, 40));
+        let header = LogHeader::new(frame(40, 30, 40), Hlc::ZERO, Stamp::ZERO, Hlc::ZERO, 40);
         for (bytes, kept) in [(HELD_BYTES_LIMIT / 2, 3), (HELD_BYTES_LIMIT / 2 + 1, 2)] {
             let mut progress = LogProgress::default();
             let frames = [(10, true, None), (20, false, None), (30, true, None), (40, true, Some(&header))];

@@ -205,9 +205,9 @@ impl<'a> Merger<'a> {
             let due_ms = self.replica.clock.due_ms();
             for (key, entry) in entries.drain(..) {
                 if are_observed || self.accepts(entry.newest()) {
-                    self.merge_entry(&key, entry, due_ms)
+                    self.merge_entry(&key, entry, due_ms);
                 } else {
-                    self.refuse(entry.newest())
+                    self.refuse(entry.newest());
                 }
             }
         }

@@ -10,8 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
-use super::primaries::Heartbeat;
-use super::primaries::PAUSE_MS;
+use super::primaries::{Heartbeat, PAUSE_MS};
 use crate::peers::{PeerError, Probe, Rpc, Serve, VERSION_4};
 
 /// The pause between two probes or heartbeats to one member. A tick may add to it.

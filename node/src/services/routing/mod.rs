@@ -99,9 +99,15 @@ impl RoutingService {
         forwarding: Arc<ForwardingService>,
         invalidation: Arc<InvalidationService>,
     ) -> Self {
-        let me = (peers.me.node.clone(), peers.me.incarnation);
+        let me = &peers.me;
         let replica = &peers.replica;
-        let primaries = Primaries::new(me, Capability::OWN, replica.partition, replica.clock.steady_ms());
+        let primaries = Primaries::new(
+            me.node.clone(),
+            me.incarnation,
+            Capability::OWN,
+            replica.partition,
+            replica.clock.steady_ms(),
+        );
         Self {
             peers: peers.clone(),
             sync,

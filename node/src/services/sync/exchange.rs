@@ -84,7 +84,7 @@ struct Arrived {
 impl Exchange {
     /// Creates an exchange. With `skip_young`, it skips recent entries, which replication is already
     /// delivering.
-    pub(super) fn new((peer, actor): (NodeId, ActorId), salt: u64, skip_young: bool) -> Self {
+    pub(super) fn new(peer: NodeId, actor: ActorId, salt: u64, skip_young: bool) -> Self {
         Self {
             peer,
             actor,
@@ -238,7 +238,7 @@ impl Exchange {
         if now.saturating_duration_since(at) <= QUICK && !self.is_slow {
             self.limit = IN_FLIGHT_LIMIT;
         } else {
-            self.slow_down()
+            self.slow_down();
         }
         let answered = answered as usize;
         // A reply that answers none of the requested positions would keep the session running forever.

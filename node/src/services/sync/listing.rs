@@ -118,8 +118,9 @@ mod tests {
         (0..6).for_each(|key| here.engine().set_plain(format!("{{tag}}{key}"), "value"));
         let mine = here.store.versions(slot, 0, here.clock.due_ms());
         for differs in [false, true] {
-            let peer = (there.node.clone(), ActorId::new(there.incarnation));
-            let (mut listing, mut exchange) = (Listing::new(&[slot]), Exchange::new(peer, 0, false));
+            let actor = ActorId::new(there.incarnation);
+            let (mut listing, mut exchange) =
+                (Listing::new(&[slot]), Exchange::new(there.node.clone(), actor, 0, false));
             let theirs =
                 |item: &VersionItem| VersionItem { at: item.at, version: item.version ^ u64::from(differs) };
             for end in [2, 4, 6] {

@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::Common;
 use crate::peers::{Rpc, VERSION_4};
-use crate::progress::Confirmed;
-use crate::progress::{Capacity, Debt};
-use crate::progress::{CollectedKey, OwnerTable};
+use crate::progress::{Capacity, CollectedKey, Confirmed, Debt, OwnerTable};
 use crate::store::VersionItem;
 
 /// One step of a sync session, sent by its initiator. The `compared` payloads are defined by

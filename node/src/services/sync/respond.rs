@@ -52,7 +52,8 @@ struct Root {
 /// nothing.
 pub(crate) fn respond(
     replica: &Replica,
-    (node, from): (&NodeId, ActorId),
+    node: &NodeId,
+    from: ActorId,
     request: SyncRequest,
     now: Instant,
 ) -> Result<Answer, &'static str> {

@@ -182,8 +182,8 @@ impl SyncService {
         }
         let began = self.replica.clock.send_time();
         let report = self.drive(&mut session, link, scope, began).await?;
-        if let Some((changes, merged)) = merged {
-            self.replica.inherit_merged(owner, merged, session.slots(), changes);
+        if let Some((changes, (clock, layers))) = merged {
+            self.replica.inherit_merged(owner, clock, layers, session.slots(), changes);
         }
         if scope.is_none() {
             self.finish_comparison(link, report, began);
@@ -405,9 +405,10 @@ impl Serve<SyncRequest> for SyncService {
         }
         let shows_state = request.shows_state();
         self.peers.timer("sync-step");
-        let peer = (&from.node, ActorId::new(from.incarnation));
+        let actor = ActorId::new(from.incarnation);
         let refuse = |reason| if reason == STALE { unavailable(reason) } else { malformed(reason) };
-        let mut answer = respond(&self.replica, peer, request, Instant::now()).map_err(refuse)?;
+        let mut answer =
+            respond(&self.replica, &from.node, actor, request, Instant::now()).map_err(refuse)?;
         loop {
             match answer {
                 Answer::Ready(reply) => {

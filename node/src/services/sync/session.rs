@@ -140,7 +140,7 @@ impl SyncSession {
             comparison: Initiator::new(Vec::new(), salt),
             found: VecDeque::new(),
             listing: None,
-            exchange: Exchange::new((node, peer), salt, skip_young),
+            exchange: Exchange::new(node, peer, salt, skip_young),
             told: false,
             heard: false,
             ended: Vec::new(),

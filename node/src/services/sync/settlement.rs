@@ -13,8 +13,7 @@ use super::messages::Stage;
 use super::{Purge, Settlement, SyncService};
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
-use crate::progress::Handover;
-use crate::progress::later;
+use crate::progress::{Handover, later};
 use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
 use crate::store::{Purged, SlotContents};
@@ -153,11 +152,12 @@ impl SyncService {
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
             let applied = store.progress().applied_part(&handover, until);
-            let debt = (&*handover.debt, applied.as_deref());
             let mut purged = Purged::default();
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {
-                slots.iter().for_each(|slot| store.purge_slot(*slot, debt, until, &mut purged));
+                slots.iter().for_each(|slot| {
+                    store.purge_slot(*slot, &handover.debt, applied.as_deref(), until, &mut purged);
+                });
                 worker::yield_between_steps().await;
             }
             let clock = self.replica.clock.send_time();

@@ -247,9 +247,11 @@ impl WaitingService {
                 .iter()
                 .all(|(key, _)| [Host::Node(me), Host::Undecided].contains(&self.host_of(key)))
             {
-                let waiter = (ticket(number), node != me);
+                let is_remote = node != me;
                 replica.waiters.update(|queues| {
-                    queues.join(waiter, wait, now, |key, group| replica.key_state(key, group));
+                    queues.join(ticket(number), is_remote, wait, now, |key, group| {
+                        replica.key_state(key, group)
+                    });
                 });
                 self.start();
             } else {

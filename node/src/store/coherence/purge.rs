@@ -9,8 +9,7 @@ use rumour_crdt::{ActorId, Hlc};
 use super::horizon::Cause;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::Capacity;
-use crate::progress::Debt;
+use crate::progress::{Capacity, Debt};
 use crate::store::layout::record::Record;
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
@@ -106,7 +105,8 @@ impl Store {
     pub(crate) fn purge_slot(
         &self,
         slot: u16,
-        (debt, applied): (&Debt, Option<&Debt>),
+        debt: &Debt,
+        applied: Option<&Debt>,
         until: Hlc,
         purged: &mut Purged,
     ) {
@@ -114,7 +114,7 @@ impl Store {
             epoch <= until
                 && debt.keys.get(hash).is_some_and(|write| {
                     write.may_be_missing_from(epoch, version)
-                        && !applied.is_some_and(|applied| applied.covers((slot, hash), epoch, write))
+                        && !applied.is_some_and(|applied| applied.covers(slot, hash, epoch, write))
                 })
         };
         let index = usize::from(slot) % SLOTS_PER_SHARD;

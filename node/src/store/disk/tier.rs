@@ -111,9 +111,9 @@ impl DiskTier {
         }
         let record = Record { key: Bytes::copy_from_slice(key), entry: entry.clone(), outlived };
         if self.queue.lock().push(number, record, was_used, Instant::now()) {
-            self.queued.notify_one()
+            self.queued.notify_one();
         } else {
-            self.counts.dropped.add(1)
+            self.counts.dropped.add(1);
         }
     }
 

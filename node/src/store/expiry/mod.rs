@@ -1,9 +1,8 @@
 //! Active expiry: incrementally finds expired values that are not being read.
 
-use super::ExpiryStatus;
 use super::layout::due::Due;
 use super::layout::shard::Place;
-use super::{SHARDS, Store};
+use super::{ExpiryStatus, SHARDS, Store};
 use crate::caching::tracked_keys::Cause;
 
 /// The position of the expiry scan.

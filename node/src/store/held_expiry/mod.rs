@@ -42,13 +42,13 @@ impl Store {
     #[inline(always)]
     fn lock_unless_held(
         &self,
-        (slot, hash, key): Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         may_expire: impl FnOnce(&Record, &Actors) -> bool,
     ) -> ShardGuard<'_> {
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         // The check is made under the lock, so a script that starts later sees the key only after the change.
         if self.standstill.is_active() {
-            shard = self.wait_if(shard, (slot, hash, key), may_expire);
+            shard = self.wait_if(shard, Located { slot, hash, key }, may_expire);
         }
         shard
     }
@@ -57,7 +57,7 @@ impl Store {
     fn wait_if<'a>(
         &'a self,
         shard: ShardGuard<'a>,
-        (slot, hash, key): Located<'_>,
+        Located { slot, hash, key }: Located<'_>,
         may_expire: impl FnOnce(&Record, &Actors) -> bool,
     ) -> ShardGuard<'a> {
         let record = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);

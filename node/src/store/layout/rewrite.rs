@@ -1,9 +1,9 @@
 //! Keeps a slot's cell and its shard's counts up to date while a record is changed in place.
 
-use rumour_crdt::{ActorId, Cell, DigestKey, Hlc};
+use rumour_crdt::{Cell, DigestKey};
 
 use super::actors::Actors;
-use super::record::{Record, Rewrite};
+use super::record::{Authorship, Record, Rewrite};
 use super::shard::{Shard, Target};
 use super::slots::SlotMut;
 
@@ -61,12 +61,13 @@ impl Shard {
 }
 
 impl SlotMut<'_> {
-    /// Like [`modify`](Self::modify), for an absent key and through a draft. `by` is the writer, with the time up to
-    /// which all writes are confirmed. Returns `false` and changes nothing if the change takes an entry.
+    /// Like [`modify`](Self::modify), for an absent key and through a draft. Returns `false` and changes nothing
+    /// if the change takes an entry.
     pub(in crate::store) fn create<I: ?Sized>(
         &mut self,
-        (hash, key): (u64, &[u8]),
-        by: (ActorId, Hlc),
+        hash: u64,
+        key: &[u8],
+        by: Authorship,
         now_ms: u64,
         input: &I,
         change: &mut Rewrite<'_, I>,

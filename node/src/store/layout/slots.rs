@@ -366,8 +366,8 @@ impl Drop for Open<'_> {
             Some(_) => self.usage.used(self.access, has_changed, records, self.now_ms),
             None => self.usage.created(self.slot, self.hash, records, self.now_ms),
         };
-        let state = (entry, std::mem::take(&mut self.writes));
-        let mut record = Record::new(self.key, state, access, self.actors, self.spare.take());
+        let writes = std::mem::take(&mut self.writes);
+        let mut record = Record::new(self.key, entry, writes, access, self.actors, self.spare.take());
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
         let weight = self.usage.shares.weight(&record);

@@ -59,7 +59,7 @@ impl Store {
     }
 
     /// Returns whether this node can have lost a merged part of `entry` only by its removal, and not by eviction.
-    pub(in crate::store) fn would_hold(&self, (slot, _, key): Located<'_>, entry: &Entry) -> bool {
+    pub(in crate::store) fn would_hold(&self, Located { slot, key, .. }: Located<'_>, entry: &Entry) -> bool {
         if !self.has_evicted_keys() || !self.may_evict(key, || true) {
             return true;
         }
@@ -73,7 +73,7 @@ impl Store {
     #[inline]
     pub(in crate::store) fn fence(
         &self,
-        (slot, _, key): Located<'_>,
+        Located { slot, key, .. }: Located<'_>,
         held: Option<&Entry>,
         entry: &Entry,
         now_ms: u64,
@@ -145,7 +145,7 @@ impl Store {
     pub(crate) fn remove_reported_dead(&self, key: &[u8], version: u64, now_ms: u64) -> bool {
         let (slot, hash) = self.locate(key);
         let index = slot % SLOTS_PER_SHARD;
-        let mut shard = self.lock_for_removal((slot, hash, key));
+        let mut shard = self.lock_for_removal(Located { slot, hash, key });
         let found =
             shard.slot(index).find(hash, key).filter(|record| record.version(shard.actors()) == version);
         let Some(is_shown) = found.map(|record| record.is_shown(now_ms)) else { return false };

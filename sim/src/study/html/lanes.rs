@@ -53,9 +53,9 @@ pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
                         );
                         markup.rectangle("fault", [left, right], [top + 3.0, 13.0], tip);
                         if right - left > CHARACTER_WIDTH * fault.name.len() as f64 {
-                            markup.label("inverse", (left + 3.0, top + 13.5), fault.name)
+                            markup.label("inverse", (left + 3.0, top + 13.5), fault.name);
                         } else {
-                            markup.label("small", (right + 3.0, top + 13.5), fault.name)
+                            markup.label("small", (right + 3.0, top + 13.5), fault.name);
                         }
                     }
                 });

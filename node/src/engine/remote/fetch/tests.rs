@@ -4,8 +4,7 @@ use super::*;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::SetOptions;
 use crate::engine::testing::{engine_at, engine_within, engines, evict};
-use crate::progress::evidence::DirectAccess;
-use crate::progress::evidence::OwnerView;
+use crate::progress::evidence::{DirectAccess, OwnerView};
 use crate::progress::{Copy, Evidence, Verdict};
 use crate::store::{Copies, Delivery, Found};
 

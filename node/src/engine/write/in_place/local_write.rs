@@ -64,7 +64,7 @@ impl Engine {
             record: None,
             outcome: Rewritten::ByShortcut(0),
         };
-        let slot = replica.store.rewrite((key, value), is_blind, now_ms, &mut local);
+        let slot = replica.store.rewrite(key, value, is_blind, now_ms, &mut local);
 
         let outcome = local.outcome;
         if let Some(slot) = slot {

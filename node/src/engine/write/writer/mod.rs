@@ -222,10 +222,10 @@ impl<'a> Writer<'a> {
         let Some(entry) = self.state.as_ref() else { return write(self) };
         let expiry = entry.expiry();
         if entry.tags().is_empty() {
-            self.replace_by(entry.invalidated())
+            self.replace_by(entry.invalidated());
         } else {
             // Another node may derive that epoch because it invalidates the value.
-            self.replace()
+            self.replace();
         }
         let written = write(self);
         self.needs_end = self.rules.is_sliding(expiry);

@@ -94,7 +94,7 @@ impl Debt {
     /// Once the debt is applied, this node has such a copy only if it may not drop it, if the copy contained the write,
     /// or if an owner that is not doubted has sent it since. The copy does not stem from the creditor's stale one then,
     /// so the creditor's further missed writes say nothing about it.
-    pub(crate) fn covers(&self, (slot, hash): (u16, u64), epoch: Hlc, write: EvictedWrite) -> bool {
+    pub(crate) fn covers(&self, slot: u16, hash: u64, epoch: Hlc, write: EvictedWrite) -> bool {
         let covers = |own: EvictedWrite| epoch <= own.time && [0, write.version].contains(&own.version);
         self.slots.contains(slot) && self.keys.get(hash).is_some_and(covers)
     }
@@ -145,8 +145,10 @@ impl Debts {
     pub(crate) fn add(
         &mut self,
         creditor: ActorId,
-        (slot, hash): (u16, u64),
-        (writer, write): (ActorId, EvictedWrite),
+        slot: u16,
+        hash: u64,
+        writer: ActorId,
+        write: EvictedWrite,
         clock: Hlc,
     ) {
         let account = self.accounts.entry(creditor).or_default();
@@ -240,9 +242,9 @@ impl Debts {
         if !account.has_paid(debt) {
             account.changed = clock;
             if *is_paid || *creditor == self.me {
-                account.pay(debt, clock)
+                account.pay(debt, clock);
             } else {
-                debt.merge_into(&mut account.unpaid)
+                debt.merge_into(&mut account.unpaid);
             }
         }
         if debt.is_within(&account.applied) {

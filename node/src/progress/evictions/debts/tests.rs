@@ -18,7 +18,7 @@ fn node(me: ActorId) -> (Debts, Confirmations) {
 }
 
 fn owe(debts: &mut Debts, hash: u64, time: u64) {
-    debts.add(CREDITOR, (0, hash), (THIRD, EvictedWrite { time: at(time), version: 0 }), at(time));
+    debts.add(CREDITOR, 0, hash, THIRD, EvictedWrite { time: at(time), version: 0 }, at(time));
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn inherited_debt_counts_as_partly_applied_only_for_additions_after_the_fill_and
 fn debt_covers_a_write_only_if_it_doubts_the_same_copies() {
     let (mut debts, confirmations) = node(DEBTOR);
     let write = |version| EvictedWrite { time: at(10), version };
-    debts.add(CREDITOR, (0, 7), (THIRD, write(0)), at(10));
-    debts.add(CREDITOR, (0, 8), (THIRD, write(5)), at(10));
+    debts.add(CREDITOR, 0, 7, THIRD, write(0), at(10));
+    debts.add(CREDITOR, 0, 8, THIRD, write(5), at(10));
     let debt = debts.handovers(CREDITOR, false, &confirmations).remove(0).debt;
     for (key, epoch, version, covers) in [
         ((0, 7), 10, 6, true),
@@ -147,7 +147,11 @@ fn debt_covers_a_write_only_if_it_doubts_the_same_copies() {
         ((0, 8), 10, 0, false),
         ((0, 9), 10, 0, false),
     ] {
-        assert_eq!(debt.covers(key, at(epoch), write(version)), covers, "{key:?}, {epoch}, {version}");
+        assert_eq!(
+            debt.covers(key.0, key.1, at(epoch), write(version)),
+            covers,
+            "{key:?}, {epoch}, {version}"
+        );
     }
 }
 

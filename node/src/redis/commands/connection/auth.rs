@@ -42,12 +42,15 @@ pub(crate) fn hello(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     };
     let mut at = 2;
     while let Some(option) = args.get(at) {
-        if let (true, Some(user), Some(password)) =
-            (option.eq_ignore_ascii_case(b"auth"), args.get(at + 1), args.get(at + 2))
+        if option.eq_ignore_ascii_case(b"auth")
+            && let Some(user) = args.get(at + 1)
+            && let Some(password) = args.get(at + 2)
         {
             authenticate(session, user, password)?;
             at += 3;
-        } else if let (true, Some(name)) = (option.eq_ignore_ascii_case(b"setname"), args.get(at + 1)) {
+        } else if option.eq_ignore_ascii_case(b"setname")
+            && let Some(name) = args.get(at + 1)
+        {
             name_connection(session, name)?;
             at += 2;
         } else {

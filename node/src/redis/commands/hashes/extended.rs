@@ -43,9 +43,9 @@ fn read_fields<'a>(
     reply.array(fields.len());
     for field in fields.from(0) {
         if expiry_of(key, field).is_some() && (present.insert(field) || !removes) {
-            write_text(reply, key.view(), field)
+            write_text(reply, key.view(), field);
         } else {
-            reply.null()
+            reply.null();
         }
         // The client gets an error instead of the values, so they must stay.
         if reply.overflowed() {

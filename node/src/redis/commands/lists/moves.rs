@@ -10,17 +10,18 @@ use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn lmove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    move_element(&session.engine, args, reply, (end(args.at(3))?, end(args.at(4))?))
+    move_element(&session.engine, args, reply, end(args.at(3))?, end(args.at(4))?)
 }
 
 pub(crate) fn rpoplpush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    move_element(&session.engine, args, reply, (End::Tail, End::Head))
+    move_element(&session.engine, args, reply, End::Tail, End::Head)
 }
 
 pub(crate) fn blmove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let ends = (end(args.at(3))?, end(args.at(4))?);
+    let from = end(args.at(3))?;
+    let to = end(args.at(4))?;
     blocking_timeout(args.at(5))?;
-    move_element(&session.engine, args, reply, ends)
+    move_element(&session.engine, args, reply, from, to)
 }
 
 pub(crate) fn blmove_interest(args: Args<'_>) -> Option<Interest> {
@@ -32,12 +33,7 @@ pub(crate) fn brpoplpush(session: &mut Session, args: Args<'_>, reply: &mut Repl
     rpoplpush(session, args, reply)
 }
 
-fn move_element(
-    engine: &Engine,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    (from, to): (End, End),
-) -> CommandResult {
+fn move_element(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, from: End, to: End) -> CommandResult {
     let fits_reply = |value: &[u8]| {
         reply.bulk(value);
         !reply.overflowed()

@@ -9,8 +9,7 @@ use std::iter::once;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::base::database::database_of;
-use crate::base::database::{RESERVED, key_in};
+use crate::base::database::{RESERVED, database_of, key_in};
 use crate::caching::loads::{Keep, Lifetime, Outcome};
 use crate::engine::{DatabaseTags, LoadTurn, SetExpiry, SetOptions, beginning, matching};
 use crate::error::CacheError;

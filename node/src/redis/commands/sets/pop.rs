@@ -54,9 +54,9 @@ impl LongChange for Popping {
 
     fn write(&self, reply: &mut Reply<'_>) {
         if self.is_counted {
-            write_set(reply, &self.popped.elements)
+            write_set(reply, &self.popped.elements);
         } else {
-            reply.bulk_or_null(self.popped.elements.first())
+            reply.bulk_or_null(self.popped.elements.first());
         }
     }
 }

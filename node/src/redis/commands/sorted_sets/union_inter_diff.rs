@@ -6,14 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use rumour_crdt::{Fields, Member, OwnedName};
+use rumour_crdt::{Fields, Kind, Member, OwnedName};
 
 use crate::engine::View;
 use crate::redis::commands::arguments::{integer, limit_option};
 use crate::redis::commands::sorted_sets::members::{Scored, replace, write_members};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
-use rumour_crdt::Kind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {

@@ -27,7 +27,7 @@ impl<'a> Request<'a> {
                 at = after;
             } else if args.get(at).is_some_and(|option| option.eq_ignore_ascii_case(b"nomkstream")) {
                 creates = false;
-                at = at + 1;
+                at += 1;
             } else {
                 break;
             }

@@ -113,8 +113,8 @@ fn common_runs(first: &[u8], second: &[u8]) -> Vec<Run> {
     while row > 0 && column > 0 {
         if first[row - 1] == second[column - 1] {
             let continued = runs.pop_if(|run| run.starts == [row, column]);
-            row = row - 1;
-            column = column - 1;
+            row -= 1;
+            column -= 1;
             runs.push(Run { starts: [row, column], len: continued.map_or(1, |run| run.len + 1) });
         } else if table.grows_at(row - 1, column - 1) {
             row -= 1;

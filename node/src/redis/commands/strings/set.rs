@@ -30,9 +30,9 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             return Ok(());
         }
         if engine.set(args.at(1), owned(args.at(2)), SetOptions { expiry, condition: options.condition })? {
-            reply.ok()
+            reply.ok();
         } else {
-            reply.null()
+            reply.null();
         }
         return Ok(());
     }

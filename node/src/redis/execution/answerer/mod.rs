@@ -83,9 +83,9 @@ impl QueryExecutor {
             let args = parser.next(&mut input, true).ok().flatten();
             let mut output = BytesMut::new();
             let outcome = args.and_then(|args| {
-                let request = forwardable(COMMANDS.find(args.at(0))?, args)?;
-                has_state(&executor.session.engine, request, args, None).then_some(())?;
-                read(&mut executor, request.0, args, Patience::Long, &mut output, room)
+                let (command, key) = forwardable(COMMANDS.find(args.at(0))?, args)?;
+                has_state(&executor.session.engine, command, key, args, None).then_some(())?;
+                read(&mut executor, command, args, Patience::Long, &mut output, room)
             });
             let reply = outcome.map(|_| output.freeze());
             room -= reply.as_ref().map_or(0, Bytes::len);
@@ -204,14 +204,15 @@ fn execute_pipeline(
         let Ok(Some(args)) = parser.next(&mut input, true) else { break };
         let has_room = output.len() + SHORT_REPLY_BYTES_LIMIT <= SHORT_REPLIES_BYTES_LIMIT;
         let request = executor.finder.find(args.at(0)).and_then(|named| forwardable(named, args));
-        let outcome = request.filter(|(_, key)| has_room && !left_out.contains(*key)).and_then(|request| {
-            has_state(&executor.session.engine, request, args, recalled).then_some(())?;
-            if may_update && request.0.has(flag::WRITE) {
-                update(&mut executor, request, args, &mut output)
-            } else {
-                read(&mut executor, request.0, args, Patience::Short, &mut output, SHORT_REPLY_BYTES_LIMIT)
-            }
-        });
+        let outcome =
+            request.filter(|(_, key)| has_room && !left_out.contains(*key)).and_then(|(command, key)| {
+                has_state(&executor.session.engine, command, key, args, recalled).then_some(())?;
+                if may_update && command.has(flag::WRITE) {
+                    update(&mut executor, command, key, args, &mut output)
+                } else {
+                    read(&mut executor, command, args, Patience::Short, &mut output, SHORT_REPLY_BYTES_LIMIT)
+                }
+            });
         if may_update && outcome.is_none() {
             left_out.extend(request.map(|(_, key)| key).or(args.get(1)).map(<[u8]>::to_vec));
         }
@@ -223,7 +224,8 @@ fn execute_pipeline(
 /// Returns whether this node knows as much about a command's key as the command needs.
 fn has_state(
     engine: &Engine,
-    (command, key): (&Command, &[u8]),
+    command: &Command,
+    key: &[u8],
     args: Args<'_>,
     recalled: Option<&PinGuard>,
 ) -> bool {
@@ -263,7 +265,8 @@ fn read(
 /// the other node fetches the key and executes the update itself.
 fn update(
     executor: &mut Executor,
-    (command, key): (&Command, &[u8]),
+    command: &Command,
+    key: &[u8],
     args: Args<'_>,
     output: &mut BytesMut,
 ) -> Option<Outcome> {

@@ -223,14 +223,14 @@ impl Pipeline {
         let engine = &mut self.executor.session.engine;
         let is_read_from_quorum = |key: &[u8]| engine.level(key, Access::Read) != Consistency::One;
         if self.window.is_open() {
-            engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key))
+            engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key));
         } else if engine.is_tracked()
             && self.fetched.followers == 0
             && parser.ahead(input).next().and_then(likely_key).is_some_and(is_read_from_quorum)
         {
             // A quorum read prefetches its keys itself, on the thread that sends the request.
         } else {
-            engine.prefetch(parser.ahead(input).filter_map(likely_key))
+            engine.prefetch(parser.ahead(input).filter_map(likely_key));
         }
         engine.freeze_time();
     }

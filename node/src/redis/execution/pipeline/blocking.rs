@@ -213,7 +213,8 @@ impl Pipeline {
     /// Waits until the blocked request has another attempt, or replies that it has timed out. This may be
     /// cancelled and called again.
     pub(super) async fn unblock(&mut self, output: &mut BytesMut) {
-        let (Some(blocked), session) = (&mut self.blocked, &mut self.executor.session) else { return };
+        let Some(blocked) = &mut self.blocked else { return };
+        let session = &mut self.executor.session;
         if blocked.rounds == 0
             && let Some(rewrite) = blocked.command.before_blocking
         {

@@ -112,7 +112,7 @@ impl Pipeline {
                 return None;
             }
             let is_update = command.has(flag::WRITE);
-            forwarded = Some(self.window.forwarded.push((key, slot), is_update, |out| encode(args, out)));
+            forwarded = Some(self.window.forwarded.push(key, slot, is_update, |out| encode(args, out)));
         }
         self.window.steps.push_back(Step { command, slot, forwarded });
         Some(())

@@ -79,8 +79,8 @@ impl Pipeline {
         session.protocol = if job.resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         session.select(Some(job.database).filter(|index| *index < crate::base::database::DATABASES)?);
         session.set_consistency(Levels { read: job.read, write: job.write });
-        if let Some(user) = &job.user {
-            session.log_in(User::restored(user)?.into());
+        if let Some((name, rules)) = &job.user {
+            session.log_in(User::restored(name, rules)?.into());
         }
         JobOptions::apply(&job.kind, session)?;
         self.routing.routed_for = Some(job.slot);

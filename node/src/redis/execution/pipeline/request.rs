@@ -178,11 +178,12 @@ impl Pipeline {
         if session.server.is_slow(took)
             && let Some(command) = COMMANDS.named(args).filter(|command| !command.is_confidential())
         {
-            let client = (session.client.peer, session.client.update(|details| details.name.clone()));
+            let client = session.client.update(|details| details.name.clone());
             session.server.slow_log().add(
                 for_display(command, args).args(),
                 took,
                 session.engine.now_ms(),
+                session.client.peer,
                 client,
             );
         }

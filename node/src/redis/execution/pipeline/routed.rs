@@ -121,7 +121,8 @@ impl Pipeline {
     /// Like [`runs_here`](Self::runs_here), for a request without a primary. One that may not run is refused by
     /// [`route`](Self::route).
     fn runs_unrouted(&mut self, args: Args<'_>) -> bool {
-        let (session, Some(command)) = (&self.executor.session, COMMANDS.named(args)) else { return true };
+        let session = &self.executor.session;
+        let Some(command) = COMMANDS.named(args) else { return true };
         let is_bypassing = bypasses_primary(session, command, args);
         if is_bypassing && session.engine.routing().is_cut_off() {
             return false;

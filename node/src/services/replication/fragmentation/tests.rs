@@ -28,7 +28,7 @@ fn outgoing(batch: &Batch) -> Outgoing {
             Item::Logged(bytes.into())
         }
     };
-    let header = LogHeader::new(FrameEnd { end: number, ..FrameEnd::default() }, clock, flushed, (clock, 0));
+    let header = LogHeader::new(FrameEnd { end: number, ..FrameEnd::default() }, clock, flushed, clock, 0);
     Outgoing { header, writer, items: entries.into_iter().enumerate().map(item).collect(), bytes: 0 }
 }
 

@@ -20,7 +20,8 @@ const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(2);
 pub(super) fn acknowledge(
     replica: &Replica,
     queue: &PeerQueue,
-    (link, peer): (u64, ActorId),
+    link: u64,
+    peer: ActorId,
     ack: &Ack,
     wanted: &BTreeSet<Bytes>,
 ) -> Result<(), ChannelError> {

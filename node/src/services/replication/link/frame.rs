@@ -39,8 +39,13 @@ pub(super) struct Frame {
 }
 
 /// Builds a frame if there is something to send.
-pub(super) async fn next_frame(replica: &Replica, queue: &PeerQueue, link: (u64, ActorId)) -> Option<Frame> {
-    let mut builder = Builder::begin(replica, queue, link)?;
+pub(super) async fn next_frame(
+    replica: &Replica,
+    queue: &PeerQueue,
+    link: u64,
+    peer: ActorId,
+) -> Option<Frame> {
+    let mut builder = Builder::begin(replica, queue, link, peer)?;
     // A key that was read, or a flush, may belong to a unit that another thread is still executing.
     while builder.has_read() {
         replica.await_logged_if(&|| builder.may_show_unlogged()).await;
@@ -69,7 +74,8 @@ struct Builder<'a> {
     reads: usize,
     extended_reads: usize,
     /// A time, and the end of the log after all writes through that time.
-    logged: (Hlc, u64),
+    logged_until: Hlc,
+    log_end: u64,
     due: Option<Hlc>,
     copies: Copies,
 }
@@ -108,7 +114,7 @@ impl Stale {
 }
 
 impl<'a> Builder<'a> {
-    fn begin(replica: &'a Replica, queue: &'a PeerQueue, (link, peer): (u64, ActorId)) -> Option<Self> {
+    fn begin(replica: &'a Replica, queue: &'a PeerQueue, link: u64, peer: ActorId) -> Option<Self> {
         // In this order, all writes through the time lie before the end of the log.
         let logged_until = replica.logged_until();
         let FrameStart { log_end, is_requested, is_retry, flushed, taken } =
@@ -131,7 +137,8 @@ impl<'a> Builder<'a> {
             has_flush: false,
             reads: usize::from(is_retry),
             extended_reads: 0,
-            logged: (logged_until, log_end),
+            logged_until,
+            log_end,
             due,
             copies: Copies::new(VALUES_CHUNK_BYTES),
         };
@@ -145,7 +152,7 @@ impl<'a> Builder<'a> {
         if flushed > self.flushed {
             self.flushed = flushed;
             self.has_flush = true;
-            self.reads = self.reads + 1;
+            self.reads += 1;
         }
         self.reads > self.extended_reads
     }
@@ -167,15 +174,16 @@ impl<'a> Builder<'a> {
     }
 
     fn finish(self) -> Option<Frame> {
-        let Self { replica, queue, link, clock, items, bytes, flushed, logged, due, .. } = self;
+        let Self { replica, queue, link, clock, items, bytes, flushed, logged_until, log_end, due, .. } =
+            self;
         let mut outbox = queue.outbox.lock();
         if self.has_flush {
             outbox.add_flush(link, flushed);
         }
-        let header = LogHeader::new(outbox.finish_frame(link)?, clock, flushed, logged);
+        let header = LogHeader::new(outbox.finish_frame(link)?, clock, flushed, logged_until, log_end);
         drop(outbox);
         let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
-        Some(Frame { batch, logged_until: logged.0, due })
+        Some(Frame { batch, logged_until, due })
     }
 
     fn add(&mut self, Taken { segment, is_linked, has_units }: &Taken) {
@@ -214,7 +222,7 @@ impl<'a> Builder<'a> {
             let bytes = (records.offset() - offset) as usize;
             if is_plain(record) {
                 plain.end = records.offset();
-                self.bytes = self.bytes + bytes;
+                self.bytes += bytes;
                 continue;
             }
             let before = std::mem::replace(&mut plain, records.offset()..records.offset());

@@ -51,7 +51,8 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
         let answers = Answers {
             replica,
             queue: &queue,
-            link: (link, ActorId::new(incarnation)),
+            link,
+            peer: ActorId::new(incarnation),
             rx,
             ack_timeout: AckTimeout::default(),
             spans: VecDeque::new(),
@@ -86,8 +87,10 @@ struct SendLoop<'a> {
 struct Answers<'a> {
     replica: &'a Replica,
     queue: &'a PeerQueue,
-    /// The link's number, and the peer's incarnation.
-    link: (u64, ActorId),
+    /// The link's number.
+    link: u64,
+    /// The peer's incarnation.
+    peer: ActorId,
     rx: FrameReceiver,
     ack_timeout: AckTimeout,
     /// The tracing spans of each frame in flight, if this node records spans.
@@ -106,16 +109,16 @@ enum Encoded {
 
 impl SendLoop<'_> {
     async fn run(mut self) -> Result<(), ChannelError> {
-        let Answers { replica, queue, link, .. } = self.answers;
+        let Answers { replica, queue, link, peer, .. } = self.answers;
         loop {
             // Take the time before the frame's entries are read.
             let began = Instant::now();
             let gathers_until = self.gathering.until(began);
             let window = self.window(gathers_until.is_some());
-            let next = queue.poll(link.0, window);
+            let next = queue.poll(link, window);
             let wakes_at = match next {
                 Next::Frame => {
-                    if let Some(frame) = next_frame(replica, queue, link).await {
+                    if let Some(frame) = next_frame(replica, queue, link, peer).await {
                         self.gathering.sent(
                             began,
                             frame.batch.bytes,
@@ -137,7 +140,7 @@ impl SendLoop<'_> {
                     }
                 }
                 () = queue.wake.notified() => {
-                    if !queue.outbox.lock().is_latest(link.0) {
+                    if !queue.outbox.lock().is_latest(link) {
                         // Pass the wake-up on to the link that has taken over. If that link is about to
                         // break, a new connection will create another.
                         queue.wake.notify_one();
@@ -169,7 +172,7 @@ impl SendLoop<'_> {
         });
         let delay_ms = replica.clock.timeouts.notice_delay.as_millis() as u64;
         let mut after = replica.units.shown_by(stamps, batch.header.clock.millis().saturating_sub(delay_ms));
-        after.remove(&self.answers.link.1);
+        after.remove(&self.answers.peer);
         let (units, encoded) = process(batch.bytes, || encode(replica, batch, TRANSFER_BYTES_LIMIT))?;
         // Allow for the maximum skew, because stamps can be ahead of real time and then stand still
         // while it catches up.
@@ -215,7 +218,8 @@ impl SendLoop<'_> {
 
     /// Starts the spans of the frame about to be sent, and returns their contexts for the peer.
     fn trace(&mut self, batch: &Outgoing) -> Result<Option<Bytes>, CodecError> {
-        let (Some(tracer), peer) = (&self.answers.replica.tracer, self.peer.node()) else { return Ok(None) };
+        let Some(tracer) = &self.answers.replica.tracer else { return Ok(None) };
+        let peer = self.peer.node();
         let mut parents = Vec::new();
         if tracer.follows_any() {
             parents = tracer.writing(peer, batch.keys().iter());
@@ -260,7 +264,14 @@ impl Answers<'_> {
                     // The peer trusts no time until a frame shows that its request has arrived.
                     self.due = self.due.max(Some(Hlc::ZERO));
                 }
-                acknowledge(self.replica, self.queue, self.link, &codec::decode(&frame.body)?, &wanted)?;
+                acknowledge(
+                    self.replica,
+                    self.queue,
+                    self.link,
+                    self.peer,
+                    &codec::decode(&frame.body)?,
+                    &wanted,
+                )?;
             }
             other => return Err(ChannelError::UnexpectedFrame(other)),
         }

@@ -15,9 +15,9 @@ const KEY: &[u8] = b"key";
 fn reported<'a>(from: &'a Replica, to: &'a Replica) -> Wire<'a> {
     to.fanout.queue(&from.node);
     let (writer, wire) = (ActorId::new(from.incarnation), Wire::connect(from, to));
-    let asked = to.delivery_request(writer, true).expect("it waits");
-    let report = from.delivery_report(&to.node, ActorId::new(to.incarnation), asked.0.clone());
-    to.handle_delivery_report(writer, asked, report, to.clock.send_time());
+    let (request, changes) = to.delivery_request(writer, true).expect("it waits");
+    let report = from.delivery_report(&to.node, ActorId::new(to.incarnation), request.clone());
+    to.handle_delivery_report(writer, request, changes, report, to.clock.send_time());
     wire
 }
 

@@ -14,8 +14,8 @@ use crate::services::replication::merge::apply;
 use crate::services::replication::reassembly::{Incoming, Reassembler};
 
 /// Builds a frame that need not wait for another thread.
-pub(super) fn frame_of(replica: &Replica, queue: &PeerQueue, link: (u64, ActorId)) -> Option<Frame> {
-    next_frame(replica, queue, link).now_or_never().expect("no write is open")
+pub(super) fn frame_of(replica: &Replica, queue: &PeerQueue, link: u64, peer: ActorId) -> Option<Frame> {
+    next_frame(replica, queue, link, peer).now_or_never().expect("no write is open")
 }
 
 /// A link that stays connected, so that later writes are sent as they were logged.
@@ -35,8 +35,9 @@ impl<'a> Wire<'a> {
     /// Delivers the next frame, if there is one. Returns the number of bytes and pieces sent.
     pub(crate) fn step(&mut self) -> Option<(usize, usize)> {
         let Self { from, to, .. } = *self;
-        let (queue, link) = (from.fanout.queue(&to.node), (self.link, ActorId::new(to.incarnation)));
-        let (frame, writer) = (frame_of(from, &queue, link)?, ActorId::new(from.incarnation));
+        let queue = from.fanout.queue(&to.node);
+        let peer = ActorId::new(to.incarnation);
+        let (frame, writer) = (frame_of(from, &queue, self.link, peer)?, ActorId::new(from.incarnation));
         let (mut bytes, mut pieces, mut joiner) = (0, 0, Reassembler::default());
         let (units, encoded) = encode(from, frame.batch, TRANSFER_BYTES_LIMIT).expect("it encodes");
         for body in &units {
@@ -60,7 +61,7 @@ impl<'a> Wire<'a> {
         let (ack, wanted) =
             apply(to, writer, incoming.expect("own bytes"), &mut self.progress).expect("own bytes");
         match ack {
-            Some(ack) => acknowledge(from, &queue, link, &ack, &wanted).expect("in order"),
+            Some(ack) => acknowledge(from, &queue, self.link, peer, &ack, &wanted).expect("in order"),
             None => {
                 self.link = queue.outbox.lock().reject(self.link, &wanted).expect("it is the latest");
                 self.progress = LogProgress::default();

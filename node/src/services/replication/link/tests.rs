@@ -6,8 +6,7 @@ use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
-use crate::progress::evidence::DirectAccess;
-use crate::progress::evidence::OwnerView;
+use crate::progress::evidence::{DirectAccess, OwnerView};
 use crate::replica::outbox::{AckTracker, Change, Priority};
 use crate::services::replication::reassembly::Reassembler;
 use crate::store::{Delivery, ExpiryCursor};
@@ -245,7 +244,7 @@ async fn record_sets_the_clock_of_its_frame_until_it_is_too_old() {
         here.set_plain(key, "first");
         let written = a.clock.latest();
         tokio::time::advance(age).await;
-        let batch = frame_of(&a, &queue, (link, ActorId::new(b.incarnation))).expect("it waits").batch;
+        let batch = frame_of(&a, &queue, link, ActorId::new(b.incarnation)).expect("it waits").batch;
         assert_eq!(matches!(batch.items[..], [Item::Logged(_)]), is_fresh);
         assert_eq!(batch.header.clock == written, is_fresh);
     }
@@ -348,7 +347,7 @@ fn oversized_entry_is_counted_and_does_not_block_batch() {
     for (key, bytes) in [("small", 10), ("large", 5_000), ("another", 10)] {
         here.set_plain(key, vec![b'v'; bytes]);
     }
-    let batch = frame_of(&a, &queue, (0, ActorId::new(b.incarnation))).expect("three keys wait").batch;
+    let batch = frame_of(&a, &queue, 0, ActorId::new(b.incarnation)).expect("three keys wait").batch;
     assert_eq!(batch.items.len(), 3);
     let Ok((_, Encoded::Batch(mut cut))) = encode(&a, batch, 1_000) else { panic!("the rest encodes") };
     assert_eq!(a.counters.replication_too_large.get(), 1);
@@ -435,9 +434,9 @@ fn batch_of_commands_is_logged_when_it_releases_the_lock() {
 fn frames_state_the_time_of_the_writes_that_they_complete() {
     let [a, b] = linked(engines());
     let (here, writer, mut wire) = (a.engine(), ActorId::new(a.incarnation), Wire::connect(&a, &b));
-    let asked = b.delivery_request(writer, true).expect("it waits");
-    let report = a.delivery_report(&b.node, ActorId::new(b.incarnation), asked.0.clone());
-    b.handle_delivery_report(writer, asked, report, b.clock.send_time());
+    let (request, changes) = b.delivery_request(writer, true).expect("it waits");
+    let report = a.delivery_report(&b.node, ActorId::new(b.incarnation), request.clone());
+    b.handle_delivery_report(writer, request, changes, report, b.clock.send_time());
     let merged = || b.merged_through(writer, slot_of(KEY));
     here.set_plain(KEY, "v");
     let written = a.clock.latest();

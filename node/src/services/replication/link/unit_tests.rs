@@ -68,9 +68,9 @@ fn unit_holds_large_values_as_they_were() {
 async fn frame_that_has_read_a_key_waits_for_a_running_unit() {
     let [a, b] = engines();
     let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
-    let link = (queue.outbox.lock().connected(b.incarnation), ActorId::new(b.incarnation));
+    let link = queue.outbox.lock().connected(b.incarnation);
     a.fanout.enqueue(b"a", &Change::Whole, Priority::Normal, None);
-    let mut frame = pin!(next_frame(&a, &queue, link));
+    let mut frame = pin!(next_frame(&a, &queue, link, ActorId::new(b.incarnation)));
     a.as_unit(|| {
         here.set_plain("a", "half");
         assert!((&mut frame).now_or_never().is_none());
@@ -97,11 +97,12 @@ async fn frame_waits_for_a_long_unit_only_if_that_has_changed_its_keys() {
     for (read, waits) in [("a", true), ("other", false)] {
         let [a, b] = engines();
         let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
-        let link = (queue.outbox.lock().connected(b.incarnation), ActorId::new(b.incarnation));
+        let link = queue.outbox.lock().connected(b.incarnation);
         here.set_plain(read, vec![0; 20_000]);
         a.set_buffering(Buffering::Unit);
         here.set_plain("a", "half");
-        let frame = timeout(Duration::from_secs(1), next_frame(&a, &queue, link)).await;
+        let frame =
+            timeout(Duration::from_secs(1), next_frame(&a, &queue, link, ActorId::new(b.incarnation))).await;
         a.set_buffering(Buffering::Off);
         assert_eq!(frame.is_err(), waits);
     }

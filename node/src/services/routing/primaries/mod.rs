@@ -129,7 +129,8 @@ pub(super) struct Primaries {
 
 impl Primaries {
     pub(super) fn new(
-        (me, incarnation): (NodeId, u64),
+        me: NodeId,
+        incarnation: u64,
         capability: Capability,
         partition: Partition,
         now_ms: u64,

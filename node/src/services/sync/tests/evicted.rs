@@ -2,10 +2,8 @@
 
 use super::*;
 use crate::cluster::slot::SLOTS;
-use crate::progress::Capacity;
-use crate::progress::Confirmed;
-use crate::progress::evidence::DirectAccess;
-use crate::progress::evidence::OwnerView;
+use crate::progress::evidence::{DirectAccess, OwnerView};
+use crate::progress::{Capacity, Confirmed};
 
 /// Returns a full node and a large node. The large node wrote all keys and knows that the full node has
 /// confirmed them.

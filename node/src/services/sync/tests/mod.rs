@@ -54,7 +54,7 @@ fn next(session: &mut SyncSession, replica: &Replica) -> Result<(u32, SyncReques
 }
 
 fn answer(node: &Replica, asker: &Replica, request: SyncRequest) -> Result<SyncReply, &'static str> {
-    let mut answer = respond(node, (&asker.node, actor(asker)), request, Instant::now())?;
+    let mut answer = respond(node, &asker.node, actor(asker), request, Instant::now())?;
     loop {
         match answer {
             Answer::Ready(reply) => return Ok(reply),

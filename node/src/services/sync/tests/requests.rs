@@ -6,7 +6,7 @@ use crate::services::sync::exchange::Exchange;
 fn exchange_of(node: &Replica, peer: &Replica) -> Exchange {
     // This also starts both clocks, without which every message would be too old.
     introduce(node, peer);
-    Exchange::new((peer.node.clone(), actor(peer)), 99, false)
+    Exchange::new(peer.node.clone(), actor(peer), 99, false)
 }
 
 #[test]

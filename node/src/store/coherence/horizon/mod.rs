@@ -10,8 +10,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
-use crate::progress::EvictedWrite;
-use crate::progress::{Copy, Doubt, Evidence, Verdict};
+use crate::progress::{Copy, Doubt, EvictedWrite, Evidence, Verdict};
+use crate::store::apply::Located;
 use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::USES;
 use crate::store::layout::record::Record;
@@ -117,7 +117,7 @@ impl Store {
         }
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
-        shard.recent.may_have_evicted_after((slot, hash), time)
+        shard.recent.may_have_evicted_after(slot, hash, time)
             || self.progress.doubt_from_debts(hash).is_some_and(|doubt| doubt.write.time > time)
     }
 
@@ -203,7 +203,7 @@ impl Store {
             tracing::trace!(?doubts, ?copies, is_overdue, "the copies of a key may be stale");
             return if is_overdue { Verdict::Overdue } else { Verdict::Stale };
         }
-        self.admit_unproven(&mut shard, (slot, hash, key), now_ms, |_| true);
+        self.admit_unproven(&mut shard, Located { slot, hash, key }, now_ms, |_| true);
         drop(shard);
         self.keep_within_limit();
         Verdict::Held
@@ -223,7 +223,7 @@ impl Store {
         // Accept the entry if another node has recreated the key since. A delta would be mistaken for the
         // complete key.
         let is_fresh_start = |entry: &Entry| !entry.is_delta() && entry.newest().time > asked;
-        self.admit_unproven(&mut shard, (slot, hash, key), now_ms, is_fresh_start);
+        self.admit_unproven(&mut shard, Located { slot, hash, key }, now_ms, is_fresh_start);
         shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist(hash);
         self.pins.with(hash, |pin| pin.absent_since = Some(asked));
     }
@@ -281,8 +281,8 @@ impl Store {
         }
         open.record_ghost(hash, &record);
         drop(open);
-        self.note_lost(shard, (slot, hash), &record, cause);
-        self.note_lost_replacement(shard, (slot, hash), &record);
+        self.note_lost(shard, slot, hash, &record, cause);
+        self.note_lost_replacement(shard, slot, hash, &record);
         if self.is_former(slot) && !self.may_evict(record.key(), || record.has_expiry()) {
             // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
             self.progress.forget_merged(slot as u16);
@@ -304,11 +304,11 @@ impl Store {
     }
 
     /// Raises the horizon, and remembers the writes in a record until every owner has confirmed them.
-    fn note_lost(&self, shard: &mut Shard, at: (usize, u64), record: &Record, cause: Cause) {
+    fn note_lost(&self, shard: &mut Shard, slot: usize, hash: u64, record: &Record, cause: Cause) {
         let stamp = record.stamp(shard.actors());
         let floor = self.floor_time();
         let is_queued = cause.is_queued();
-        let may_be_undelivered = cause != Cause::Delivered && !self.held.contains(at.0);
+        let may_be_undelivered = cause != Cause::Delivered && !self.held.contains(slot);
         let contributed = record.with_writes(shard.actors(), |entry, writes| {
             self.note_contributions(entry);
             if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
@@ -321,14 +321,14 @@ impl Store {
         });
         self.note_evictions();
         // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
-        shard.recent.raise_horizon(at.0, newest.time);
+        shard.recent.raise_horizon(slot, newest.time);
         // Without other owners there is no confirmation to wait for.
         let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
         let mut remember = |(writer, time): (_, Hlc)| {
             if is_settled {
                 shard.recent.forget(time);
             } else if time > floor {
-                shard.recent.push(at, writer, EvictedWrite { time, version }, false);
+                shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, false);
             }
         };
         writes.into_iter().for_each(&mut remember);
@@ -341,7 +341,7 @@ impl Store {
 
     /// Remembers the writers whose writes the epoch of a lost tombstone, counter or collection had replaced. Such a
     /// write may still be on its way to a slow owner, where it would join a fresh start of the key.
-    fn note_lost_replacement(&self, shard: &mut Shard, at: (usize, u64), record: &Record) {
+    fn note_lost_replacement(&self, shard: &mut Shard, slot: usize, hash: u64, record: &Record) {
         // The replaced writes are older than the epoch, so a purge for them spares every copy of that epoch.
         let stamp = record.stamp(shard.actors());
         let time = Hlc::from_bits(stamp.time.bits().saturating_sub(1));
@@ -356,7 +356,7 @@ impl Store {
             *writer != stamp.actor && (*writer == self.actor || self.progress.is_connected(*writer))
         });
         for writer in writers {
-            shard.recent.push(at, writer, EvictedWrite { time, version }, false);
+            shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, false);
             self.memory.note_recent();
         }
     }

@@ -5,10 +5,8 @@ use super::*;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::Capacity;
-use crate::progress::Confirmed;
-use crate::progress::evidence::DirectAccess;
-use crate::progress::evidence::OwnerView;
+use crate::progress::evidence::{DirectAccess, OwnerView};
+use crate::progress::{Capacity, Confirmed};
 use crate::store::tests::{at, get, store_with, write};
 use crate::store::{Applied, Delivery, MemoryLimit, Purged, Sender, SlotContents};
 
@@ -228,11 +226,11 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         let creditor = store_of(OTHER, policy);
         send(&creditor, held, WRITER, 200);
         let (debt, mut purged) = (&*handover.debt, Purged::default());
-        creditor.purge_slot(slot_of(KEY), (debt, Some(debt)), Hlc::MAX, &mut purged);
+        creditor.purge_slot(slot_of(KEY), debt, Some(debt), Hlc::MAX, &mut purged);
         assert_eq!(purged, Purged::default(), "an applied debt drops and keeps nothing again");
-        creditor.purge_slot(slot_of(KEY), (debt, None), at(99), &mut purged);
+        creditor.purge_slot(slot_of(KEY), debt, None, at(99), &mut purged);
         assert_eq!(purged, Purged::default(), "later epochs are spared");
-        creditor.purge_slot(slot_of(KEY), (debt, None), Hlc::MAX, &mut purged);
+        creditor.purge_slot(slot_of(KEY), debt, None, Hlc::MAX, &mut purged);
         assert_eq!(
             purged,
             Purged { dropped: u64::from(left.is_none()), kept: u64::from(left == Some("old")) }

@@ -71,25 +71,34 @@ impl Compact {
         if expiry.stamp != stamp || !entry.is_plain() {
             return None;
         }
-        let body: (u8, &[u8]) = match entry.body() {
+        let (kind, value): (u8, &[u8]) = match entry.body() {
             Body::Value(value) => (VALUE, value),
             Body::Tombstone => (TOMBSTONE, &[]),
             Body::Expired => (EXPIRED, &[]),
         };
         Self::build(None, |out| {
-            write_register(out, (key, access), body, (stamp, entry.seen(), expiry.at_ms), actors)
+            let state = RegisterState { kind, value, stamp, seen: entry.seen(), expires_at_ms: expiry.at_ms };
+            write_register(out, key, access, state, actors)
         })
     }
 
     /// Replaces the content of `out` by the record of a register. Returns `None` if it does not fit the format.
     pub(super) fn write_header(
         out: &mut Vec<u8>,
-        name: (&[u8], u16),
+        key: &[u8],
+        access: u16,
         header: &Header<'_>,
         actors: &mut Actors,
     ) -> Option<()> {
-        let body = header.value().map_or((TOMBSTONE, &[][..]), |value| (VALUE, value));
-        write_register(out, name, body, (header.stamp(), header.seen(), header.expires_at_ms()), actors)
+        let (kind, value) = header.value().map_or((TOMBSTONE, &[][..]), |value| (VALUE, value));
+        let state = RegisterState {
+            kind,
+            value,
+            stamp: header.stamp(),
+            seen: header.seen(),
+            expires_at_ms: header.expires_at_ms(),
+        };
+        write_register(out, key, access, state, actors)
     }
 
     /// Replaces a value that has had one writer, and returns the new stamp. The record is built in `out`. Returns `None`
@@ -108,7 +117,7 @@ impl Compact {
         }
         let parts = self.parts();
         let stamp = mint(stamp(&parts, actors))?;
-        begin_register(out, VALUE, (self.key(), self.access()), stamp, parts.actor, expires_at_ms);
+        begin_register(out, VALUE, self.key(), self.access(), stamp, parts.actor, expires_at_ms);
         out.extend_from_slice(value);
         self.assign(out);
         Some(stamp)
@@ -116,7 +125,7 @@ impl Compact {
 
     /// Replaces the content of `out` by the common parts of a record.
     #[inline(always)]
-    pub(super) fn begin(out: &mut Vec<u8>, flags: u8, (key, access): (&[u8], u16)) {
+    pub(super) fn begin(out: &mut Vec<u8>, flags: u8, key: &[u8], access: u16) {
         let [low, high] = access.to_le_bytes();
         out.clear();
         out.extend_from_slice(&[flags, low, high]);
@@ -269,11 +278,21 @@ impl Compact {
     }
 }
 
+/// The state of a register that is about to be encoded.
+#[derive(Clone, Copy)]
+struct RegisterState<'a> {
+    kind: u8,
+    value: &'a [u8],
+    stamp: Stamp,
+    seen: &'a VersionVector,
+    expires_at_ms: Option<u64>,
+}
+
 fn write_register(
     out: &mut Vec<u8>,
-    name: (&[u8], u16),
-    (kind, value): (u8, &[u8]),
-    (stamp, seen, expires_at_ms): (Stamp, &VersionVector, Option<u64>),
+    key: &[u8],
+    access: u16,
+    RegisterState { kind, value, stamp, seen, expires_at_ms }: RegisterState<'_>,
     actors: &mut Actors,
 ) -> Option<()> {
     let further = seen.len().checked_sub(1)?;
@@ -284,7 +303,7 @@ fn write_register(
         return None;
     }
     let flags = kind | (further as u8) << EXTRA_DOTS_SHIFT;
-    begin_register(out, flags, name, stamp, actors.intern(stamp.actor)?, expires_at_ms);
+    begin_register(out, flags, key, access, stamp, actors.intern(stamp.actor)?, expires_at_ms);
     for dot in seen.iter().skip(1) {
         out.extend_from_slice(&actors.intern(dot.actor)?.to_le_bytes());
         varint::put(out, dot.seq);
@@ -303,12 +322,13 @@ fn fits_register(value: &[u8], expires_at_ms: Option<u64>) -> bool {
 fn begin_register(
     out: &mut Vec<u8>,
     flags: u8,
-    name: (&[u8], u16),
+    key: &[u8],
+    access: u16,
     stamp: Stamp,
     actor: u16,
     expires_at_ms: Option<u64>,
 ) {
-    Compact::begin(out, flags | if expires_at_ms.is_some() { EXPIRES } else { 0 }, name);
+    Compact::begin(out, flags | if expires_at_ms.is_some() { EXPIRES } else { 0 }, key, access);
     out.extend_from_slice(&stamp.time.bits().to_le_bytes());
     out.extend_from_slice(&actor.to_le_bytes());
     varint::put(out, stamp.seq);

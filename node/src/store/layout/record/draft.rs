@@ -21,6 +21,14 @@ pub(crate) struct SmallRecord<'a> {
     actors: &'a Actors,
 }
 
+/// The writer of a change, as needed to update a record's [`LastWrites`].
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Authorship {
+    pub(in crate::store) writer: ActorId,
+    /// The time up to which all writes are confirmed.
+    pub(in crate::store) floor: Hlc,
+}
+
 thread_local! {
     /// The memory of this thread's draft, and the buffer in which its record is built.
     static WORKSPACE: RefCell<(Scratch, Vec<u8>)> = RefCell::default();
@@ -59,12 +67,13 @@ impl Record {
         }
     }
 
-    /// Changes the record of `key`, whose version is `before`. `by` is the writer, with the time up to which all
-    /// writes are confirmed. Returns the new version, or `None` if the change needs an entry.
+    /// Changes the record of `key`, whose version is `before`. Returns the new version, or `None` if the change
+    /// needs an entry.
     pub(in crate::store) fn rewrite<I: ?Sized>(
         &mut self,
-        (key, before): (&[u8], u64),
-        by: (ActorId, Hlc),
+        key: &[u8],
+        before: u64,
+        by: Authorship,
         actors: &mut Actors,
         input: &I,
         change: &mut Rewrite<'_, I>,
@@ -77,7 +86,7 @@ impl Record {
                     return Some(before);
                 }
                 let version = note_change(&draft, Some(before), by, &mut writes);
-                encode(out, (key, compact.access()), &draft, version, &writes, actors)?;
+                encode(out, key, compact.access(), &draft, version, &writes, actors)?;
                 drop(draft);
                 compact.assign(out);
                 Some(version)
@@ -101,7 +110,7 @@ impl Record {
     /// Like [`rewrite`](Self::rewrite), for an absent key. Returns its record and version, if it was written.
     pub(in crate::store) fn create<I: ?Sized>(
         key: &[u8],
-        by: (ActorId, Hlc),
+        by: Authorship,
         actors: &mut Actors,
         input: &I,
         change: &mut Rewrite<'_, I>,
@@ -114,7 +123,7 @@ impl Record {
                 return Some(None);
             }
             let version = note_change(&draft, None, by, &mut writes);
-            encode(out, (key, 0), &draft, version, &writes, actors)?;
+            encode(out, key, 0, &draft, version, &writes, actors)?;
             Some(Some((Self::Compact(Compact::from_bytes(out)), version)))
         })
     }
@@ -152,15 +161,10 @@ impl Compact {
 }
 
 /// Returns the draft's version, and adds the write to `writes` if the version is not the one `before`.
-fn note_change(
-    draft: &Draft<'_>,
-    before: Option<u64>,
-    (writer, floor): (ActorId, Hlc),
-    writes: &mut LastWrites,
-) -> u64 {
+fn note_change(draft: &Draft<'_>, before: Option<u64>, by: Authorship, writes: &mut LastWrites) -> u64 {
     let version = draft.version();
     if before != Some(version) {
-        writes.note_stamps(writer, draft.header().stamp(), draft.newest(), floor);
+        writes.note_stamps(by.writer, draft.header().stamp(), draft.newest(), by.floor);
     }
     version
 }
@@ -168,14 +172,17 @@ fn note_change(
 /// Builds in `out` the record that [`Record::new`] would make of the draft's entry, unless that is not compact.
 fn encode(
     out: &mut Vec<u8>,
-    name: (&[u8], u16),
+    key: &[u8],
+    access: u16,
     draft: &Draft<'_>,
     version: u64,
     writes: &LastWrites,
     actors: &mut Actors,
 ) -> Option<()> {
-    draft.register().and_then(|header| Compact::write_header(out, name, header, actors)).or_else(|| {
-        Packed::begin(out, name, version, writes, draft.newest(), actors)?;
-        draft.pack(out, &mut |actor| actors.intern(actor)).then_some(())
-    })
+    draft.register().and_then(|header| Compact::write_header(out, key, access, header, actors)).or_else(
+        || {
+            Packed::begin(out, key, access, version, writes, draft.newest(), actors)?;
+            draft.pack(out, &mut |actor| actors.intern(actor)).then_some(())
+        },
+    )
 }

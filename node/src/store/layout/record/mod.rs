@@ -15,6 +15,7 @@ use crate::store::coherence::last_writes::LastWrites;
 use crate::store::tag_index::BYTES_PER_TAG;
 use compact::Compact;
 pub(in crate::store) use compact::VALUE_BYTES_LIMIT;
+pub(in crate::store) use draft::Authorship;
 pub(crate) use draft::{Rewrite, SmallRecord};
 pub(crate) use packed::LazyEntry;
 use packed::Packed;
@@ -102,7 +103,8 @@ impl Record {
     /// Stores an entry. `spare` is the key's previous record, whose allocation may be reused.
     pub(in crate::store) fn new(
         key: &[u8],
-        (entry, writes): (Entry, LastWrites),
+        entry: Entry,
+        writes: LastWrites,
         access: u16,
         actors: &mut Actors,
         spare: Option<Self>,

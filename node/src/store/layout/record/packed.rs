@@ -45,7 +45,7 @@ impl<'a> Packed<'a> {
         spare: Option<Compact>,
     ) -> Option<Compact> {
         Compact::build(spare, |out| {
-            Self::begin(out, (key, access), entry.version(), writes, entry.newest(), actors)?;
+            Self::begin(out, key, access, entry.version(), writes, entry.newest(), actors)?;
             entry.pack(out, &mut |actor| actors.intern(actor)).then_some(())
         })
     }
@@ -53,14 +53,15 @@ impl<'a> Packed<'a> {
     /// Replaces the content of `out` by the parts of a record that precede its packed entry.
     pub(super) fn begin(
         out: &mut Vec<u8>,
-        name: (&[u8], u16),
+        key: &[u8],
+        access: u16,
         version: u64,
         writes: &LastWrites,
         newest: Stamp,
         actors: &mut Actors,
     ) -> Option<()> {
         let lists_writes = writes.as_slice() != [(newest.actor, newest.time)];
-        Compact::begin(out, PACKED | if lists_writes { LISTS_WRITES } else { 0 }, name);
+        Compact::begin(out, PACKED | if lists_writes { LISTS_WRITES } else { 0 }, key, access);
         out.extend_from_slice(&version.to_le_bytes());
         if lists_writes {
             varint::put(out, writes.as_slice().len() as u64);

@@ -54,7 +54,7 @@ proptest! {
         now_ms in any::<u64>(),
     ) {
         let mut actors = Actors::default();
-        let mut record = Record::new(&key, (entry.clone(), LastWrites::default()), access, &mut actors, None);
+        let mut record = Record::new(&key, entry.clone(), LastWrites::default(), access, &mut actors, None);
         prop_assert_eq!(record.access(), access);
         record.set_access(touched);
         prop_assert_eq!((record.key(), record.access()), (key.as_slice(), touched));
@@ -75,7 +75,7 @@ fn small_register_is_compact_and_record_takes_16_bytes() {
     let stamp = Stamp { time: Hlc::from_parts(1_800_000_000_000, 0), actor: ActorId::new(7), seq: 1_000_000 };
     let entry = Entry::from_parts(stamp, [], Body::Value(Bytes::from(vec![b'v'; 100])), None);
     let Record::Compact(compact) =
-        Record::new(&[b'k'; 16], (entry, LastWrites::default()), 0, &mut actors, None)
+        Record::new(&[b'k'; 16], entry, LastWrites::default(), 0, &mut actors, None)
     else {
         panic!("a register of 100 bytes is kept whole")
     };

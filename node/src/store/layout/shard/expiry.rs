@@ -58,9 +58,9 @@ impl Shard {
                     field_expired(record.key());
                 }
                 if is_due || record.has_due_elements(elements_ms) {
-                    due.push((Box::<[u8]>::from(record.key()), is_due))
+                    due.push((Box::<[u8]>::from(record.key()), is_due));
                 } else {
-                    self.due.note_found(Due::of(record, now_ms.saturating_add(1)))
+                    self.due.note_found(Due::of(record, now_ms.saturating_add(1)));
                 }
             }
             let is_read = at.bucket >= buckets;
@@ -71,9 +71,9 @@ impl Shard {
                 let hash = digest_key.key_hash(&key);
                 let mut slot = self.slot_mut(digest_key, index);
                 if is_due {
-                    slot.expire_if_due(hash, &key, now_ms, &mut expire)
+                    slot.expire_if_due(hash, &key, now_ms, &mut expire);
                 } else {
-                    slot.purge(hash, &key, elements_ms, now_ms)
+                    slot.purge(hash, &key, elements_ms, now_ms);
                 }
             }
             if !is_read {

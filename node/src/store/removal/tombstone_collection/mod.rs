@@ -60,21 +60,40 @@ pub(crate) enum Pressure {
     Overfull,
 }
 
-/// A function that is called before a record is removed, and one that returns whether enough owners have a foreign key.
-/// Both are called under a shard's lock.
-type Hooks<'a> = (&'a dyn Fn(), &'a dyn Fn(&[u8]) -> bool);
+/// The decision that a dead record may be removed.
+struct RemovalPermit {
+    entry: Entry,
+    why: Removal,
+    /// Whether the record must be evicted, so that a debt keeps older copies of its key away.
+    needs_debt: bool,
+    /// Whether the entry must be passed to [`Store::note_removed`].
+    must_be_noted: bool,
+}
+
+/// The treatment of a dead record that may not be removed yet.
+#[derive(Clone, Copy)]
+enum Retention {
+    /// A later collection examines the record again.
+    Retry,
+    /// The record is set aside until [`Store::review_kept`].
+    Keep,
+}
 
 impl Store {
     /// Removes the records that `rule` selects, examining at most `limit` queued tombstones.
     ///
     /// `now` reads the node's clock and is called under a shard's lock. An expired entry is retained until the rule
     /// has passed its expiry time, so that it has expired by every owner's clock.
+    ///
+    /// `before_removal` is called before each record is removed, and `is_delivered` returns whether enough owners have
+    /// a foreign key. Both are also called under a shard's lock.
     pub(crate) fn collect(
         &self,
         rule: Rule,
         limit: usize,
         now: impl Fn() -> Hlc,
-        hooks: Hooks<'_>,
+        before_removal: &dyn Fn(),
+        is_delivered: &dyn Fn(&[u8]) -> bool,
     ) -> Collected {
         let mut collected = Collected::default();
         let mut left = limit;
@@ -98,14 +117,14 @@ impl Store {
                 {
                     popped += 1;
                     let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
-                    match self.clear(&mut shard, slot, queued, rule, hooks) {
+                    match self.collect_one(&mut shard, slot, queued, rule, before_removal, is_delivered) {
                         Some(Removal::Collected) => collected.collected += 1,
                         Some(_) => collected.forced += 1,
                         None => {}
                     }
                 }
-                left = left - popped;
-                unseen = unseen - popped;
+                left -= popped;
+                unseen -= popped;
                 has_shrunk |= shard.tombstone_queue.len() < queued_before;
                 if popped < TOMBSTONES_PER_LOCK {
                     kept += shard.tombstone_queue.kept();
@@ -120,13 +139,14 @@ impl Store {
     }
 
     /// Removes the record of a queued tombstone if it is still dead and may go. Returns why it went.
-    fn clear(
+    fn collect_one(
         &self,
         shard: &mut Shard,
         slot: usize,
         queued: QueuedTombstone,
         rule: Rule,
-        (before, is_delivered): Hooks<'_>,
+        before_removal: &dyn Fn(),
+        is_delivered: &dyn Fn(&[u8]) -> bool,
     ) -> Option<Removal> {
         let index = usize::from(queued.slot);
         let hash = queued.hash;
@@ -136,13 +156,50 @@ impl Store {
             .slot(index)
             .find_hash(&self.digest_key, hash)
             .find(|record| is_it(record, shard.actors()))?;
+
+        let permit = match self.may_tombstone_go(shard, slot, record, queued, rule, is_delivered) {
+            Ok(permit) => permit,
+            Err(retention) => {
+                shard.change_tombstone_queue(|queue| match retention {
+                    Retention::Retry => queue.put_back(queued),
+                    Retention::Keep => queue.keep(queued),
+                });
+                return None;
+            }
+        };
+
+        before_removal();
+        if permit.must_be_noted {
+            self.note_removed(slot, hash, &permit.entry);
+        }
+        if permit.needs_debt {
+            _ = self.remove_record_if(shard, slot, hash, Cause::Memory(false), is_it);
+        } else {
+            _ = self.remove(shard, index, hash, permit.why, |_, entry| entry.version() == queued.version);
+        }
+        Some(permit.why)
+    }
+
+    /// Decides whether the dead `record` of a queued tombstone may be removed under `rule`.
+    ///
+    /// The record may go if no older copy of its key can return: every member has the record, or such a copy would be
+    /// recognised as dead. A rule that forces removal waives this, unless the record may still be in transit.
+    fn may_tombstone_go(
+        &self,
+        shard: &Shard,
+        slot: usize,
+        record: &Record,
+        queued: QueuedTombstone,
+        rule: Rule,
+        is_delivered: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<RemovalPermit, Retention> {
         let key = record.key();
         let entry = record.to_entry(shard.actors());
         if !is_past(&entry, rule.until) {
             // The entry expired by a clock that was ahead, so retry it later.
-            shard.change_tombstone_queue(|queue| queue.put_back(queued));
-            return None;
+            return Err(Retention::Retry);
         }
+
         let is_complete = queued.at < rule.complete && is_past(&entry, rule.complete);
         let is_held = self.held.contains(slot);
         // A key that may be evicted does not count as deleted when it is absent. A debt keeps its old copies away.
@@ -156,35 +213,26 @@ impl Store {
             } else if needs_debt && self.may_evict(key, || false) {
                 true
             } else {
-                self.has_merged(slot, hash, &entry)
+                self.has_merged(slot, queued.hash, &entry)
                     && !self.progress.may_absent_member_precede(slot, entry.dots())
             }
         };
         let is_guarded = !(is_held && self.copied.contains(slot)) && (is_complete || is_guarded());
         if !is_guarded && !rule.forces {
-            shard.change_tombstone_queue(|queue| queue.keep(queued));
-            return None;
+            return Err(Retention::Keep);
         }
+
         let is_in_transit = |held: Held<'_>| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, key, held);
         if !is_complete && rule.forces && record.look(shard.actors(), is_in_transit) {
-            shard.change_tombstone_queue(|queue| queue.put_back(queued));
-            return None;
+            return Err(Retention::Retry);
         }
-        before();
-        if is_complete && is_held {
-            self.note_removed(slot, hash, &entry);
-        }
+
         let why = if is_guarded && (is_complete || !rule.lacks_members) {
             Removal::Collected
         } else {
             Removal::Forced
         };
-        if needs_debt {
-            _ = self.remove_record_if(shard, slot, hash, Cause::Memory(false), is_it);
-        } else {
-            _ = self.remove(shard, index, hash, why, |_, entry| entry.version() == queued.version);
-        }
-        Some(why)
+        Ok(RemovalPermit { entry, why, needs_debt, must_be_noted: is_complete && is_held })
     }
 
     /// Lets the next removal examine the kept records again, in the shards where the oldest is from before `time`.

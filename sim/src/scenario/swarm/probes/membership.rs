@@ -161,9 +161,9 @@ pub(super) async fn probe_long_outage(stage: &mut Stage) -> Checked {
     let (meter, began) = (stage.cluster.meter(), Instant::now());
     let is_cut_off = ending != Ending::Forgotten && stage.rng.random();
     if is_cut_off {
-        stage.cluster.cut(Cut::BothWays, &[away], &others)
+        stage.cluster.cut(Cut::BothWays, &[away], &others);
     } else {
-        stage.cluster.crash(away)
+        stage.cluster.crash(away);
     }
     check_detection(stage, away, began).await?;
     let key = stage.name("during-outage");
@@ -188,9 +188,9 @@ pub(super) async fn probe_long_outage(stage: &mut Stage) -> Checked {
     check_only_change(stage, &meter, away, 1)?;
 
     if is_cut_off {
-        stage.cluster.join_sides()
+        stage.cluster.join_sides();
     } else {
-        stage.start(away).await?
+        stage.start(away).await?;
     }
     let unaware = || dissenter(stage, away, |state| state == Some(MemberState::Healthy));
     stage.within("a node that returns is reconnected soon", DOWN_BOUND, unaware).await?;

@@ -58,7 +58,7 @@ impl Encoder<'_> {
             self.out.budget.charge(0)?;
             let Some(index) = index_of(&pair?.0) else { return Ok(None) };
             len = len.max(index);
-            items = items + 1;
+            items += 1;
         }
         let Settings { sparse_ratio, sparse_safe_len, encodes_sparse_as_object, .. } = self.settings;
         let is_sparse = sparse_ratio > 0 && len > items * sparse_ratio && len > sparse_safe_len;

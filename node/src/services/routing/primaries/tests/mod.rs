@@ -45,7 +45,7 @@ fn voters(number: u64, members: &[u64]) -> Voters {
 impl Net {
     fn of(capabilities: &[Capability], partition: Partition) -> Self {
         let count = capabilities.len();
-        let node = |me: usize| Primaries::new((name(me), me as u64), capabilities[me], partition, 0);
+        let node = |me: usize| Primaries::new(name(me), me as u64, capabilities[me], partition, 0);
         let mut net = Self {
             now_ms: 0,
             began: Instant::now(),
@@ -330,7 +330,7 @@ fn successor_does_not_count_a_member_that_has_lost_its_data() {
 fn restarted_member_grants_no_new_lease_while_its_earlier_grant_may_last() {
     let mut net = Net::three(Partition::Majority);
     let renewal = net.nodes[0].poll_heartbeat(0).expect("it leads");
-    let restart = || Primaries::new((name(2), 9), Scripts, Partition::Majority, 10_000);
+    let restart = || Primaries::new(name(2), 9, Scripts, Partition::Majority, 10_000);
     assert!(restart().handle_heartbeat(0, &renewal));
     let (mut restarted, mut heartbeat) = (restart(), renewal);
     heartbeat.is_renewal = false;
