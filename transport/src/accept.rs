@@ -5,7 +5,7 @@ use crate::hello::{Hello, Refusal, RefusalCode, Reply};
 use crate::links::{PriorConnection, RegisterError};
 use crate::peer::close_code;
 use crate::refusal::classify_incoming;
-use crate::shared::{Greeted, Shared, hear, say};
+use crate::shared::{Greeted, Shared, receive_greeting, send_greeting};
 use crate::stats::{Reason, add};
 use crate::stream::FrameSender;
 use crate::tls::certified_node;
@@ -49,7 +49,7 @@ enum Failed {
     /// Count the failure, and close the connection if there is one.
     Refused { reason: Reason, why: String },
     /// Send the refusal to the peer, and count it if the peer is at fault.
-    Told { reason: Option<Reason>, refusal: Refusal, connection: Connection, tx: FrameSender },
+    Reported { reason: Option<Reason>, refusal: Refusal, connection: Connection, tx: FrameSender },
     /// The peer disconnected, or this transport closed.
     Gone,
 }
@@ -67,17 +67,17 @@ async fn greet(shared: &Arc<Shared>, incoming: Incoming) {
     };
     match failed {
         Failed::Refused { reason, why } => shared.counters.refuse(reason, from, &why),
-        Failed::Told { reason, refusal, connection, mut tx } => {
+        Failed::Reported { reason, refusal, connection, mut tx } => {
             if let Some(reason) = reason {
                 shared.counters.refuse(reason, from, &refusal.text);
             }
-            let telling = async {
-                if say(&mut tx, &Reply::Refused(refusal)).await.is_ok() {
+            let sending = async {
+                if send_greeting(&mut tx, &Reply::Refused(refusal)).await.is_ok() {
                     tx.finish();
                     connection.closed().await;
                 }
             };
-            let _ = tokio::time::timeout(LAST_WORDS, telling).await;
+            let _ = tokio::time::timeout(LAST_WORDS, sending).await;
             connection.close(close_code::REFUSED, b"refused");
         }
         Failed::Gone => {}
@@ -103,25 +103,30 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming, from: SocketAddr) -
     let (tx, rx) = connection.accept_bi().await.map_err(|_| Failed::Gone)?;
     let mut tx = FrameSender::new(tx);
     let mut rx = shared.hello_receiver(rx, &connection);
-    let hello = match hear::<Hello>(&mut rx).await.map_err(|_| Failed::Gone)? {
+    let hello = match receive_greeting::<Hello>(&mut rx).await.map_err(|_| Failed::Gone)? {
         Ok(hello) => hello,
         Err(error) => return Err(refused(Reason::BadHello, format!("its greeting cannot be read: {error}"))),
     };
     let verdict = decide(shared, &connection, &hello).await;
     if let Err((reason, refusal)) = verdict {
-        return Err(Failed::Told { reason, refusal, connection, tx });
+        return Err(Failed::Reported { reason, refusal, connection, tx });
     }
     let knows = if hello.holds == Some(shared.own.incarnation) {
         PriorConnection::Existing
     } else {
         PriorConnection::Nothing
     };
-    let greeted =
-        Greeted { connection: connection.clone(), info: hello.info, dialed: false, told: knows, held };
+    let greeted = Greeted {
+        connection: connection.clone(),
+        info: hello.info,
+        dialed: false,
+        reported_prior: knows,
+        held,
+    };
     let (reason, refusal) = match shared.register_connection(greeted) {
         Ok(_) => {
             add(&shared.counters.handshakes_accepted, 1);
-            if say(&mut tx, &Reply::Welcome(shared.own.clone())).await.is_ok() {
+            if send_greeting(&mut tx, &Reply::Welcome(shared.own.clone())).await.is_ok() {
                 tx.finish();
             }
             return Ok(());
@@ -133,7 +138,7 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming, from: SocketAddr) -
             Refusal::new(RefusalCode::Full, "this node has reached its peer limit"),
         ),
     };
-    Err(Failed::Told { reason, refusal, connection, tx })
+    Err(Failed::Reported { reason, refusal, connection, tx })
 }
 
 /// Decides whether to admit the peer. The error holds the reason to count, if any, and the refusal to send.

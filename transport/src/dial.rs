@@ -7,7 +7,7 @@ use crate::id::NodeId;
 use crate::links::{PriorConnection, RegisterError};
 use crate::peer::{Peer, close_code};
 use crate::refusal::classify_dial;
-use crate::shared::{Greeted, Shared, hear, say};
+use crate::shared::{Greeted, Shared, receive_greeting, send_greeting};
 use crate::stats::{Reason, add};
 use crate::stream::FrameSender;
 use crate::tls::{SERVER_NAME, certified_node};
@@ -87,12 +87,12 @@ async fn handshake(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Peer, DialE
     };
     match reply {
         Reply::Welcome(info) => {
-            let told = if holds == Some(info.incarnation) {
+            let reported_prior = if holds == Some(info.incarnation) {
                 PriorConnection::Existing
             } else {
                 PriorConnection::Nothing
             };
-            welcomed(shared, Greeted { connection, info, dialed: true, told, held }, &certified)
+            welcomed(shared, Greeted { connection, info, dialed: true, reported_prior, held }, &certified)
         }
         Reply::Refused(refusal) => {
             connection.close(close_code::REFUSED, b"understood");
@@ -111,9 +111,9 @@ async fn greet(
     let (tx, rx) = connection.open_bi().await?;
     let mut tx = FrameSender::new(tx);
     let mut rx = shared.hello_receiver(rx, connection);
-    say(&mut tx, hello).await?;
+    send_greeting(&mut tx, hello).await?;
     tx.finish();
-    hear(&mut rx).await
+    receive_greeting(&mut rx).await
 }
 
 fn welcomed(shared: &Arc<Shared>, greeted: Greeted, certified: &NodeId) -> Result<Peer, DialError> {

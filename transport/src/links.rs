@@ -46,13 +46,15 @@ pub(crate) fn replaces(
     existing: Link,
     existing_age: Duration,
     new: Link,
-    told: PriorConnection,
+    reported_prior: PriorConnection,
     race_window: Duration,
 ) -> bool {
     if new.incarnation != existing.incarnation || new.dialed == existing.dialed {
-        return new.incarnation != existing.incarnation || told == PriorConnection::Nothing || new.dialed;
+        return new.incarnation != existing.incarnation
+            || reported_prior == PriorConnection::Nothing
+            || new.dialed;
     }
-    match (told, new.dialed) {
+    match (reported_prior, new.dialed) {
         (PriorConnection::Existing, dialed) => dialed,
         (PriorConnection::Nothing, false) if existing_age > race_window => true,
         (PriorConnection::Nothing, _) => {
@@ -114,14 +116,14 @@ impl Links {
     pub(crate) fn register_connection(
         &self,
         peer: &Peer,
-        told: PriorConnection,
+        reported_prior: PriorConnection,
         handler: &dyn Handler,
     ) -> Result<(), RegisterError> {
         let _order = self.announcing.lock();
         let replaced = {
             let mut peers = self.peers.lock();
             match peers.get(peer.node()) {
-                Some(existing) if existing.is_open() && !self.replaces(existing, peer, told) => {
+                Some(existing) if existing.is_open() && !self.replaces(existing, peer, reported_prior) => {
                     return Err(RegisterError::Duplicate(existing.clone()));
                 }
                 None if peers.len() >= self.peers_max => return Err(RegisterError::Full),
@@ -170,10 +172,10 @@ impl Links {
         }
     }
 
-    fn replaces(&self, existing: &Peer, new: &Peer, told: PriorConnection) -> bool {
+    fn replaces(&self, existing: &Peer, new: &Peer, reported_prior: PriorConnection) -> bool {
         let link = |peer: &Peer| Link { incarnation: peer.info().incarnation, dialed: peer.dialed() };
         let age = Instant::now().duration_since(existing.since());
-        replaces(&self.own, new.node(), link(existing), age, link(new), told, self.race_window)
+        replaces(&self.own, new.node(), link(existing), age, link(new), reported_prior, self.race_window)
     }
 }
 
@@ -195,17 +197,17 @@ mod tests {
         existing: Link,
         age: Duration,
         new: Link,
-        told: PriorConnection,
+        reported_prior: PriorConnection,
     ) -> bool {
-        replaces(&own.parse().unwrap(), &peer.parse().unwrap(), existing, age, new, told, WINDOW)
+        replaces(&own.parse().unwrap(), &peer.parse().unwrap(), existing, age, new, reported_prior, WINDOW)
     }
 
     #[test]
     fn a_new_incarnation_always_replaces() {
         for dialed in [(false, false), (false, true), (true, false), (true, true)] {
-            for told in [PriorConnection::Nothing, PriorConnection::Existing] {
-                assert!(judged("a", "b", link(1, dialed.0), YOUNG, link(2, dialed.1), told));
-                assert!(judged("b", "a", link(1, dialed.0), YOUNG, link(2, dialed.1), told));
+            for reported_prior in [PriorConnection::Nothing, PriorConnection::Existing] {
+                assert!(judged("a", "b", link(1, dialed.0), YOUNG, link(2, dialed.1), reported_prior));
+                assert!(judged("b", "a", link(1, dialed.0), YOUNG, link(2, dialed.1), reported_prior));
             }
         }
     }

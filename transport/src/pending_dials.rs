@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 /// The dials in progress, by address.
 #[derive(Debug, Default)]
-pub(crate) struct Dialing(Mutex<BTreeMap<SocketAddr, Turn>>);
+pub(crate) struct Dialing(Mutex<BTreeMap<SocketAddr, DialTurn>>);
 
 #[derive(Debug)]
-struct Turn {
+struct DialTurn {
     since: Instant,
     waiting: usize,
     gate: Arc<tokio::sync::Mutex<()>>,
@@ -41,7 +41,7 @@ impl Dialing {
 
     pub(crate) fn wait(&self, addr: SocketAddr) -> Waiting<'_> {
         let mut turns = self.0.lock();
-        let turn = turns.entry(addr).or_insert_with(|| Turn {
+        let turn = turns.entry(addr).or_insert_with(|| DialTurn {
             since: Instant::now(),
             waiting: 0,
             gate: Arc::default(),

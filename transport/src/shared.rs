@@ -52,7 +52,7 @@ pub(crate) struct Greeted {
     pub(crate) connection: Connection,
     pub(crate) info: PeerInfo,
     pub(crate) dialed: bool,
-    pub(crate) told: PriorConnection,
+    pub(crate) reported_prior: PriorConnection,
     pub(crate) held: Held,
 }
 
@@ -66,11 +66,11 @@ impl Shared {
         self: &Arc<Self>,
         greeted: Greeted,
     ) -> Result<Peer, Option<RegisterError>> {
-        let Greeted { connection, info, dialed, told, held } = greeted;
+        let Greeted { connection, info, dialed, reported_prior, held } = greeted;
         let handler = self.handler().ok_or(None)?;
         let version = self.tls.agreed_version(&connection).ok_or(None)?;
         let peer = Peer::new(info, connection, version, dialed, &self.limits, &self.counters, &self.tasks);
-        self.links.register_connection(&peer, told, &*handler).map_err(Some)?;
+        self.links.register_connection(&peer, reported_prior, &*handler).map_err(Some)?;
         // The handshake may have started before a certificate renewal, whose check of all connections missed
         // this one.
         self.tls.check_trust(&peer);
@@ -105,13 +105,16 @@ impl Shared {
 const HELLO_KIND: u8 = 0;
 
 /// Sends one message of a greeting.
-pub(crate) async fn say<T: serde::Serialize>(tx: &mut FrameSender, message: &T) -> Result<(), StreamError> {
+pub(crate) async fn send_greeting<T: serde::Serialize>(
+    tx: &mut FrameSender,
+    message: &T,
+) -> Result<(), StreamError> {
     let body: Bytes = codec::encode(message).map_err(|error| StreamError::Closed(error.to_string()))?;
     tx.send(HELLO_KIND, body).await
 }
 
 /// Receives one greeting message. The outer error is a connection failure, the inner one an invalid message.
-pub(crate) async fn hear<T: serde::de::DeserializeOwned>(
+pub(crate) async fn receive_greeting<T: serde::de::DeserializeOwned>(
     rx: &mut FrameReceiver,
 ) -> Result<Result<T, String>, StreamError> {
     match rx.recv().await {

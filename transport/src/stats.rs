@@ -143,18 +143,18 @@ pub(crate) struct Counters {
 #[derive(Debug, Default, Clone, Copy)]
 struct LogState {
     last: Option<Instant>,
-    unsaid: u64,
+    suppressed: u64,
 }
 
 impl LogState {
     /// Records a refusal. If a log line is due, returns the number of refusals since the previous line.
     fn speak(&mut self, now: Instant) -> Option<u64> {
-        self.unsaid += 1;
+        self.suppressed += 1;
         if self.last.is_some_and(|last| now.duration_since(last) < LOG_INTERVAL) {
             return None;
         }
         self.last = Some(now);
-        Some(std::mem::take(&mut self.unsaid))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 

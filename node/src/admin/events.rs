@@ -24,7 +24,7 @@ pub(super) async fn events(
     State(engine): State<Engine>,
     Extension(grant): Extension<Grant>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(&engine, grant, |_| true)
+    event_stream(&engine, grant, |_| true)
 }
 
 /// Streams conflicts only, plus a notice when a slow reader has missed events.
@@ -32,10 +32,10 @@ pub(super) async fn conflicts(
     State(engine): State<Engine>,
     Extension(grant): Extension<Grant>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(&engine, grant, |event| matches!(event, Event::Conflict(_) | Event::Lagged { .. }))
+    event_stream(&engine, grant, |event| matches!(event, Event::Conflict(_) | Event::Lagged { .. }))
 }
 
-fn told(
+fn event_stream(
     engine: &Engine,
     grant: Grant,
     which: fn(&Event) -> bool,

@@ -69,7 +69,7 @@ pub(super) fn leave(
     desk.asked.cancel();
     // The first report is sent immediately.
     let watching = Some((engine, desk.ended.subscribe(), Duration::ZERO));
-    let told = unfold(watching, async |watching| {
+    let updates = unfold(watching, async |watching| {
         let (engine, mut ended, pause) = watching?;
         let end = match timeout(pause, ended.wait_for(Option::is_some)).await {
             Ok(Ok(end)) => end.clone(),
@@ -91,5 +91,5 @@ pub(super) fn leave(
         let sent = Sent::default().json_data(&progress).ok()?;
         Some((Ok(sent), end.is_none().then_some((engine, ended, PROGRESS_INTERVAL))))
     });
-    Sse::new(told).keep_alive(KeepAlive::default())
+    Sse::new(updates).keep_alive(KeepAlive::default())
 }

@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::engine::{Control, Engine};
+use crate::engine::{Engine, NodeControl};
 use crate::snapshot::{Progress, RestoreOptions, SnapshotError};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ pub(super) async fn check(State(engine): State<Engine>, Query(asked): Query<Chec
 }
 
 pub(super) async fn create(State(engine): State<Engine>) -> Response {
-    run(engine, Control::take_snapshot)
+    run(engine, NodeControl::take_snapshot)
 }
 
 pub(super) async fn restore(State(engine): State<Engine>, Query(asked): Query<Restore>) -> Response {
@@ -78,7 +78,7 @@ pub(super) async fn restore(State(engine): State<Engine>, Query(asked): Query<Re
 /// Starts work whose progress is part of the node's status.
 fn run<T: Serialize + Send + 'static>(
     engine: Engine,
-    begin: impl FnOnce(Arc<dyn Control>) -> Work<T>,
+    begin: impl FnOnce(Arc<dyn NodeControl>) -> Work<T>,
 ) -> Response {
     let work = match engine.snapshotter() {
         Ok(snapshotter) => begin(snapshotter),
@@ -92,14 +92,14 @@ fn stream<T: Serialize + Send + 'static>(
     work: Work<T>,
     progress: impl Fn() -> Option<Progress> + Send + 'static,
 ) -> Response {
-    let told = unfold(Some((progress, work)), |working| async move {
+    let updates = unfold(Some((progress, work)), |working| async move {
         let (progress, mut work) = working?;
-        let (said, working) = match timeout(PROGRESS_INTERVAL, &mut work).await {
+        let (update, working) = match timeout(PROGRESS_INTERVAL, &mut work).await {
             Ok(Ok(done)) => (json!({ "done": done }), None),
             Ok(Err(error)) => (json!({ "error": error.to_string() }), None),
             Err(_) => (json!({ "progress": progress() }), Some((progress, work))),
         };
-        Some((Ok::<_, Infallible>(Sent::default().data(said.to_string())), working))
+        Some((Ok::<_, Infallible>(Sent::default().data(update.to_string())), working))
     });
-    Sse::new(told).into_response()
+    Sse::new(updates).into_response()
 }

@@ -87,13 +87,13 @@ mod tests {
             ("'lock:'", "quotes"),
             ("\u{201C}lock:\u{201D}", "quotes"),
         ] {
-            let said = warning("it", prefix).expect(prefix);
-            assert!(said.contains(problem) && said.ends_with("did you mean \"lock:\"?"), "{said}");
+            let message = warning("it", prefix).expect(prefix);
+            assert!(message.contains(problem) && message.ends_with("did you mean \"lock:\"?"), "{message}");
         }
         for (prefix, likely) in [("lock.*", "lock."), ("^lock.*", "lock"), ("lock:.*", "lock:")] {
             assert_eq!(before_pattern(prefix), likely);
         }
-        assert!(warning("it", "*").is_some_and(|said| said.ends_with("the keys begin")));
+        assert!(warning("it", "*").is_some_and(|message| message.ends_with("the keys begin")));
     }
 
     #[test]

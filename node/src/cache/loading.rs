@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use super::Cache;
 use super::access::basis;
-use crate::caching::loads::{Keep, Lifetime, Outcome};
+use crate::caching::loads::{Keep, Lifetime, LoadOutcome};
 use crate::caching::namespace::Counted;
-use crate::engine::{Engine, LoadTurn, Wanted, check_value, tags_of};
+use crate::engine::{Engine, LoadAttempt, LoadTurn, check_value, tags_of};
 use crate::error::{CacheError, LoadError};
 
 /// The result of a load: a value, or the absence of one. Convert either into it: `"v".into()`,
@@ -252,9 +252,9 @@ impl Cache {
         let engine = &self.engine;
         let found = self.get(key).await?;
         Ok(match engine.await_turn(key, found.is_some()).await? {
-            Wanted::Loads(turn) => Step::Load(Load { engine, key, turn: Some(turn), found }),
-            Wanted::Ended(outcome) if outcome.is_unstorable() => Step::Load(self.unshared_load(key)),
-            Wanted::Ended(outcome) => Step::Found(engine.value_after_load(key, found, outcome)?),
+            LoadAttempt::Loads(turn) => Step::Load(Load { engine, key, turn: Some(turn), found }),
+            LoadAttempt::Ended(outcome) if outcome.is_unstorable() => Step::Load(self.unshared_load(key)),
+            LoadAttempt::Ended(outcome) => Step::Found(engine.value_after_load(key, found, outcome)?),
         })
     }
 
@@ -340,7 +340,7 @@ pub(super) async fn keeping_error<L, E: Display>(
 }
 
 /// Ends the turn with the result of its load, and returns the outcome for the caller that loaded.
-async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> Outcome {
+async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> LoadOutcome {
     let (outcome, keep) = match loaded {
         Ok(Loaded { value, lifetime, tags, parents, stale_ms, ends_by_ms }) => {
             let basis = match tags {
@@ -348,7 +348,7 @@ async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> Outcome
                 Err(error) => Err(error),
             };
             let stale_ms = stale_ms.filter(|_| value.is_some());
-            let outcome = value.map_or(Outcome::Nothing, Outcome::Value);
+            let outcome = value.map_or(LoadOutcome::Nothing, LoadOutcome::Value);
             match basis {
                 Ok(mut basis) => {
                     basis.ends_by_ms = basis.end(ends_by_ms);
@@ -356,10 +356,10 @@ async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> Outcome
                 }
                 // The load succeeded, but a parent may have changed, so return the value to this caller only.
                 Err(CacheError::NoQuorum { .. } | CacheError::Unanswered) => return outcome,
-                Err(error) => (Outcome::Failed(error.to_string()), Lifetime::Not.into()),
+                Err(error) => (LoadOutcome::Failed(error.to_string()), Lifetime::Not.into()),
             }
         }
-        Err(reason) => (Outcome::Failed(reason), Lifetime::Not.into()),
+        Err(reason) => (LoadOutcome::Failed(reason), Lifetime::Not.into()),
     };
     turn.end(outcome, keep).await.0
 }

@@ -13,7 +13,7 @@ use super::Cache;
 use crate::consensus::LockError;
 use crate::consensus::command::Name;
 use crate::engine::Engine;
-use crate::services::locks::{Claim, Wanted};
+use crate::services::locks::{LockClaim, WantedLock};
 
 const WAIT_DEFAULT: Duration = Duration::from_secs(5);
 
@@ -24,7 +24,7 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(5);
 /// a token that is lower than one it has seen.
 #[must_use = "the lock is released when the guard is dropped"]
 pub struct Guard {
-    claims: Vec<Claim>,
+    claims: Vec<LockClaim>,
     /// The name and the token of each lock.
     tokens: Vec<(Bytes, u64)>,
 }
@@ -72,7 +72,7 @@ impl Guard {
     /// [`LockError::Lost`] if the lease had ended, and [`LockError::Unconfirmed`] if no confirmation arrived. The
     /// lock then passes on when the release arrives or the lease ends.
     pub async fn release(self) -> Result<(), LockError> {
-        join_all(self.claims.into_iter().map(Claim::release)).await.into_iter().collect()
+        join_all(self.claims.into_iter().map(LockClaim::release)).await.into_iter().collect()
     }
 }
 
@@ -124,7 +124,7 @@ impl LockRequest {
             Kind::Election(info) => (false, Some(info)),
         };
         for key in self.keys {
-            let wanted = Wanted {
+            let wanted = WantedLock {
                 name: Name { is_election: info.is_some(), key: key.clone() },
                 owner: self.owner.number,
                 is_shared,

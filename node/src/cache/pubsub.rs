@@ -8,7 +8,7 @@ use super::Cache;
 use crate::caching::tracked_keys::Inbox;
 use crate::engine::{Engine, check_name, check_value};
 use crate::error::CacheError;
-use crate::services::pubsub::{self, Audience, Delivery, Loss, Subscriber, Topic};
+use crate::services::pubsub::{self, Audience, Loss, Subscriber, SubscriberDelivery, Topic};
 
 /// A published message, from [`Subscription::recv`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +73,8 @@ impl Cache {
         check_name(channel.len())?;
         check_value(payload.len())?;
         self.engine.check_serving()?;
-        let receipt = service.submit(pubsub::Message { audience: Audience::Channel, channel, payload });
+        let receipt =
+            service.submit(pubsub::PublishedMessage { audience: Audience::Channel, channel, payload });
         let receivers = service.settle(&receipt).await;
         // A node that stops also ends the wait, and the count is then incomplete.
         if self.engine.has_stopped() { Err(CacheError::Closed) } else { Ok(receivers) }
@@ -145,7 +146,7 @@ impl Subscription {
             let mut next = None;
             self.subscriber.take(0, |delivery| next = Some(delivery));
             match (next, self.loss.get()) {
-                (Some(Delivery { pattern, message }), _) => {
+                (Some(SubscriberDelivery { pattern, message }), _) => {
                     let channel = message.channel.clone();
                     let payload = message.payload.clone();
                     return Ok(Message { channel, pattern, payload });

@@ -86,8 +86,8 @@ impl<'a> WarmRequest<'a> {
     }
 
     /// Sets a callback that receives the progress after each key.
-    pub fn progress(mut self, tell: impl FnMut(&Warmed) + Send + 'a) -> Self {
-        self.progress = Box::new(tell);
+    pub fn progress(mut self, on_progress: impl FnMut(&Warmed) + Send + 'a) -> Self {
+        self.progress = Box::new(on_progress);
         self
     }
 }

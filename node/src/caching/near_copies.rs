@@ -35,7 +35,7 @@ pub(crate) struct NearCopies {
     dropped: Vec<Bytes>,
     /// For each incarnation, when the latest poll that it answered was sent. `None` if it does not report its
     /// changes.
-    heard: BTreeMap<u64, Option<Instant>>,
+    reported_at: BTreeMap<u64, Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -57,14 +57,16 @@ impl NearCopies {
             bytes_limit,
             fetched,
             dropped: Default::default(),
-            heard: Default::default(),
+            reported_at: Default::default(),
         }
     }
 
     pub(crate) fn get(&mut self, key: &Bytes, now: Instant) -> Option<Entry> {
-        let are_heard =
-            self.heard.values().all(|heard| heard.is_some_and(|heard| now < heard + SILENCE_LIMIT));
-        let copy = self.copies.get_mut(key).filter(|_| are_heard)?;
+        let are_reporting = self
+            .reported_at
+            .values()
+            .all(|reported_at| reported_at.is_some_and(|reported_at| now < reported_at + SILENCE_LIMIT));
+        let copy = self.copies.get_mut(key).filter(|_| are_reporting)?;
         self.uses += 1;
         let key = self.by_use.remove(&copy.number)?;
         self.by_use.insert(self.uses, key);
@@ -131,13 +133,13 @@ impl NearCopies {
 
     /// Sets the connected incarnations. Copies from other incarnations were dropped when those disconnected.
     pub(crate) fn connected(&mut self, peers: impl Iterator<Item = u64>) {
-        self.heard = peers.map(|peer| (peer, self.heard.get(&peer).copied().flatten())).collect();
+        self.reported_at = peers.map(|peer| (peer, self.reported_at.get(&peer).copied().flatten())).collect();
     }
 
     /// Records that `peer` has reported all changes up to `asked`. `None` means that it has stopped
     /// reporting.
-    pub(crate) fn heard(&mut self, peer: u64, asked: Option<Instant>) {
-        self.heard.insert(peer, asked);
+    pub(crate) fn record_report(&mut self, peer: u64, asked: Option<Instant>) {
+        self.reported_at.insert(peer, asked);
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -161,7 +163,7 @@ mod tests {
         let ([a, b, c], now) = (["a", "b", "c"].map(Bytes::from), Instant::now());
         let mut near = NearCopies::new(2 * weight(&a, &entry));
         assert_eq!([near.fetched(&a), near.fetched(&a)], [false, true]);
-        near.heard(1, Some(now));
+        near.record_report(1, Some(now));
         near.insert(&a, &entry, now);
         near.insert(&b, &entry, now);
         near.get(&a, now);

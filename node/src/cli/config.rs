@@ -8,7 +8,7 @@ use rumour::settings::{prefixes, text_file, variables};
 use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
-use super::output::{complain, print_json, say};
+use super::output::{complain, outln, print_json};
 use super::{Failure, logging, run, snapshot};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
@@ -44,7 +44,7 @@ fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
     args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;
     prefixes::warnings(&args).iter().for_each(|warning| complain(&format!("warning: {warning}")));
-    say!("the settings and the files they refer to are valid")
+    outln!("the settings and the files they refer to are valid")
 }
 
 fn value(arg: &Arg, written: &Written) -> Option<(Value, Source)> {
@@ -61,25 +61,29 @@ fn default(arg: &Arg) -> Option<String> {
 /// URL may contain a password.
 fn print(Merged { args, written }: &Merged) -> Result<(), Failure> {
     if written.0.values().all(|(_, source)| *source != Source::File) {
-        say!("# No configuration file was read. Specify a node's file with --config FILE.")?;
+        outln!("# No configuration file was read. Specify a node's file with --config FILE.")?;
     }
     for arg in written::keys(&written::definitions()) {
         match value(arg, written) {
-            Some((value, source)) => say!(
+            Some((value, source)) => outln!(
                 "{:<60} # {}",
                 format!("{} = {value}", arg.get_id()),
                 format!("{source:?}").to_lowercase()
             )?,
-            None => say!("# {}: {}", arg.get_id(), default(arg).as_deref().unwrap_or("not set"))?,
+            None => outln!("# {}: {}", arg.get_id(), default(arg).as_deref().unwrap_or("not set"))?,
         }
     }
     for namespace in &args.namespaces {
-        say!("\n[[namespaces]]\nname = {}\nprefix = {}", json!(namespace.name()), json!(namespace.prefix()))?;
-        namespace.rules().into_iter().try_for_each(|(rule, value)| say!("{rule} = {}", json!(value)))?;
+        outln!(
+            "\n[[namespaces]]\nname = {}\nprefix = {}",
+            json!(namespace.name()),
+            json!(namespace.prefix())
+        )?;
+        namespace.rules().into_iter().try_for_each(|(rule, value)| outln!("{rule} = {}", json!(value)))?;
     }
     args.sources
         .iter()
-        .try_for_each(|source| say!("\n# [[sources]] of {} is not shown", json!(source.namespace)))
+        .try_for_each(|source| outln!("\n# [[sources]] of {} is not shown", json!(source.namespace)))
 }
 
 fn as_json(Merged { args, written }: &Merged) -> Map<String, Value> {

@@ -7,7 +7,7 @@ use ureq::http::Method;
 use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::{ForgetArgs, QueryArgs};
-use super::output::{print_json, say, time_text};
+use super::output::{outln, print_json, time_text};
 
 pub(super) fn history(args: &QueryArgs) -> Result<(), Failure> {
     let changes: Vec<ConfigurationChange> = AdminClient::new(&args.door)?.get("config-history")?;
@@ -15,13 +15,13 @@ pub(super) fn history(args: &QueryArgs) -> Result<(), Failure> {
         return print_json(&changes);
     }
     if changes.is_empty() {
-        say!("this node has not joined a cluster yet")?;
+        outln!("this node has not joined a cluster yet")?;
         return Ok(());
     }
-    say!("{:<8} {:<25} {:<8} change", "number", "known since", "members")?;
+    outln!("{:<8} {:<25} {:<8} change", "number", "known since", "members")?;
     for change in &changes {
         let at = time_text(change.at_ms);
-        say!("{:<8} {at:<25} {:<8} {}", number(change), change.members.len(), describe(change))?;
+        outln!("{:<8} {at:<25} {:<8} {}", number(change), change.members.len(), describe(change))?;
     }
     Ok(())
 }
@@ -46,7 +46,7 @@ fn describe(change: &ConfigurationChange) -> String {
 pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
     let node: NodeId =
         args.node.parse().map_err(|error| Failure::usage(format!("{:?}: {error}", args.node)))?;
-    let said: serde_json::Value =
+    let response: serde_json::Value =
         AdminClient::new(&args.ask.door)?.json(Method::DELETE, &format!("members/{node}"))?;
-    if args.ask.json { say!("{said}") } else { say!("{node} has been forgotten") }
+    if args.ask.json { outln!("{response}") } else { outln!("{node} has been forgotten") }
 }

@@ -6,7 +6,7 @@ use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::ConflictsArgs;
 use super::events::follow_events;
-use super::output::say;
+use super::output::outln;
 
 pub(super) fn conflicts(args: &ConflictsArgs) -> Result<(), Failure> {
     if args.follow { follow(args) } else { count(args) }
@@ -15,12 +15,12 @@ pub(super) fn conflicts(args: &ConflictsArgs) -> Result<(), Failure> {
 fn count(args: &ConflictsArgs) -> Result<(), Failure> {
     let status: rumour::Status = AdminClient::new(&args.ask.door)?.get("status")?;
     if args.ask.json {
-        say!("{}", serde_json::to_string(&status.conflicts_by_namespace).map_err(Failure::failed)?)?;
+        outln!("{}", serde_json::to_string(&status.conflicts_by_namespace).map_err(Failure::failed)?)?;
         return Ok(());
     }
-    say!("{} concurrent writes lost", status.conflicts)?;
+    outln!("{} concurrent writes lost", status.conflicts)?;
     for (namespace, count) in &status.conflicts_by_namespace {
-        say!("{namespace:<20} {count}")?;
+        outln!("{namespace:<20} {count}")?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::admin_client::AdminClient;
 use super::args::DebugArgs;
-use super::output::{complain, say};
+use super::output::{complain, outln};
 use super::{Failure, text_file};
 
 const PARTS: [&str; 4] = ["overview", "config-history", "events/recent", "slots"];
@@ -34,7 +34,7 @@ pub(super) fn debug(args: &DebugArgs) -> Result<(), Failure> {
     written.map_err(|error| {
         Failure::failed(format!("cannot write {}: {error}; name another file with --out", args.out.display()))
     })?;
-    say!(
+    outln!(
         "{} contains the cluster's names, addresses, statistics and events, but no secrets, keys or values",
         args.out.display()
     )

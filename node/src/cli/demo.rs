@@ -9,7 +9,7 @@ use rumour::{ClusterKey, MemberState, Node};
 use tokio::time::{Instant, sleep};
 
 use super::args::DemoArgs;
-use super::output::say;
+use super::output::outln;
 use super::server::Server;
 use super::signals::shutdown_signal;
 use super::status::print_members;
@@ -49,14 +49,14 @@ pub(super) fn demo(args: &DemoArgs) -> Result<(), Failure> {
         // A signal during startup also stops the demo.
         let (outcome, up) = tokio::select! {
             outcome = start_nodes(&ports, &mut servers) => (outcome, true),
-            told = shutdown_signal() => (told, false),
+            signal_result = shutdown_signal() => (signal_result, false),
         };
         if outcome.is_ok() && up {
             tokio::select! {
-                told = shutdown_signal() => told?,
+                signal_result = shutdown_signal() => signal_result?,
                 error = any_failed(&servers) => return Err(error),
             }
-            say!("\nstopping")?;
+            outln!("\nstopping")?;
         }
         // Stop the nodes one at a time, so that each can hand over its data.
         for server in servers {
@@ -117,22 +117,22 @@ async fn any_failed(servers: &[Server]) -> Failure {
 }
 
 fn introduce(ports: &[Ports], servers: &[Server], took: Duration) -> Result<(), Failure> {
-    say!("{} peers found each other in {:.1} s:\n", ports.len(), took.as_secs_f64())?;
+    outln!("{} peers found each other in {:.1} s:\n", ports.len(), took.as_secs_f64())?;
     if let Some(server) = servers.first() {
         print_members(&server.node.status().members)?;
     }
-    say!("\n{:<10} {:<22} admin", "node", "redis")?;
+    outln!("\n{:<10} {:<22} admin", "node", "redis")?;
     for (index, port) in ports.iter().enumerate() {
-        say!("{:<10} {:<22} http://{}", format!("node-{index}"), port.redis.to_string(), port.admin)?;
+        outln!("{:<10} {:<22} http://{}", format!("node-{index}"), port.redis.to_string(), port.admin)?;
     }
     let last = &ports[ports.len() - 1];
-    say!("\ntry, in another terminal:")?;
+    outln!("\ntry, in another terminal:")?;
     let rumour = invocation();
-    say!("  {rumour} cli --redis {} SET greeting hello EX 60", ports[0].redis)?;
-    say!("  {rumour} cli --redis {} GET greeting", last.redis)?;
-    say!("  {rumour} status --admin http://{}", last.admin)?;
-    say!("  {rumour} top --admin http://{0}, or open http://{0} in a browser", last.admin)?;
-    say!("\nCtrl-C stops them all.")
+    outln!("  {rumour} cli --redis {} SET greeting hello EX 60", ports[0].redis)?;
+    outln!("  {rumour} cli --redis {} GET greeting", last.redis)?;
+    outln!("  {rumour} status --admin http://{}", last.admin)?;
+    outln!("  {rumour} top --admin http://{0}, or open http://{0} in a browser", last.admin)?;
+    outln!("\nCtrl-C stops them all.")
 }
 
 /// Returns the command that started this program, quoted for a shell. After `cargo run`, `rumour` is not on

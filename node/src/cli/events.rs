@@ -5,7 +5,7 @@ use ureq::http::Method;
 
 use super::admin_client::AdminClient;
 use super::args::{EventsArgs, QueryArgs};
-use super::output::{print_json, say, time_text};
+use super::output::{outln, print_json, time_text};
 use super::{Failure, conflicts};
 
 pub(super) fn events(args: &EventsArgs) -> Result<(), Failure> {
@@ -17,7 +17,7 @@ pub(super) fn events(args: &EventsArgs) -> Result<(), Failure> {
         return print_json(&events);
     }
     for event in &events {
-        say!("{}", describe(event))?;
+        outln!("{}", describe(event))?;
     }
     Ok(())
 }
@@ -30,7 +30,7 @@ pub(super) fn follow_events(
 ) -> Result<(), Failure> {
     let client = AdminClient::new(&ask.door)?;
     for data in client.events(Method::GET, path)? {
-        say!(
+        outln!(
             "{}",
             if ask.json { data } else { describe(&serde_json::from_str(&data).map_err(Failure::failed)?) }
         )?;

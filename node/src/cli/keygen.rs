@@ -6,7 +6,7 @@ use std::io::Write;
 use rumour::ClusterKey;
 
 use super::args::KeygenArgs;
-use super::output::say;
+use super::output::outln;
 use super::{Failure, credentials, text_file};
 
 pub(super) fn keygen(args: &KeygenArgs) -> Result<(), Failure> {
@@ -16,7 +16,7 @@ pub(super) fn keygen(args: &KeygenArgs) -> Result<(), Failure> {
     // This is the only way to get the key's text: the type does not derive `Debug` and is never logged.
     let text = key.to_string();
     let Some(path) = &args.out else {
-        say!("{text}")?;
+        outln!("{text}")?;
         return Ok(());
     };
     let file = text_file::private(OpenOptions::new().write(true).create_new(true)).open(path);

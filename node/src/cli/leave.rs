@@ -9,7 +9,7 @@ use ureq::http::Method;
 use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::QueryArgs;
-use super::output::{complain, say};
+use super::output::{complain, outln};
 
 /// How long to wait for the process to exit after the node has left.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,10 +21,10 @@ pub(super) fn leave(args: &QueryArgs) -> Result<(), Failure> {
     for data in client.events(Method::PUT, "leave")? {
         let progress: LeaveProgress = serde_json::from_str(&data).map_err(Failure::failed)?;
         if args.json {
-            say!("{data}")?;
+            outln!("{data}")?;
         } else if !progress.over && last.as_ref() != Some(&progress) {
             let LeaveProgress { node, slots, queued, .. } = &progress;
-            say!("{node} is handing over: {slots} slots remaining, {queued} keys queued")?;
+            outln!("{node} is handing over: {slots} slots remaining, {queued} keys queued")?;
         }
         last = Some(progress);
     }
@@ -43,7 +43,7 @@ pub(super) fn leave(args: &QueryArgs) -> Result<(), Failure> {
         Some(error) => Err(Failure::failed(format!("{node} is gone: {error}"))),
         None => {
             if !args.json {
-                say!("{node} has left")?;
+                outln!("{node} has left")?;
             }
             Ok(())
         }

@@ -10,18 +10,20 @@ use ureq::http::Method;
 use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::{LocksAction, LocksArgs};
-use super::output::{print_json, say};
+use super::output::{outln, print_json};
 
 const NO_GROUP: &str = "there is no lock group: no lock, register or strong key has been used";
 
 pub(super) fn locks(args: &LocksArgs) -> Result<(), Failure> {
     let client = AdminClient::new(&args.ask.door)?;
     if args.action == Some(LocksAction::Reset) {
-        let said: Value = client.json(Method::DELETE, "locks")?;
-        return match said["reset"].as_bool() {
-            _ if args.ask.json => print_json(&said),
-            Some(true) => say!("the lock group has ended, and its locks, registers and strong keys are gone"),
-            _ => say!("{NO_GROUP}"),
+        let response: Value = client.json(Method::DELETE, "locks")?;
+        return match response["reset"].as_bool() {
+            _ if args.ask.json => print_json(&response),
+            Some(true) => {
+                outln!("the lock group has ended, and its locks, registers and strong keys are gone")
+            }
+            _ => outln!("{NO_GROUP}"),
         };
     }
     let report: LockReport = client.get("locks")?;
@@ -31,17 +33,19 @@ pub(super) fn locks(args: &LocksArgs) -> Result<(), Failure> {
 
 fn print(LockReport { group, list, .. }: &LockReport) -> Result<(), Failure> {
     for (prefix, node) in group.iter().flat_map(|group| &group.disputed) {
-        say!("the strong prefix {prefix:?} is declared differently at {node}")?;
+        outln!("the strong prefix {prefix:?} is declared differently at {node}")?;
     }
-    let Some(group) = group.as_ref().filter(|group| group.generation > 0) else { return say!("{NO_GROUP}") };
+    let Some(group) = group.as_ref().filter(|group| group.generation > 0) else {
+        return outln!("{NO_GROUP}");
+    };
     print_group(group)?;
     if !list.locks.is_empty() {
-        say!("\n{:<30} {:<14} {:<20} {:<17} lease left", "lock", "state", "node", "fencing token")?;
+        outln!("\n{:<30} {:<14} {:<20} {:<17} lease left", "lock", "state", "node", "fencing token")?;
     }
     list.locks.iter().try_for_each(print_lock)?;
     match list.total.saturating_sub(list.locks.len() as u64) {
         0 => Ok(()),
-        more => say!("and {more} more locks"),
+        more => outln!("and {more} more locks"),
     }
 }
 
@@ -52,28 +56,28 @@ fn print_group(group: &LockStatus) -> Result<(), Failure> {
         _ if group.unreachable.contains(node) => format!("{node} (unreachable)"),
         _ => node.to_string(),
     };
-    say!("voters: {}", Vec::from_iter(group.voters.iter().map(voter)).join(", "))?;
+    outln!("voters: {}", Vec::from_iter(group.voters.iter().map(voter)).join(", "))?;
     if let Some(next) = &group.next_voters {
-        say!("changing to: {}", names(next))?;
+        outln!("changing to: {}", names(next))?;
     }
-    say!("generation {}, after {} incomplete recoveries", group.generation, group.incomplete_recoveries)?;
+    outln!("generation {}, after {} incomplete recoveries", group.generation, group.incomplete_recoveries)?;
     if group.leaderless_ms > 0 {
-        say!("no leader for {} s", group.leaderless_ms / 1_000)?;
+        outln!("no leader for {} s", group.leaderless_ms / 1_000)?;
     }
     if group.quarantine_ms > 0 {
-        say!("the Rust API grants no locks for another {} s", group.quarantine_ms.div_ceil(1_000))?;
+        outln!("the Rust API grants no locks for another {} s", group.quarantine_ms.div_ceil(1_000))?;
     }
     for (prefix, left_ms) in &group.quarantined {
-        say!("the strong prefix {prefix:?} is in quarantine for another {} s", left_ms.div_ceil(1_000))?;
+        outln!("the strong prefix {prefix:?} is in quarantine for another {} s", left_ms.div_ceil(1_000))?;
     }
     let Some(LockTable { holders, waiters, keys, keys_without_expiry, bytes, .. }) = group.table else {
         return Ok(());
     };
-    say!("holders {holders}, waiters {waiters}, registers and strong keys {keys}, bytes {bytes}")?;
+    outln!("holders {holders}, waiters {waiters}, registers and strong keys {keys}, bytes {bytes}")?;
     match keys_without_expiry {
         0 => Ok(()),
         count => {
-            say!("strong keys without an expiry: {count}; they are not safe as locks if most nodes restart")
+            outln!("strong keys without an expiry: {count}; they are not safe as locks if most nodes restart")
         }
     }
 }
@@ -88,10 +92,10 @@ fn print_lock(lock: &LockInfo) -> Result<(), Failure> {
             (false, _, false) => "waits",
         };
         let fence = fence.map(|fence| fence.to_string()).unwrap_or_default();
-        say!("{:<30} {state:<14} {node:<20} {fence:<17} {:.1} s", lock.name, *remaining_ms as f64 / 1e3)?;
+        outln!("{:<30} {state:<14} {node:<20} {fence:<17} {:.1} s", lock.name, *remaining_ms as f64 / 1e3)?;
     }
     match lock.waiting.saturating_sub(lock.waiters.len() as u64) {
         0 => Ok(()),
-        more => say!("{:<30} and {more} more waiters", lock.name),
+        more => outln!("{:<30} and {more} more waiters", lock.name),
     }
 }

@@ -6,7 +6,7 @@ use ureq::http::Method;
 use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::MaintenanceArgs;
-use super::output::{print_json, say, time_text};
+use super::output::{outln, print_json, time_text};
 
 pub(super) fn maintenance(args: &MaintenanceArgs) -> Result<(), Failure> {
     let seconds = args.time.as_secs_f64().ceil();
@@ -16,10 +16,10 @@ pub(super) fn maintenance(args: &MaintenanceArgs) -> Result<(), Failure> {
     let node = kept["node"].as_str().unwrap_or_default();
     match kept["until_ms"].as_u64().filter(|_| seconds > 0.0) {
         _ if args.ask.json => print_json(&kept),
-        Some(until_ms) => say!(
+        Some(until_ms) => outln!(
             "{node} keeps its slots until {}, even while it is down; do not stop another node until then",
             time_text(until_ms)
         ),
-        None => say!("{node} is not in maintenance: its slots move if it goes down"),
+        None => outln!("{node} is not in maintenance: its slots move if it goes down"),
     }
 }

@@ -53,13 +53,13 @@ impl Excess {
 
 /// The progress of one compaction.
 #[derive(Debug, Default)]
-struct Progress {
+struct CompactionProgress {
     /// The lowest resident memory and the lowest excess so far.
     lowest: Option<(u64, u64)>,
     fruitless_rounds: usize,
 }
 
-impl Progress {
+impl CompactionProgress {
     /// Records the memory after a round, and returns whether another round is worthwhile. Either figure may show
     /// the gain, because concurrent writes raise the excess if they shrink values, and the resident memory if
     /// they add values.
@@ -156,7 +156,7 @@ impl Heap {
 
     /// Trims the heap, and compacts the entries for as long as that is needed and helps.
     fn reclaim(&self) {
-        let mut progress = Progress::default();
+        let mut progress = CompactionProgress::default();
         let mut can_compact = true;
         loop {
             trim();
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn compaction_continues_while_writes_shrink_the_values() {
-        let mut progress = Progress::default();
+        let mut progress = CompactionProgress::default();
         assert!(
             (0..8).all(|round| progress.is_worth_a_round((200 - 5 * round) * MB, (120 - 10 * round) * MB))
         );

@@ -7,13 +7,13 @@ use clap_complete::Shell;
 
 use super::Failure;
 use super::args::Cli;
-use super::output::say;
+use super::output::outln;
 
 pub(super) fn completions(shell: Shell) -> Result<(), Failure> {
     // Generate into a buffer, because `clap_complete` panics on write errors.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "rumour", &mut script);
-    say!("{}", String::from_utf8_lossy(&script).trim_end())
+    outln!("{}", String::from_utf8_lossy(&script).trim_end())
 }
 
 pub(super) fn man(folder: &Path) -> Result<(), Failure> {

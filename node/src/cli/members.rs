@@ -10,7 +10,7 @@ use rumour::status::MemberStatus;
 use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::QueryArgs;
-use super::output::{print_json, say};
+use super::output::{outln, print_json};
 
 /// The maximum length of a slot list in one line of output.
 const LIST_CHARS_LIMIT: usize = 60;
@@ -21,7 +21,7 @@ pub(super) fn members(args: &QueryArgs) -> Result<(), Failure> {
     if args.json {
         return print_json(&members);
     }
-    say!(
+    outln!(
         "{:<20} {:<22} {:<8} {:<12} {:<6} {:<6} redis",
         "node",
         "address",
@@ -31,7 +31,7 @@ pub(super) fn members(args: &QueryArgs) -> Result<(), Failure> {
         "slots"
     )?;
     for member in &members {
-        say!(
+        outln!(
             "{:<20} {:<22} {:<8} {:<12} {:<6} {:<6} {}",
             member.node.to_string(),
             member.addr,
@@ -50,7 +50,7 @@ pub(super) fn members(args: &QueryArgs) -> Result<(), Failure> {
 pub(super) fn print_problems(overview: &Overview) -> Result<(), Failure> {
     let mut problems =
         overview.members.iter().filter_map(|member| Some((&member.node, member.problem.as_ref()?)));
-    problems.try_for_each(|(node, problem)| say!("{node}: {problem}"))
+    problems.try_for_each(|(node, problem)| outln!("{node}: {problem}"))
 }
 
 pub(super) fn slots(args: &QueryArgs) -> Result<(), Failure> {
@@ -58,7 +58,7 @@ pub(super) fn slots(args: &QueryArgs) -> Result<(), Failure> {
     if args.json {
         // Print one range per line, because there may be thousands.
         let lines: Result<Vec<String>, _> = ranges.iter().map(serde_json::to_string).collect();
-        say!("[{}]", lines.map_err(Failure::failed)?.join(",\n"))?;
+        outln!("[{}]", lines.map_err(Failure::failed)?.join(",\n"))?;
         return Ok(());
     }
     let mut by_owners: BTreeMap<(&[NodeId], &str), (usize, String)> = BTreeMap::new();
@@ -76,10 +76,10 @@ pub(super) fn slots(args: &QueryArgs) -> Result<(), Failure> {
             format!("{}-{} ", range.first, range.last)
         };
     }
-    say!("{:<6} {:<10} {:<30} which (--json lists all)", "slots", "held here", "owners")?;
+    outln!("{:<6} {:<10} {:<30} which (--json lists all)", "slots", "held here", "owners")?;
     for ((owners, here), (slots, list)) in by_owners {
         let owners: Vec<&str> = owners.iter().map(NodeId::as_str).collect();
-        say!("{slots:<6} {here:<10} {:<30} {}", owners.join(", "), shorten(list.trim_end()))?;
+        outln!("{slots:<6} {here:<10} {:<30} {}", owners.join(", "), shorten(list.trim_end()))?;
     }
     Ok(())
 }

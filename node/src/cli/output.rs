@@ -48,10 +48,10 @@ fn write_queued(notes: &Receiver<Note>) {
 }
 
 /// Prints a line like `println!`, but returns an error instead of panicking.
-macro_rules! say {
+macro_rules! outln {
     ($($line:tt)*) => { $crate::cli::output::print_line(format_args!($($line)*)) };
 }
-pub(super) use say;
+pub(super) use outln;
 
 pub(super) fn print_line(line: Arguments<'_>) -> Result<(), Failure> {
     writeln!(io::stdout().lock(), "{line}").map_err(|error| unwritten(&error))
@@ -70,7 +70,7 @@ fn unwritten(error: &io::Error) -> Failure {
 }
 
 pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
-    say!("{}", serde_json::to_string_pretty(value).map_err(Failure::failed)?)
+    outln!("{}", serde_json::to_string_pretty(value).map_err(Failure::failed)?)
 }
 
 /// Formats milliseconds since the Unix epoch as an RFC 3339 time.
@@ -88,7 +88,7 @@ pub(super) fn complain(message: &str) {
 /// Waits briefly for the queued lines to be written to standard error.
 #[expect(clippy::disallowed_methods, reason = "the process ends, and nothing of it runs any more")]
 pub(super) fn finish() {
-    let (written, heard) = sync_channel(1);
+    let (written, completion) = sync_channel(1);
     let latest = Instant::now() + LAST_WORDS;
     while let Err(TrySendError::Full(_)) = WAITING.try_send(Note::End(written.clone())) {
         if Instant::now() > latest {
@@ -96,7 +96,7 @@ pub(super) fn finish() {
         }
         std::thread::sleep(RECHECK_INTERVAL);
     }
-    let _ = heard.recv_timeout(LAST_WORDS);
+    let _ = completion.recv_timeout(LAST_WORDS);
 }
 
 /// Returns the number of lines that could not be written to standard error.

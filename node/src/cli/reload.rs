@@ -100,9 +100,9 @@ impl Reloader<'_> {
         problems
             .extend((!fixed.is_empty()).then(|| format!("changing {} requires a restart", fixed.join(", "))));
         if problems.is_empty() {
-            tracing::info!("the settings were reloaded")
+            tracing::info!("the settings were reloaded");
         } else {
-            tracing::warn!("the settings were reloaded, but {}", problems.join("; "))
+            tracing::warn!("the settings were reloaded, but {}", problems.join("; "));
         }
     }
 }

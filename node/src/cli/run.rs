@@ -94,9 +94,9 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
         let mut failed = None;
         let mut how = Shutdown::AsConfigured;
         let leaves = tokio::select! {
-            told = shutdown_signal() => told.map(|()| false)?,
-            Some(said) = shutdowns.recv() => {
-                how = said;
+            signal_result = shutdown_signal() => signal_result.map(|()| false)?,
+            Some(requested) = shutdowns.recv() => {
+                how = requested;
                 false
             }
             () = server.leave.asked() => true,
@@ -149,7 +149,7 @@ async fn in_time(
 ) -> Result<Result<(), NodeError>, Failure> {
     tokio::select! {
         left = left => Ok(left),
-        told = impatient => told.and(Err(Failure::Failed("the node stopped while leaving".into()))),
+        signal_result = impatient => signal_result.and(Err(Failure::Failed("the node stopped while leaving".into()))),
     }
 }
 

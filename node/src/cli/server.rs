@@ -88,7 +88,7 @@ impl Server {
     pub(super) async fn stop(self, how: Shutdown) -> Result<(), NodeError> {
         let left = match how {
             Shutdown::AsConfigured => self.node.stop().await,
-            said => self.node.stop_saving(said == Shutdown::WithSnapshot).await,
+            requested => self.node.stop_saving(requested == Shutdown::WithSnapshot).await,
         };
         close(self.doors, &self.stop).await;
         left

@@ -14,7 +14,7 @@ use ureq::http::Method;
 
 use super::admin_client::AdminClient;
 use super::args::{ArchiveArgs, QueryArgs, RestoreArgs, RunArgs, SnapshotCommand};
-use super::output::{complain, print_json, say};
+use super::output::{complain, outln, print_json};
 use super::status::describe_snapshot;
 use super::{Failure, run_nodes};
 
@@ -22,7 +22,7 @@ pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<()
     match command {
         SnapshotCommand::Create(ask) => {
             let snapshot: SnapshotInfo = run_operation(&ask, "snapshots")?;
-            if ask.json { print_json(&snapshot) } else { say!("{}", describe_snapshot(&snapshot)) }
+            if ask.json { print_json(&snapshot) } else { outln!("{}", describe_snapshot(&snapshot)) }
         }
         SnapshotCommand::List(ArchiveArgs { ask, .. }) => list(&ask, written),
         SnapshotCommand::Check { number, archive } => check(number, &archive.ask, written),
@@ -83,18 +83,23 @@ fn print_list(listed: &[Listed], json: bool) -> Result<(), Failure> {
         return print_json(&listed);
     }
     if listed.is_empty() {
-        say!("there are no snapshots")?;
+        outln!("there are no snapshots")?;
     }
     for one in listed {
         let text = one.snapshot.as_ref().map(describe_snapshot).or_else(|| one.problem.clone());
-        say!("{}  {}{}", one.folder, text.unwrap_or_default(), if one.at_stop { " (at stop)" } else { "" })?;
+        outln!(
+            "{}  {}{}",
+            one.folder,
+            text.unwrap_or_default(),
+            if one.at_stop { " (at stop)" } else { "" }
+        )?;
     }
     Ok(())
 }
 
 fn check(number: Option<u64>, ask: &QueryArgs, written: &Written) -> Result<(), Failure> {
     let print = |snapshot: SnapshotInfo| {
-        if ask.json { print_json(&snapshot) } else { say!("whole: {}", describe_snapshot(&snapshot)) }
+        if ask.json { print_json(&snapshot) } else { outln!("whole: {}", describe_snapshot(&snapshot)) }
     };
     let Some(archive) = open(written)? else {
         let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
@@ -132,16 +137,16 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     if args.ask.json {
         print_json(&restored)
     } else if restored.founded {
-        say!("the cluster was founded from snapshot {number}, with {written} keys")
+        outln!("the cluster was founded from snapshot {number}, with {written} keys")
     } else {
-        say!("{written} keys written from snapshot {number}, {skipped} left unchanged")
+        outln!("{written} keys written from snapshot {number}, {skipped} left unchanged")
     }
 }
 
 /// An event that a node sends during a long-running operation.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Said<T> {
+enum OperationEvent<T> {
     Progress(Option<Progress>),
     Done(T),
     Error(String),
@@ -150,9 +155,11 @@ enum Said<T> {
 fn run_operation<T: DeserializeOwned>(ask: &QueryArgs, path: &str) -> Result<T, Failure> {
     for data in AdminClient::new(&ask.door)?.events(Method::PUT, path)? {
         match serde_json::from_str(&data).map_err(Failure::failed)? {
-            Said::Progress(progress) => progress.iter().for_each(|progress| complain(&progress.to_string())),
-            Said::Done(done) => return Ok(done),
-            Said::Error(error) => return Err(Failure::Failed(error)),
+            OperationEvent::Progress(progress) => {
+                progress.iter().for_each(|progress| complain(&progress.to_string()));
+            }
+            OperationEvent::Done(done) => return Ok(done),
+            OperationEvent::Error(error) => return Err(Failure::Failed(error)),
         }
     }
     Err(Failure::failed("the connection was lost before the node finished: see its log"))

@@ -14,7 +14,7 @@ use super::Failure;
 use super::admin_client::AdminClient;
 use super::args::{AdminArgs, QueryArgs};
 use super::members::print_problems;
-use super::output::{print_json, say, time_text};
+use super::output::{outln, print_json, time_text};
 use super::top::verdict_lines;
 
 #[derive(Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) fn status(args: &QueryArgs) -> Result<(), Failure> {
 pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
     let client = AdminClient::for_health(door)?;
     match client.text(if ready { "readyz" } else { "healthz" })?.as_str() {
-        "ok\n" => say!("ok"),
+        "ok\n" => outln!("ok"),
         _ => Err(Failure::failed(format!("{} does not answer like a rumour node", client.address()))),
     }
 }
@@ -53,7 +53,7 @@ pub(super) fn describe_snapshot(snapshot: &SnapshotInfo) -> String {
 
 fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Result<(), Failure> {
     let seconds = status.uptime_s as u64;
-    say!(
+    outln!(
         "{} in cluster {}: {}, up {}:{:02}:{:02}, version {}",
         status.node,
         status.cluster,
@@ -63,7 +63,7 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         seconds % 60,
         status.version
     )?;
-    verdict.iter().flat_map(verdict_lines).try_for_each(|line| say!("{line}"))?;
+    verdict.iter().flat_map(verdict_lines).try_for_each(|line| outln!("{line}"))?;
     match &status.configuration {
         Some(known) => {
             let recovered = match known.generation {
@@ -75,26 +75,26 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
                 (true, false) => "; this node is catching up",
                 (false, _) => "; this node is not admitted yet",
             };
-            say!(
+            outln!(
                 "configuration {} with {} members, replicas {}{recovered}{member}",
                 known.number,
                 known.members.len(),
                 known.replicas
             )?;
         }
-        None => say!("configuration: this node has not joined a cluster")?,
+        None => outln!("configuration: this node has not joined a cluster")?,
     }
     let SlotsStatus { owned, held, served, moving, strays, fetched, .. } = &status.slots;
     let moving = if *moving { ", moving" } else { "" };
-    say!(
+    outln!(
         "slots: {owned} owned, {held} held, {served} served{moving}; {strays} strays, {fetched} keys fetched"
     )?;
-    say!("keys {}, tombstones {}, conflicts {}", status.keys, status.tombstones, status.conflicts)?;
+    outln!("keys {}, tombstones {}, conflicts {}", status.keys, status.tombstones, status.conflicts)?;
     let MemoryStatus { used_bytes, max_bytes, policy, evicted, stubs, .. } = &status.memory;
     let limit = if *max_bytes == 0 { "no limit".to_owned() } else { format!("{max_bytes} at most") };
-    say!("memory {used_bytes} bytes, {limit} ({policy}), {evicted} evicted, {stubs} stubs")?;
+    outln!("memory {used_bytes} bytes, {limit} ({policy}), {evicted} evicted, {stubs} stubs")?;
     if let Some(disk) = &status.disk {
-        say!(
+        outln!(
             "disk: {} hits, {} misses, {} dropped, {} errors",
             disk.hits,
             disk.misses,
@@ -104,63 +104,63 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
     }
     for (namespace, SourceStatus { queued, oldest_ms, written, rejected, error, .. }) in &status.sources {
         let error = error.as_ref().map(|error| format!("; {}", error.escape_debug())).unwrap_or_default();
-        say!(
+        outln!(
             "source of {namespace}: {queued} queued, the oldest for {oldest_ms} ms, {written} written, {rejected} rejected{error}"
         )?;
     }
     let ReplicationStatus { queued, sent, applied, overflowed, refused, lag_ms, .. } = &status.replication;
-    say!(
+    outln!(
         "replication: {queued} queued, {sent} sent, {applied} applied, {overflowed} overflowed, {refused} refused, {lag_ms} ms behind"
     )?;
     let ReplicationStatus { read_repairs, no_quorum, unconfirmed, .. } = &status.replication;
-    say!(
+    outln!(
         "quorums: {read_repairs} reads repaired, {no_quorum} not reached, {unconfirmed} writes unconfirmed"
     )?;
     status.routing.iter().try_for_each(print_routing)?;
     let SyncStatus { sessions, failed, entries_received, entries_sent, last_s, .. } = &status.sync;
     let last = last_s.map_or_else(|| "never".to_owned(), |last| format!("{last:.1} s ago"));
-    say!(
+    outln!(
         "sync: {sessions} sessions, {failed} failed, {entries_received} entries received, {entries_sent} sent, last {last}"
     )?;
     let CollectionStatus { collected, forced, collected_again, gone, waiting_for, kept, .. } =
         &status.collection;
-    say!(
+    outln!(
         "tombstones: {collected} collected, {forced} forced out, {collected_again} came again, {gone} gone by a peer's word"
     )?;
     if status.tombstones > 0 && !waiting_for.is_empty() {
         let members = Vec::from_iter(waiting_for.iter().map(ToString::to_string)).join(", ");
-        say!("tombstone removal waits for {members}; {kept} are kept until they return")?;
+        outln!("tombstone removal waits for {members}; {kept} are kept until they return")?;
     }
     match (&status.clock.fault, status.clock.off_ms) {
-        (Some(fault), _) => say!("clock: {fault}")?,
+        (Some(fault), _) => outln!("clock: {fault}")?,
         (None, Some(off_ms)) => {
-            say!("clock: {off_ms:+} ms off the median of {} peers", status.clock.peers)?;
+            outln!("clock: {off_ms:+} ms off the median of {} peers", status.clock.peers)?;
         }
-        (None, None) => say!("clock: not compared with any peer")?,
+        (None, None) => outln!("clock: not compared with any peer")?,
     }
     if let Some(snapshots) = &status.snapshots {
-        say!(
+        outln!(
             "snapshots in {}: {}",
             snapshots.location,
             snapshots.latest.as_ref().map_or_else(|| "none known".to_owned(), describe_snapshot)
         )?;
         let progress = snapshots.progress.map(|progress| progress.to_string());
         for news in [&progress, &snapshots.waiting, &snapshots.error].into_iter().flatten() {
-            say!("  {news}")?;
+            outln!("  {news}")?;
         }
     }
     if let Some(certificate) = &status.certificate {
-        say!("certificate: expires at {}", time_text(certificate.expires_ms))?;
+        outln!("certificate: expires at {}", time_text(certificate.expires_ms))?;
     }
-    say!("")?;
+    outln!("")?;
     print_members(&status.members)?;
     overview.map_or(Ok(()), print_problems)?;
     for seed in status.seeds.iter().filter(|seed| !seed.reached) {
         match &seed.error {
             Some(error) => {
-                say!("seed {} is unreachable after {} attempts: {error}", seed.seed, seed.failures)?;
+                outln!("seed {} is unreachable after {} attempts: {error}", seed.seed, seed.failures)?;
             }
-            None => say!("seed {} has not answered yet", seed.seed)?,
+            None => outln!("seed {} has not answered yet", seed.seed)?,
         }
     }
     let refused: Vec<String> = status
@@ -170,15 +170,15 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         .map(|(reason, count)| format!("{reason} {count}"))
         .collect();
     if !refused.is_empty() {
-        say!("refused: {}", refused.join(", "))?;
+        outln!("refused: {}", refused.join(", "))?;
     }
     for (member, until_ms) in
         status.members.iter().filter_map(|member| Some((&member.node, member.maintenance_until_ms?)))
     {
-        say!("{member} is in maintenance until {}", time_text(until_ms))?;
+        outln!("{member} is in maintenance until {}", time_text(until_ms))?;
     }
     for warning in overview.map_or(&status.warnings, |overview| &overview.warnings) {
-        say!("warning: {}. {}", warning.cause.replace(char::is_control, " "), warning.action)?;
+        outln!("warning: {}. {}", warning.cause.replace(char::is_control, " "), warning.action)?;
     }
     Ok(())
 }
@@ -196,7 +196,7 @@ pub(super) fn describe_primary(routing: &RoutingStatus) -> String {
 }
 
 fn print_routing(routing: &RoutingStatus) -> Result<(), Failure> {
-    say!(
+    outln!(
         "{}; {} forwarded, {} unanswered, {} spanned primaries, {} peers lag",
         describe_primary(routing),
         routing.forwarded,
@@ -208,9 +208,9 @@ fn print_routing(routing: &RoutingStatus) -> Result<(), Failure> {
 
 /// Prints a table of members.
 pub(super) fn print_members(members: &[MemberStatus]) -> Result<(), Failure> {
-    say!("{:<20} {:<22} {:<8} {:<16} {:<8} clock", "node", "address", "state", "incarnation", "queued")?;
+    outln!("{:<20} {:<22} {:<8} {:<16} {:<8} clock", "node", "address", "state", "incarnation", "queued")?;
     for member in members {
-        say!(
+        outln!(
             "{:<20} {:<22} {:<8} {:<16} {:<8} {}",
             member.node.to_string(),
             member.addr,

@@ -8,7 +8,7 @@ use rumour::admin::{MemberOverview, Overview, Sample, Verdict};
 
 use super::admin_client::AdminClient;
 use super::args::QueryArgs;
-use super::output::{print_json, say, time_text};
+use super::output::{outln, print_json, time_text};
 use super::{Failure, events, status};
 
 const REFRESH: Duration = Duration::from_secs(2);
@@ -27,12 +27,12 @@ pub(super) fn top(args: &QueryArgs) -> Result<(), Failure> {
         return print_json(&overview);
     }
     if !std::io::stdout().is_terminal() {
-        return say!("{}", screen(&overview, usize::MAX));
+        return outln!("{}", screen(&overview, usize::MAX));
     }
     let mut shown = overview;
     let mut trouble = String::new();
     loop {
-        say!("{CLEAR}{trouble}{}", screen(&shown, MEMBERS_SHOWN))?;
+        outln!("{CLEAR}{trouble}{}", screen(&shown, MEMBERS_SHOWN))?;
         std::thread::sleep(REFRESH);
         match client.get("overview") {
             Ok(overview) => {

@@ -45,15 +45,15 @@ fn checksum(bytes: &[u8]) -> u16 {
     })
 }
 
-/// Groups consecutive slots for which `say` returns equal values. Returns the first slot, last slot and value
+/// Groups consecutive slots for which `value_of` returns equal values. Returns the first slot, last slot and value
 /// of each range.
-pub(crate) fn group_ranges<T: PartialEq>(say: impl Fn(u16) -> T) -> Vec<(u16, u16, T)> {
+pub(crate) fn group_ranges<T: PartialEq>(value_of: impl Fn(u16) -> T) -> Vec<(u16, u16, T)> {
     let mut rows: Vec<(u16, u16, T)> = Vec::new();
     for slot in 0..SLOTS as u16 {
-        let said = say(slot);
+        let slot_value = value_of(slot);
         match rows.last_mut() {
-            Some((_, last, same)) if *same == said => *last = slot,
-            _ => rows.push((slot, slot, said)),
+            Some((_, last, same)) if *same == slot_value => *last = slot,
+            _ => rows.push((slot, slot, slot_value)),
         }
     }
     rows

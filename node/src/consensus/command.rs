@@ -34,7 +34,7 @@ pub(crate) enum Command {
         name: NodeId,
         now_us: u64,
     },
-    Batch(Stamp, Batch),
+    Batch(LeaderStamp, Batch),
     /// Ends the leases with these numbers. A lease that was renewed meanwhile has another number.
     Expire {
         leases: Vec<(Leased, u64)>,
@@ -59,7 +59,7 @@ pub(crate) enum Applied {
 
 /// What the leader knew when it proposed a batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp {
+pub(crate) struct LeaderStamp {
     /// Microseconds since the Unix epoch.
     pub(crate) now_us: u64,
     /// How long ago the last lease that the state does not know can have been granted, at least.

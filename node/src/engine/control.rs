@@ -12,7 +12,7 @@ use crate::report::status::{Figures, Status};
 use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
 
 /// The running node, as the ports see it.
-pub(crate) trait Control: Send + Sync {
+pub(crate) trait NodeControl: Send + Sync {
     /// Adds what only the node's tasks know to a status.
     fn fill_status(&self, status: &mut Status);
 

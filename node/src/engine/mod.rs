@@ -45,10 +45,12 @@ pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYT
 pub(crate) use crate::replica::limits::{check_name, check_value};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
 #[cfg(feature = "redis")]
-pub(crate) use crate::services::forwarding::{Answer, ForwardedCommands, Outcome, Query};
+pub(crate) use crate::services::forwarding::{
+    ForwardedAnswer, ForwardedCommands, ForwardedOutcome, ForwardedQuery,
+};
 pub use crate::services::reads::Access;
 pub(crate) use crate::services::reads::Intent;
-pub(crate) use control::Control;
+pub(crate) use control::NodeControl;
 #[cfg(feature = "redis")]
 pub(crate) use invalidation::database_tags::DatabaseTags;
 pub(crate) use invalidation::{beginning, matching, tagged, tags_of};
@@ -56,9 +58,9 @@ pub(crate) use invalidation::{beginning, matching, tagged, tags_of};
 pub(crate) use loading::solo::SoloLoad;
 #[cfg(feature = "redis")]
 pub(crate) use loading::source_writes::KeyChange;
-pub(crate) use loading::turn::{LoadTurn, Wanted};
+pub(crate) use loading::turn::{LoadAttempt, LoadTurn};
 #[cfg(feature = "admin")]
-pub(crate) use operator::Place;
+pub(crate) use operator::MemberPlace;
 #[cfg(feature = "redis")]
 pub(crate) use read::tracking::ShownVersion;
 pub use remote::consistency_levels::Levels;
@@ -95,7 +97,7 @@ pub(crate) use write::writer::check_payload;
 struct Links {
     services: Services,
     /// The running node. A handle to the cache must not keep it alive.
-    control: Option<Weak<dyn Control>>,
+    control: Option<Weak<dyn NodeControl>>,
     #[cfg(feature = "redis")]
     strong: std::sync::OnceLock<Box<strong::StrongState>>,
 }
@@ -134,7 +136,7 @@ impl fmt::Debug for Engine {
 }
 
 impl Engine {
-    pub(crate) fn new(services: Services, control: Option<Weak<dyn Control>>) -> Self {
+    pub(crate) fn new(services: Services, control: Option<Weak<dyn NodeControl>>) -> Self {
         let replica = services.peers.replica.clone();
         let links = Links {
             services,
@@ -171,7 +173,7 @@ impl Engine {
     }
 
     /// Returns the running node, or `None` once it has been dropped.
-    fn control(&self) -> Option<Arc<dyn Control>> {
+    fn control(&self) -> Option<Arc<dyn NodeControl>> {
         self.links.control.as_ref()?.upgrade()
     }
 

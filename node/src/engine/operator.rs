@@ -16,7 +16,7 @@ use crate::report::status::Figures;
 /// A member's placement and status in the configuration.
 #[cfg(feature = "admin")]
 #[derive(Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct MemberPlace {
     pub(crate) zone: String,
     pub(crate) slots: u64,
     /// Whether the member is in maintenance.
@@ -46,7 +46,7 @@ impl Engine {
     }
 
     #[cfg(feature = "admin")]
-    pub(crate) fn place_of(&self, node: &NodeId) -> Place {
+    pub(crate) fn place_of(&self, node: &NodeId) -> MemberPlace {
         let now_ms = self.inner.clock.wall_ms();
         let cluster = self.inner.cluster.lock();
         let owners = cluster.owners().cloned();
@@ -56,7 +56,7 @@ impl Engine {
         drop(cluster);
         let place = owners.and_then(|owners| {
             let share = owners.configuration().members().iter().find(|member| member.node == *node)?;
-            Some(Place {
+            Some(MemberPlace {
                 zone: share.zone.clone(),
                 slots: owners.slots_of(share.incarnation).len() as u64,
                 is_kept,

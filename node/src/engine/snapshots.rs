@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use rumour_crdt::Entry;
 
-use super::{Control, Engine, ValueCopy, View};
+use super::{Engine, NodeControl, ValueCopy, View};
 use crate::error::CacheError;
 use crate::snapshot::{SnapshotError, SnapshotInfo};
 use crate::store::Held;
 
 impl Engine {
     /// Returns the running node if it has snapshots configured.
-    pub(crate) fn snapshotter(&self) -> Result<Arc<dyn Control>, SnapshotError> {
+    pub(crate) fn snapshotter(&self) -> Result<Arc<dyn NodeControl>, SnapshotError> {
         let control = self.control().ok_or_else(|| SnapshotError::unavailable(CacheError::Closed))?;
         control.archive()?;
         Ok(control)

@@ -12,7 +12,7 @@ use crate::base::env::WallClock;
 use crate::caching::namespace::NamespaceSettings;
 use crate::cluster::placement::testing::name;
 use crate::replica::Replica;
-use crate::store::{Delivery, EvictionPolicy, MemoryLimit, Sender};
+use crate::store::{Delivery, EntrySender, EvictionPolicy, MemoryLimit};
 
 /// A wall clock that is stopped at a fixed time.
 struct At {
@@ -80,7 +80,7 @@ fn engine_of(actor: u64, now_ms: u64, settings: OfflineSettings<'_>) -> Arc<Repl
 
 /// The origin of an entry that arrived by replication, with no eviction since it was sent.
 pub(crate) const JUST_SENT: Delivery =
-    Delivery::ByReplication(Sender { actor: ActorId::new(u64::MAX), read: Hlc::MAX });
+    Delivery::ByReplication(EntrySender { actor: ActorId::new(u64::MAX), read: Hlc::MAX });
 
 /// Writes other keys until `key` is evicted.
 pub(crate) fn evict(engine: &Engine, key: &[u8]) {

@@ -12,7 +12,7 @@ use super::basis::Basis;
 
 /// Stands for the entries up to an ID that one writer has added in a range of its writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Position {
+pub(crate) struct WriterPosition {
     writer: ActorId,
     /// The sequence numbers of the first and the last of these writes.
     since: u64,
@@ -20,7 +20,7 @@ pub(crate) struct Position {
     pub(crate) id: StreamId,
 }
 
-impl Position {
+impl WriterPosition {
     /// Returns the position of an entry. The stream has seen all entries that it stands for.
     pub(crate) fn of(stream: Stream<'_>, entry: Element<'_>) -> Self {
         let writer = StreamId::writer_of(entry);
@@ -50,7 +50,7 @@ pub(crate) struct Cursor {
     /// The entries up to this ID are not for the group.
     start: StreamId,
     /// The delivered entries. No position covers another.
-    positions: SmallVec<[Position; 2]>,
+    positions: SmallVec<[WriterPosition; 2]>,
     /// No undelivered entry has a lower ID.
     resume: StreamId,
     pub(super) basis: Basis,
@@ -118,7 +118,7 @@ impl Cursor {
 
     /// Records the delivery of the first undelivered entry.
     #[cfg(feature = "redis")]
-    pub(crate) fn advance(&mut self, position: Position) {
+    pub(crate) fn advance(&mut self, position: WriterPosition) {
         self.resume = position.id;
         self.last_id = self.last_id.max(position.id);
         self.add_position(position);
@@ -128,12 +128,12 @@ impl Cursor {
     /// Returns the cursor for a copy of `stream`. Its entries have new stamps, so it delivers again the entries that
     /// came after a late one.
     pub(crate) fn for_copy(mut self, stream: Stream<'_>) -> Self {
-        let late = self.undelivered(stream).map(|entry| Position::of(stream, entry));
+        let late = self.undelivered(stream).map(|entry| WriterPosition::of(stream, entry));
         for entry in Vec::from_iter(late.take_while(|entry| entry.id <= self.last_id)) {
             self.positions.retain(|position| position.writer != entry.writer || position.id < entry.id);
         }
         for position in std::mem::take(&mut self.positions) {
-            self.add_position(Position { since: 0, until: u64::MAX, ..position });
+            self.add_position(WriterPosition { since: 0, until: u64::MAX, ..position });
         }
         Self { basis: Basis::default(), ..self }
     }
@@ -160,7 +160,7 @@ impl Cursor {
         let (since, until) = if actor == writer { (seq, seq) } else { (u64::MAX, 0) };
         self.positions
             .iter()
-            .any(|position| position.covers(Position { writer, since, until, id: StreamId::of(entry) }))
+            .any(|position| position.covers(WriterPosition { writer, since, until, id: StreamId::of(entry) }))
     }
 
     /// Returns whether the nodes that wrote this cursor have delivered the entries with this ID.
@@ -168,7 +168,7 @@ impl Cursor {
         self.start < id && id <= self.last_id && stream.range(id..=id).all(|entry| self.has_delivered(entry))
     }
 
-    fn add_position(&mut self, added: Position) {
+    fn add_position(&mut self, added: WriterPosition) {
         if !self.positions.iter().any(|position| position.covers(added)) {
             self.positions.retain(|position| !added.covers(*position));
             self.positions.push(added);
@@ -236,7 +236,12 @@ impl Cursor {
         };
         while !from.is_empty() {
             let [writer, since, until] = [(); 3].map(|()| varint::take(from));
-            cursor.positions.push(Position { writer: ActorId::new(writer), since, until, id: take_id(from) });
+            cursor.positions.push(WriterPosition {
+                writer: ActorId::new(writer),
+                since,
+                until,
+                id: take_id(from),
+            });
         }
         cursor
     }

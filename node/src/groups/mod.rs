@@ -27,7 +27,7 @@ use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
 pub(crate) use self::cursor::Cursor;
 #[cfg(feature = "redis")]
-pub(crate) use self::cursor::Position;
+pub(crate) use self::cursor::WriterPosition;
 #[cfg(feature = "redis")]
 pub(crate) use self::names::Name;
 pub(crate) use self::names::{ConsumerId, Names, Part, id_in};

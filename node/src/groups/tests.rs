@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Data, Fields, Hlc, Kind, Lattice, Origin, Stamp, Stream, StreamId};
 
-use super::{Cursor, Group, Names, Part, Position};
+use super::{Cursor, Group, Names, Part, WriterPosition};
 
 const WRITER: ActorId = ActorId::new(1);
 const SUCCESSOR: ActorId = ActorId::new(2);
@@ -37,7 +37,7 @@ fn additions() -> [Fields<Bytes>; 5] {
 fn consume(fields: &mut Fields<Bytes>) -> Vec<u64> {
     let stream = Stream::of(fields).expect("there are entries");
     let mut cursor = Group::open(stream, b"g").map_or_else(Cursor::default, |(_, cursor)| cursor);
-    let delivered = Vec::from_iter(cursor.undelivered(stream).map(|entry| Position::of(stream, entry)));
+    let delivered = Vec::from_iter(cursor.undelivered(stream).map(|entry| WriterPosition::of(stream, entry)));
     for position in &delivered {
         cursor.advance(*position);
     }
@@ -113,7 +113,7 @@ impl Node {
         let stream = self.stream();
         let opened = Group::open(stream, b"g").map(|(group, cursor)| (group.cursors_to_defer(b"g"), cursor));
         let (deferred, mut cursor) = opened.unwrap_or_default();
-        let due = cursor.undelivered(stream).take(count).map(|entry| Position::of(stream, entry));
+        let due = cursor.undelivered(stream).take(count).map(|entry| WriterPosition::of(stream, entry));
         let delivered = Vec::from_iter(due);
         self.deltas.push(empty_delta());
         for (name, value) in &deferred {

@@ -18,7 +18,7 @@ use crate::progress::merged_writes::Layer;
 const SIGHTED_LIMIT: usize = 4096;
 
 #[derive(Debug)]
-pub(crate) struct Coverage {
+pub(crate) struct WriterCoverage {
     pub(crate) lineage: Option<Lineage>,
     pub(crate) holds: SlotSet,
     /// The number of changes of `holds`, and this node's clock at the latest.
@@ -43,7 +43,7 @@ struct Sighting {
     at: Hlc,
 }
 
-impl Default for Coverage {
+impl Default for WriterCoverage {
     fn default() -> Self {
         let holds = SlotSet::all();
         let mut held_from_start = SlotRuns::default();
@@ -68,7 +68,7 @@ fn run(slots: SlotSet, writer: ActorId, since: u64, until: u64) -> Layer {
     Layer { slots, dots }
 }
 
-impl Coverage {
+impl WriterCoverage {
     /// Follows the configuration. Returns whether the cluster is the same as before.
     pub(crate) fn follow(&mut self, lineage: Option<Lineage>, holds: &SlotSet, clock: Hlc) -> bool {
         let is_same_cluster = std::mem::replace(&mut self.lineage, lineage) == lineage;

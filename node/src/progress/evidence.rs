@@ -8,7 +8,7 @@ use super::watermarks::Watermarks;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard};
 
 pub(crate) use super::confirmations::{OwnerSlots, OwnerView};
-pub(crate) use super::coverage::Coverage;
+pub(crate) use super::coverage::WriterCoverage;
 pub(crate) use super::marks::Marks;
 
 /// The confirmations of the other owners, and the debts to them. They share a lock, because a write without a

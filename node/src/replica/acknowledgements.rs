@@ -97,7 +97,8 @@ impl Replica {
         let cluster = self.cluster.lock();
         // At the time of the write, this node's clock was ahead of everything that it held.
         let held = tracker.unread().is_some_and(|then| then.caught_up == cluster.progress().caught_up);
-        let told = |(slot, holders)| cluster.tally_read(level, slot, &holders, held, steady_ms).is_reached();
-        !tracker.is_superseded() && tracker.holders(&cluster).into_iter().all(told)
+        let has_enough_replies =
+            |(slot, holders)| cluster.tally_read(level, slot, &holders, held, steady_ms).is_reached();
+        !tracker.is_superseded() && tracker.holders(&cluster).into_iter().all(has_enough_replies)
     }
 }

@@ -12,7 +12,7 @@ use super::Replica;
 use crate::caching::key_signals::Signal;
 use crate::cluster::slot::SLOTS;
 use crate::source::journal;
-use crate::store::disk::Stored;
+use crate::store::disk::DiskEntry;
 use crate::store::{Delivery, Pinned};
 
 const CONCURRENT_READS: usize = 32;
@@ -124,7 +124,7 @@ impl Replica {
         // A peer may send an out-of-range slot.
         let listed =
             (usize::from(at.slot) < SLOTS).then(|| self.store.on_disk_at(at, self.clock.due_ms()))??;
-        let Some(Stored { key, entry, hidden }) = self.store.disk()?.read(at.hash, listed.version).await
+        let Some(DiskEntry { key, entry, hidden }) = self.store.disk()?.read(at.hash, listed.version).await
         else {
             self.store.unlist_if_lost(listed);
             return None;

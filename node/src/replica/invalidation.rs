@@ -11,9 +11,9 @@ impl Replica {
     /// Applies invalidations received from a peer. Returns `false` if any was refused because its stamp is
     /// too far in the future.
     pub(crate) fn receive_invalidations(&self, mut invalidations: Vec<Invalidation>) -> bool {
-        let told = invalidations.len();
+        let received_count = invalidations.len();
         invalidations.retain(|one| self.clock.observe(one.stamp.time).is_ok());
-        let refused = told - invalidations.len();
+        let refused = received_count - invalidations.len();
         self.counters.refused_future.add(refused as u64);
         // This node dropped these invalidations once all owners had received them. Applying them again
         // must not hide data created since.

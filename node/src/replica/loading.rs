@@ -7,11 +7,11 @@ use rumour_crdt::{ActorId, Entry, Hlc, Kind, Stamp};
 use tokio::time::Instant;
 
 use super::{ChangeCause, Replica, View};
-use crate::caching::loads::{Keep, Kept, Known, Lifetime, LoadStart, Outcome, StaleUse, Turn};
+use crate::caching::loads::{Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, LoadStart, StaleUse};
 use crate::caching::namespace::LOAD_LIMIT;
 use crate::caching::stale_values::StaleValue;
 use crate::progress::Transfer;
-use crate::replica::outbox::{Change, Priority};
+use crate::replica::outbox::{OutboundChange, Priority};
 use crate::store::Held;
 use crate::store::invalidations::Basis;
 
@@ -74,17 +74,17 @@ impl Replica {
 
     /// Decides a load request while the key's source is failing. Returns `None` if the caller may query the
     /// source on behalf of all waiters.
-    fn throttle_failing_source(&self, key: &[u8], known: Known, now: Instant) -> Option<Turn> {
+    fn throttle_failing_source(&self, key: &[u8], known: Known, now: Instant) -> Option<LoadDecision> {
         let stale = || {
             let takes = known.stale != StaleUse::Never;
-            takes.then(|| self.stale_value(key, known.write)).flatten().map(Outcome::Stale)
+            takes.then(|| self.stale_value(key, known.write)).flatten().map(LoadOutcome::Stale)
         };
         if self.sources.has_failed(key, now) {
             if known.refreshes {
-                return Some(Turn::Ended(Outcome::Lost));
+                return Some(LoadDecision::Ended(LoadOutcome::Lost));
             }
             if let Some(stale) = stale() {
-                return Some(Turn::Ended(stale));
+                return Some(LoadDecision::Ended(stale));
             }
         }
         let left = self.sources.rests(
@@ -94,32 +94,32 @@ impl Replica {
         )?;
         let left_alone = || {
             let reason = format!("its source has failed repeatedly; the next attempt is in {left:.0?}");
-            Outcome::Failed(reason)
+            LoadOutcome::Failed(reason)
         };
         if known.refreshes {
-            return Some(Turn::Ended(Outcome::Lost));
+            return Some(LoadDecision::Ended(LoadOutcome::Lost));
         }
         Some(match stale() {
-            Some(stale) => Turn::Ended(stale),
-            None if self.namespaces.now().loading(key).while_paused => Turn::Full,
-            None => Turn::Ended(left_alone()),
+            Some(stale) => LoadDecision::Ended(stale),
+            None if self.namespaces.now().loading(key).while_paused => LoadDecision::Full,
+            None => LoadDecision::Ended(left_alone()),
         })
     }
 
     /// Handles a request from the incarnation `loader` to load a key. `known` is the requester's knowledge of
     /// the key.
-    pub(crate) fn ask_to_load(&self, key: &Bytes, loader: u64, known: Known, now: Instant) -> Turn {
+    pub(crate) fn ask_to_load(&self, key: &Bytes, loader: u64, known: Known, now: Instant) -> LoadDecision {
         let turn = self.try_acquire_lease(key, loader, known, now);
         match (&turn, known.stale) {
-            (Turn::Waits(_), StaleUse::Now) => {
+            (LoadDecision::Waits(_), StaleUse::Now) => {
                 let stale = self.stale_value(key, known.write);
-                stale.map_or(turn, |value| Turn::Ended(Outcome::Stale(value)))
+                stale.map_or(turn, |value| LoadDecision::Ended(LoadOutcome::Stale(value)))
             }
             _ => turn,
         }
     }
 
-    fn try_acquire_lease(&self, key: &Bytes, loader: u64, known: Known, now: Instant) -> Turn {
+    fn try_acquire_lease(&self, key: &Bytes, loader: u64, known: Known, now: Instant) -> LoadDecision {
         self.granted.ask(key, loader, known, now, || {
             let now_ms = self.clock.now_ms();
             let flushed = self.store.floor(key);
@@ -131,17 +131,17 @@ impl Replica {
                     || known.refreshes && entry.newest() == known.write;
                 let view = View::of(Held::Entry(entry), now_ms).filter(|_| !is_past)?;
                 Some(match view.kind() {
-                    Kind::String => Outcome::Value(view.text().unwrap_or_default()),
-                    kind => Outcome::Failed(format!("the key holds a {kind}")),
+                    Kind::String => LoadOutcome::Value(view.text().unwrap_or_default()),
+                    kind => LoadOutcome::Failed(format!("the key holds a {kind}")),
                 })
             });
             let newest = self.newest(key);
             match shown.flatten() {
-                Some(outcome) => Err(Turn::Ended(outcome)),
+                Some(outcome) => Err(LoadDecision::Ended(outcome)),
                 None => {
                     let _open = self.store.open_writes().begin();
                     let after = newest.max(known.write);
-                    let stamp = self.stamp_for_load(after).map_err(Turn::Later)?;
+                    let stamp = self.stamp_for_load(after).map_err(LoadDecision::Later)?;
                     if let Some(turn) = self.throttle_failing_source(key, known, now) {
                         return Err(turn);
                     }
@@ -190,7 +190,7 @@ impl Replica {
         &self,
         loader: u64,
         number: u64,
-        outcome: Outcome,
+        outcome: LoadOutcome,
         keep: Keep,
         now: Instant,
     ) -> Kept {
@@ -200,41 +200,41 @@ impl Replica {
             Lifetime::Millis(ms) => Some(Some(ms)),
         };
         // A miss is remembered only without tags, because no sweep would find it when a tag is invalidated.
-        let is_nothing = outcome == Outcome::Nothing && keep.basis.tags.is_empty();
+        let is_nothing = outcome == LoadOutcome::Nothing && keep.basis.tags.is_empty();
         let nothing_until =
             keep_ms.flatten().filter(|_| is_nothing).map(|ms| now + Duration::from_millis(ms));
         let Some(ended) = self.granted.end(number, loader, nothing_until) else { return Kept::No };
-        let has_failed = matches!(outcome, Outcome::Failed(_)) && !outcome.is_unstorable();
+        let has_failed = matches!(outcome, LoadOutcome::Failed(_)) && !outcome.is_unstorable();
         let rules = self.namespaces.now().loading(&ended.key);
         let namespace = self.namespaces.now().of(&ended.key);
-        if outcome == Outcome::Lost {
+        if outcome == LoadOutcome::Lost {
             self.sources.cancel_probe(&namespace, now);
         } else {
             self.sources.ended(&ended.key, &namespace, !has_failed, rules.breaker, SOURCE_BACKOFF, now);
         }
         if let Some(value) = self.stale_value(&ended.key, ended.begun.after).filter(|_| has_failed) {
-            ended.tell(Outcome::Stale(value.clone()));
+            ended.notify_waiters(LoadOutcome::Stale(value.clone()));
             return Kept::Stale(value);
         }
         let began = ended.begun.stamp.unwrap_or(ended.begun.after);
         let tags = &keep.basis.tags;
-        if matches!(outcome, Outcome::Value(_) | Outcome::Nothing)
+        if matches!(outcome, LoadOutcome::Value(_) | LoadOutcome::Nothing)
             && (tags.parents().iter().any(|parent| parent.seen > began)
                 || self.store.invalidations().hides_incoming(&ended.key, began, tags).is_some())
         {
             // Waiters must try again even if the value would not have been cached.
-            ended.tell(Outcome::Lost);
+            ended.notify_waiters(LoadOutcome::Lost);
             return Kept::Invalidated;
         }
         let kept = match (&outcome, keep_ms, ended.begun.stamp.filter(|_| ended.is_latest)) {
-            (Outcome::Value(value), Some(keep_ms), Some(stamp)) => {
+            (LoadOutcome::Value(value), Some(keep_ms), Some(stamp)) => {
                 self.store_loaded(&ended.key, value, keep_ms, stamp, keep.basis)
             }
-            (Outcome::Nothing, _, Some(stamp)) if self.drop_loaded(&ended.key, stamp) => Kept::Yes,
+            (LoadOutcome::Nothing, _, Some(stamp)) if self.drop_loaded(&ended.key, stamp) => Kept::Yes,
             _ if nothing_until.is_some() && ended.is_latest => Kept::Yes,
             _ => Kept::No,
         };
-        ended.tell(if kept == Kept::Invalidated { Outcome::Lost } else { outcome });
+        ended.notify_waiters(if kept == Kept::Invalidated { LoadOutcome::Lost } else { outcome });
         kept
     }
 
@@ -278,7 +278,7 @@ impl Replica {
             *present = Some(self.namespaces.now().key_rules(key).stored(loaded));
             Kept::Yes
         });
-        if kept == Kept::Yes && !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {
+        if kept == Kept::Yes && !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
             self.keep_unsent(key);
         }
         if kept == Kept::Yes {
@@ -304,7 +304,7 @@ impl Replica {
             is_older
         });
         if dropped {
-            if !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {
+            if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
                 self.keep_unsent(key);
             }
             self.on_change(key, ChangeCause::Load { stamp });

@@ -6,7 +6,7 @@ use super::{LATEST, Replica};
 use crate::caching::key_signals::Signal;
 use crate::caching::namespace::Counted;
 use crate::caching::tracked_keys::{Cause, Reason};
-use crate::caching::waiters::{KeyState, TURNS_LIMIT};
+use crate::caching::waiters::{AwaitedKeyState, TURNS_LIMIT};
 use crate::groups::Group;
 use crate::source::journal;
 
@@ -140,7 +140,7 @@ impl Replica {
     }
 
     /// Returns what a key offers to the waiters of a consumer group, or to other waiters. Its shard must not be locked.
-    pub(crate) fn key_state(&self, key: &[u8], group: Option<&[u8]>) -> KeyState {
+    pub(crate) fn key_state(&self, key: &[u8], group: Option<&[u8]>) -> AwaitedKeyState {
         let now_ms = self.clock.due_ms();
         let read = |entry: &Entry| {
             let is_awaitable = matches!(
@@ -150,12 +150,13 @@ impl Replica {
             let elements =
                 entry.contents().filter(|_| is_awaitable).map_or(0, |contents| contents.data().len());
             let stream = || entry.values().and_then(Stream::of).filter(|_| is_awaitable);
-            KeyState {
+            AwaitedKeyState {
                 version: entry.version(),
                 elements: group.map_or(elements, |group| undelivered(stream(), group)),
             }
         };
-        let absent = || KeyState { version: 0, elements: group.map_or(0, |group| undelivered(None, group)) };
+        let absent =
+            || AwaitedKeyState { version: 0, elements: group.map_or(0, |group| undelivered(None, group)) };
         self.store.peek(key, now_ms, read).unwrap_or_else(absent)
     }
 

@@ -14,7 +14,7 @@ use crate::caching::tracked_keys::Cause;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::outbox::{Change, PeerQueue, Priority};
+use crate::replica::outbox::{OutboundChange, PeerQueue, Priority};
 use crate::report::conflicts::overwriter;
 use crate::report::status::SlotsStatus;
 
@@ -378,7 +378,7 @@ impl Replica {
     /// Queues the whole local state of a key for its owners. Returns whether the reachable owners' queues had
     /// room. If not, the key must be offered again.
     fn offer(&self, key: &Bytes) -> bool {
-        let had_room = self.fanout.enqueue(key, &Change::Whole, Priority::Foreign, None);
+        let had_room = self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Foreign, None);
         if had_room {
             self.departing.lock().unsent.remove(key);
         }

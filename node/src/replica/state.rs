@@ -31,7 +31,7 @@ use crate::consensus::StrongPrefixes;
 use crate::progress::Transfer;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
-use crate::replica::outbox::{Change, Fanout, Priority};
+use crate::replica::outbox::{Fanout, OutboundChange, Priority};
 use crate::replica::progress::Removals;
 use crate::report::conflicts::ConflictLog;
 use crate::report::events::EventLog;
@@ -252,7 +252,7 @@ impl Replica {
             Applied::Rebased(merged) => merged,
             applied => return applied,
         };
-        if !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {
+        if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
             self.keep_unsent(key);
         }
         Applied::Merged(merged)

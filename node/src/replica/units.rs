@@ -41,13 +41,13 @@ pub(crate) struct Units {
     /// The shared flush watermark before the latest flush inside a unit, and the watermark of that flush.
     pub(super) flush: Mutex<Option<(Stamp, Stamp)>>,
     /// The peers that have sent a unit over a channel that is still open.
-    writers: Mutex<BTreeMap<ActorId, Writer>>,
+    writers: Mutex<BTreeMap<ActorId, WriterUnits>>,
     writers_changed: Notify,
     on_attachment: OnceLock<AttachmentHandler>,
 }
 
 #[derive(Default)]
-struct Writer {
+struct WriterUnits {
     /// The time of its latest write that its log has delivered.
     delivered: Hlc,
     /// A time that none of the delivered units exceeds.

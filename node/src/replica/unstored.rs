@@ -9,7 +9,7 @@ use rumour_crdt::ActorId;
 
 use super::Replica;
 use crate::cluster::slot::slot_of;
-use crate::replica::outbox::{Buffer, Record};
+use crate::replica::outbox::{Buffer, LogRecord};
 use crate::store::Delivery;
 
 impl Replica {
@@ -46,7 +46,7 @@ impl Replica {
 
     /// Stores the unstored records of a buffer that was just appended, if the logs do not suffice for one of them.
     pub(super) fn store_if_needed(&self, buffer: &Buffer) {
-        let is_pinned = |record: Record<'_>| self.store.is_pinned(record.key);
+        let is_pinned = |record: LogRecord<'_>| self.store.is_pinned(record.key);
         if buffer.unlogged().next().is_some()
             || self.fanout.has_rerouted(buffer)
             || self.store.has_pins() && buffer.unstored_records().any(is_pinned)
@@ -57,7 +57,7 @@ impl Replica {
         }
     }
 
-    fn store_record(&self, record: Record<'_>) {
+    fn store_record(&self, record: LogRecord<'_>) {
         if let Ok(entry) = record.to_entry(ActorId::new(self.incarnation)) {
             self.store.apply(record.key, entry, self.clock.due_ms(), Delivery::FromLog, |_, _| false);
         }
@@ -149,9 +149,9 @@ mod tests {
             let [mut first, _] = set(&nodes);
             first.carry();
             if restarts {
-                nodes[0].restart_queue(&nodes[2].node)
+                nodes[0].restart_queue(&nodes[2].node);
             } else {
-                nodes[0].forget_peer(&nodes[2].node)
+                nodes[0].forget_peer(&nodes[2].node);
             }
             assert_eq!(values(&nodes), [true, true, false]);
         }

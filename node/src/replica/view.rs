@@ -6,7 +6,7 @@ use rumour_crdt::{
 };
 
 use super::Ttl;
-use crate::store::{Held, Register};
+use crate::store::{Held, InlineRegister};
 
 /// A view of a key that has a value. The key's shard is locked meanwhile, so copy what you need and do not
 /// block.
@@ -69,7 +69,7 @@ impl<'a> View<'a> {
     #[inline]
     pub fn text(&self) -> Option<Bytes> {
         let text = match self.held {
-            Held::Register(Register { value, .. }) => Some(Bytes::copy_from_slice(value)),
+            Held::Register(InlineRegister { value, .. }) => Some(Bytes::copy_from_slice(value)),
             Held::Packed(lazy) => lazy.text(),
             Held::Entry(entry) => entry.live_value(self.now_ms),
         };

@@ -14,7 +14,9 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp, WriteRecord};
 use super::Replica;
 use crate::base::execution_lock::{Buffering, WriteBuffers};
 use crate::cluster::slot::slot_of;
-use crate::replica::outbox::{AckTracker, Buffer, Change, INLINE_BYTES_LIMIT, KeyWrite, Payload, Priority};
+use crate::replica::outbox::{
+    AckTracker, Buffer, ChangePayload, INLINE_BYTES_LIMIT, KeyWrite, OutboundChange, Priority,
+};
 
 /// The size at which the records of a batch are appended before it ends.
 const BATCH_BYTES_LIMIT: usize = 32 * 1024;
@@ -31,11 +33,11 @@ const CAPTURED_AGE_MS_MAX: u64 = 500;
 const YIELDS: usize = 32;
 
 thread_local! {
-    static SCOPE: RefCell<Scope> = RefCell::default();
+    static SCOPE: RefCell<ScopeState> = RefCell::default();
 }
 
 #[derive(Default)]
-struct Scope {
+struct ScopeState {
     /// The address of the replica whose writes are buffered. A process may have several.
     replica: usize,
     buffering: Buffering,
@@ -92,7 +94,7 @@ impl Replica {
         priority: Priority,
         tracker: Option<&Arc<AckTracker>>,
     ) {
-        self.log(key, slot, Payload::Record(record), priority, tracker);
+        self.log(key, slot, ChangePayload::Record(record), priority, tracker);
     }
 
     /// Returns the [routing](super::outbox::Fanout::routing_for_unstored) under which a write to a foreign slot may
@@ -107,20 +109,20 @@ impl Replica {
     /// Like [`log_record`](Self::log_record), for a whole foreign key that was not stored.
     pub(crate) fn log_unstored(&self, key: &[u8], slot: u16, record: WriteRecord<'_>, routing: u64) {
         self.store.observe_unstored(key, record);
-        self.log(key, slot, Payload::Unstored(record, routing), Priority::Foreign, None);
+        self.log(key, slot, ChangePayload::Unstored(record, routing), Priority::Foreign, None);
     }
 
     /// Like [`log_record`](Self::log_record), for a change that is not encoded yet.
     pub(crate) fn log_change(
         &self,
         key: &[u8],
-        change: &Change,
+        change: &OutboundChange,
         priority: Priority,
         tracker: Option<&Arc<AckTracker>>,
     ) {
         // A lone node saves computing the slot.
         if tracker.is_some() || !self.fanout.is_alone() {
-            self.log(key, slot_of(key), Payload::Change(change), priority, tracker);
+            self.log(key, slot_of(key), ChangePayload::Change(change), priority, tracker);
         }
     }
 
@@ -128,18 +130,20 @@ impl Replica {
         &self,
         key: &[u8],
         slot: u16,
-        payload: Payload<'_>,
+        payload: ChangePayload<'_>,
         priority: Priority,
         tracker: Option<&Arc<AckTracker>>,
     ) {
         if let Some(tracker) = tracker {
             tracker.add(slot);
         }
-        if self.fanout.is_alone() && !matches!(payload, Payload::Unstored(..)) {
+        if self.fanout.is_alone() && !matches!(payload, ChangePayload::Unstored(..)) {
             return;
         }
         let payload = match payload {
-            Payload::Record(record) if self.is_better_by_key(key, record) => Payload::Change(&Change::Whole),
+            ChangePayload::Record(record) if self.is_better_by_key(key, record) => {
+                ChangePayload::Change(&OutboundChange::Whole)
+            }
             payload => payload,
         };
         let write = KeyWrite { key, slot, is_foreign: self.store.is_foreign_slot(slot), priority, tracker };
@@ -255,17 +259,17 @@ impl Replica {
 
     /// Calls `run` with this thread's scope, or with a temporary one if that is in use.
     #[inline]
-    fn with_scope<R>(&self, run: impl FnOnce(&mut Scope) -> R) -> R {
+    fn with_scope<R>(&self, run: impl FnOnce(&mut ScopeState) -> R) -> R {
         SCOPE.with(|scope| {
             let is_usable =
-                |scope: &Scope| scope.buffering == Buffering::Off || scope.replica == self.address();
+                |scope: &ScopeState| scope.buffering == Buffering::Off || scope.replica == self.address();
             let mut own = scope.try_borrow_mut().ok().filter(|scope| is_usable(scope));
             let mut temporary = None;
-            run(own.as_deref_mut().unwrap_or_else(|| temporary.insert(Scope::default())))
+            run(own.as_deref_mut().unwrap_or_else(|| temporary.insert(ScopeState::default())))
         })
     }
 
-    fn append(&self, Scope { buffering, buffer, has_flushed, marks, guards, .. }: &mut Scope) {
+    fn append(&self, ScopeState { buffering, buffer, has_flushed, marks, guards, .. }: &mut ScopeState) {
         if buffer.len() == 0 {
             return;
         }

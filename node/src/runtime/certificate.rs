@@ -30,7 +30,7 @@ impl Runtime {
         loop {
             tick.tick().await;
             let now_ms = self.replica.clock.wall_ms();
-            let left_ms = self.certificate.lock().as_mut().and_then(|expiry| expiry.tell(now_ms));
+            let left_ms = self.certificate.lock().as_mut().and_then(|expiry| expiry.poll_warning(now_ms));
             match left_ms {
                 Some(left_ms @ 1..) => {
                     let hours_left = left_ms / 3_600_000;

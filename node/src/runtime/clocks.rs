@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
-use crate::replica::clock::{ClockChange, Reading};
+use crate::replica::clock::{ClockChange, SkewSample};
 use crate::report::events::Event;
 
 /// The interval between clock checks, and so the longest time that a wall clock change goes unnoticed.
@@ -83,7 +83,7 @@ impl Runtime {
             self.replica.counters.refused_messages.add(1);
         }
         let Ok(ClockReading { wall_ms }) = asked else { return false };
-        clock.read(peer.info(), Reading { sent_ms, received_ms, wall_ms })
+        clock.read(peer.info(), SkewSample { sent_ms, received_ms, wall_ms })
     }
 
     /// Reads a peer's clock, retrying in case the network is slow at first.

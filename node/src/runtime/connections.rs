@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
-use crate::cluster::configuration::Heard;
+use crate::cluster::configuration::ConfigOutcome;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
 use crate::peers::{Rpc, Serve, VERSION_4};
@@ -155,7 +155,7 @@ impl Runtime {
 
     /// Exchanges clocks with a peer that this node dialed. While this node joins, it reads the peer's wall clock first.
     async fn greet(self: &Arc<Self>, dialed: SocketAddr, peer: &Peer) {
-        if !matches!(self.meet(peer).await, Ok(Heard::News | Heard::Nothing)) {
+        if !matches!(self.meet(peer).await, Ok(ConfigOutcome::News | ConfigOutcome::Nothing)) {
             // Ignore the data of a node from another cluster.
             self.joining.lock().unreachable(dialed);
             return;
@@ -167,8 +167,8 @@ impl Runtime {
             Ok(greeting) => {
                 self.handle_greeting(peer.info(), &greeting);
                 let mut joining = self.joining.lock();
-                joining.heard(dialed);
-                joining.heard(peer.info().addr);
+                joining.mark_clock_read(dialed);
+                joining.mark_clock_read(peer.info().addr);
             }
             Err(error) => {
                 tracing::debug!(peer = %peer.info().node, %error, "the handshake with a peer failed");
@@ -202,9 +202,9 @@ impl Runtime {
         if !self.replica.phase.is_serving() {
             let measured = self.replica.clock.knows(peer);
             let mut joining = self.joining.lock();
-            joining.told(peer.addr, greeting.clock, greeting.flushed);
+            joining.record_peer_clock(peer.addr, greeting.clock, greeting.flushed);
             if measured {
-                joining.heard(peer.addr);
+                joining.mark_clock_read(peer.addr);
             } else {
                 joining.came(peer.addr);
             }
@@ -239,15 +239,15 @@ impl Runtime {
         let link = peer.clone();
         self.peers.spawn(async move {
             match runtime.meet(&link).await {
-                Ok(Heard::Foreign) => runtime.turn_away(&link),
-                Ok(Heard::News | Heard::Nothing) => {
+                Ok(ConfigOutcome::Foreign) => runtime.turn_away(&link),
+                Ok(ConfigOutcome::News | ConfigOutcome::Nothing) => {
                     runtime.forward_maintenance(&link);
                     runtime.services.libraries.offer(&link);
                     runtime.services.routing.handle_members_changed();
                     runtime.services.pubsub.handle_connected(&link);
                     runtime.replicate_to(&link).await;
                 }
-                Ok(Heard::Forgotten) => {}
+                Ok(ConfigOutcome::Forgotten) => {}
                 Err(error) => {
                     tracing::debug!(peer = %link.node(), %error, "a peer did not report its cluster");
                     sleep(CHANNEL_PAUSE).await;

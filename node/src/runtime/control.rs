@@ -10,7 +10,7 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use super::Runtime;
-use crate::engine::Control;
+use crate::engine::NodeControl;
 use crate::error::{ForgetError, MaintenanceError};
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
 use crate::report::status::{Figures, Status};
@@ -18,7 +18,7 @@ use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, Snapshot
 
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Control for Runtime {
+impl NodeControl for Runtime {
     fn fill_status(&self, status: &mut Status) {
         self.report_status(status);
     }

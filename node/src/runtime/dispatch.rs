@@ -21,9 +21,9 @@ use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::progress::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::ClientRequest;
-use crate::services::eviction::{Hints, HotKeysRequest};
+use crate::services::eviction::{HotKeysRequest, ReadHints};
 use crate::services::forwarding::{
-    Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest, Spread,
+    AwaitReplication, Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest,
 };
 use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
@@ -33,14 +33,14 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::long_scripts::Kill;
 use crate::services::progress::{Confirm, LastConfirmation, MergedRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
-use crate::services::rate_limits::Counts;
+use crate::services::rate_limits::RateLimitCounts;
 use crate::services::reads::{
     CompareRequest, ExportRequest, KeysRequest, ListRequest, PositionsRequest, Prompt, PullRequest,
     ReadRequest,
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
-    Announcement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply,
+    Announcement, AwaitHolders, Heartbeat, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply,
     RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
@@ -109,7 +109,7 @@ impl Runtime {
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,
             Poll::KIND => request.serve::<Poll>(tracking).await,
-            Counts::KIND => request.serve::<Counts>(rate_limits).await,
+            RateLimitCounts::KIND => request.serve::<RateLimitCounts>(rate_limits).await,
             SyncRequest::KIND => request.serve::<SyncRequest>(sync).await,
             Settlement::KIND => request.serve::<Settlement>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
@@ -119,7 +119,7 @@ impl Runtime {
             Settle::KIND => request.serve::<Settle>(self).await,
             DeliveryRequest::KIND => request.serve::<DeliveryRequest>(progress).await,
             MergedRequest::KIND => request.serve::<MergedRequest>(progress).await,
-            Hints::KIND => request.serve::<Hints>(eviction).await,
+            ReadHints::KIND => request.serve::<ReadHints>(eviction).await,
             HotKeysRequest::KIND => request.serve::<HotKeysRequest>(eviction).await,
             RaftRequest::KIND => request.serve::<RaftRequest>(locks).await,
             GroupRequest::KIND => request.serve::<GroupRequest>(locks).await,
@@ -131,7 +131,7 @@ impl Runtime {
                 self.count_reply(reply.clone()).or(Ok(reply))
             }
             HasMerged::KIND => request.serve::<HasMerged>(&self.services.forwarding).await,
-            Spread::KIND => request.serve::<Spread>(self).await,
+            AwaitReplication::KIND => request.serve::<AwaitReplication>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
@@ -141,7 +141,7 @@ impl Runtime {
             Received::KIND => request.serve::<Received>(pubsub).await,
             WaiterReport::KIND => request.serve::<WaiterReport>(&self.services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
-            Holders::KIND => request.serve::<Holders>(self).await,
+            AwaitHolders::KIND => request.serve::<AwaitHolders>(self).await,
             LibraryExchange::KIND => request.serve::<LibraryExchange>(&self.services.libraries).await,
             #[cfg(feature = "scripts")]
             Kill::KIND => request.serve::<Kill>(&self.services.long_scripts).await,
@@ -245,8 +245,8 @@ impl Serve<ForwardUpdates> for Runtime {
     }
 }
 
-impl Serve<Spread> for Runtime {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: Spread) -> Result<(), RequestRefused> {
+impl Serve<AwaitReplication> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: AwaitReplication) -> Result<(), RequestRefused> {
         self.services.routing.await_members().await;
         Ok(())
     }
@@ -262,8 +262,8 @@ impl Serve<RoutedRequest> for Runtime {
     }
 }
 
-impl Serve<Holders> for Runtime {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: Holders) -> Result<u32, RequestRefused> {
+impl Serve<AwaitHolders> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: AwaitHolders) -> Result<u32, RequestRefused> {
         Ok(self.engine().count_holders(request).await)
     }
 }

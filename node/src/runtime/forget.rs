@@ -70,8 +70,8 @@ impl Runtime {
         if state == MemberState::Suspect {
             return;
         }
-        let told = self.to_forget.lock().remove(node);
-        if let Some(incarnations) = told.filter(|_| state == MemberState::Down) {
+        let requested = self.to_forget.lock().remove(node);
+        if let Some(incarnations) = requested.filter(|_| state == MemberState::Down) {
             self.forget_locally(node, &incarnations);
         }
     }

@@ -194,14 +194,14 @@ mod tests {
         while first.clone().admit(newcomer(0)).await.is_ok() {
             let some: Vec<PeerInfo> = starts.by_ref().take(STARTS_AT_ONCE as usize).map(newcomer).collect();
             assert!(!some.is_empty(), "all were let in");
-            let hear = |chitchat: &mut Chitchat| {
+            let receive = |chitchat: &mut Chitchat| {
                 for start in &some {
                     let id = ChitchatId::new(start.node.to_string(), start.incarnation, start.addr);
                     chitchat.reset_node_state_if_update(&id, std::iter::empty(), 1, 0);
                 }
             };
             let before = first.gossip_bytes.load(Relaxed);
-            gossip.with_chitchat(hear).await;
+            gossip.with_chitchat(receive).await;
             while first.gossip_bytes.load(Relaxed) == before {
                 sleep(Duration::from_millis(1)).await;
             }

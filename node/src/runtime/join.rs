@@ -113,8 +113,8 @@ impl Runtime {
     fn initialize_clock(&self) {
         let changes = self.replica.clock.settle();
         self.clocks_changed(changes);
-        let told = self.joining.lock().take_peer_clocks();
-        for (clock, flushed) in told {
+        let peer_clocks = self.joining.lock().take_peer_clocks();
+        for (clock, flushed) in peer_clocks {
             self.replica.follow(clock, flushed);
         }
     }
@@ -126,7 +126,9 @@ impl Runtime {
         let now = Instant::now();
         let is_fill = |session: &UnderWay| {
             let in_time = !joining.is_overdue(session.begun);
-            session.care == Thoroughness::Everything && in_time && now - session.heard < FILL_STALL_TIMEOUT
+            session.care == Thoroughness::Everything
+                && in_time
+                && now - session.last_reply_at < FILL_STALL_TIMEOUT
         };
         let filling = joining.is_overdue(now) && self.services.sync.any_session(is_fill);
         joining.is_done(now) && !self.has_unresolved_seeds() && !filling

@@ -30,12 +30,16 @@ impl Runtime {
         tracing::warn!(member = %node, ?time, "keeping a member's place at an operator's request");
         let now_ms = self.replica.clock.wall_ms();
         let until_ms = now_ms + time.as_millis() as u64;
-        self.replica.cluster.lock().maintenance.say(node.clone(), until_ms, now_ms);
+        self.replica.cluster.lock().maintenance.set_window(node.clone(), until_ms, now_ms);
         // Peers that are not healthy are notified when they return.
         let mut peers = self.peers.met();
         peers.retain(|peer| self.peers.view.lock().state(peer.node()) == Some(MemberState::Healthy));
-        let told = join_all(peers.iter().map(|peer| self.send_maintenance(peer))).await;
-        match peers.iter().zip(told).find(|(peer, is_told)| !is_told && *peer.node() != node) {
+        let acknowledged = join_all(peers.iter().map(|peer| self.send_maintenance(peer))).await;
+        match peers
+            .iter()
+            .zip(acknowledged)
+            .find(|(peer, has_acknowledged)| !has_acknowledged && *peer.node() != node)
+        {
             Some((peer, _)) => Err(MaintenanceError::Untold(peer.node().clone())),
             None => Ok(until_ms),
         }

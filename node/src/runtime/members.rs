@@ -43,13 +43,13 @@ impl Runtime {
                     read_members(chitchat)
                 })
                 .await;
-            let (events, unheard) = {
+            let (events, unseen) = {
                 let mut view = self.peers.view.lock();
                 let events = view.observe(&seen, Instant::now());
-                (events, view.unheard().collect::<Vec<_>>())
+                (events, view.unseen_in_gossip().collect::<Vec<_>>())
             };
             self.view_changed(events);
-            if let Some(addr) = unheard.choose(&mut *self.peers.rng.lock()) {
+            if let Some(addr) = unseen.choose(&mut *self.peers.rng.lock()) {
                 // If gossip has stopped, the termination watcher above reports it.
                 let _ = gossip.gossip(*addr);
             }

@@ -43,7 +43,7 @@ impl Rpc for Settle {
 
 /// The result of asking all connected peers once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Round {
+enum SettlingRound {
     Alone,
     Busy,
     /// No repair is known, but a peer has not answered.
@@ -52,16 +52,16 @@ enum Round {
 }
 
 /// Runs rounds until the repairs have ended. Calls `become_ready` then, or at the timeout.
-async fn settle<F: Future<Output = Round>>(round: impl Fn() -> F, become_ready: impl FnOnce()) {
+async fn settle<F: Future<Output = SettlingRound>>(round: impl Fn() -> F, become_ready: impl FnOnce()) {
     let in_time = async {
         let began = Instant::now();
         let mut calm_rounds = 0;
         while calm_rounds < CALM_ROUNDS || began.elapsed() < SETTLE_MIN {
             calm_rounds = match round().await {
-                Round::Alone => return,
-                Round::Busy => 0,
+                SettlingRound::Alone => return,
+                SettlingRound::Busy => 0,
                 // A peer that does not answer may be down, which must not block a restart.
-                Round::Unanswered | Round::Calm => calm_rounds + 1,
+                SettlingRound::Unanswered | SettlingRound::Calm => calm_rounds + 1,
             };
             sleep(ROUND_PAUSE).await;
         }
@@ -76,7 +76,7 @@ async fn settle<F: Future<Output = Round>>(round: impl Fn() -> F, become_ready: 
     let mut calm_rounds = 0;
     while calm_rounds < CALM_ROUNDS {
         sleep(if calm_rounds == 0 { LATE_ROUND_PAUSE } else { ROUND_PAUSE }).await;
-        calm_rounds = if round().await == Round::Calm { calm_rounds + 1 } else { 0 };
+        calm_rounds = if round().await == SettlingRound::Calm { calm_rounds + 1 } else { 0 };
     }
     tracing::info!("the remaining repairs have ended: another node may be stopped");
 }
@@ -98,10 +98,10 @@ impl Runtime {
         });
     }
 
-    async fn settle_round(self: &Arc<Self>) -> Round {
+    async fn settle_round(self: &Arc<Self>) -> SettlingRound {
         let peers = self.peers.track_owners();
         if peers.is_empty() {
-            return Round::Alone;
+            return SettlingRound::Alone;
         }
         let mut asked = Vec::new();
         for peer in &peers {
@@ -113,11 +113,11 @@ impl Runtime {
             is_busy |= self.sync_if_due(peer.info());
         }
         if is_busy || self.replica.store.is_far_from_full() && self.services.eviction.is_recalling() {
-            Round::Busy
+            SettlingRound::Busy
         } else if replies.iter().any(Result::is_err) {
-            Round::Unanswered
+            SettlingRound::Unanswered
         } else {
-            Round::Calm
+            SettlingRound::Calm
         }
     }
 
@@ -154,13 +154,13 @@ mod tests {
 
     /// Returns the seconds until readiness and until the end, if repairs take `seconds`. After the timeout,
     /// their rounds end with `late`.
-    async fn seconds_to_settle(late: Round, seconds: u64) -> (Option<u64>, u64) {
+    async fn seconds_to_settle(late: SettlingRound, seconds: u64) -> (Option<u64>, u64) {
         let (began, ready_at) = (Instant::now(), Cell::new(None));
         let now = || began.elapsed().as_secs();
         let round = || {
             ready(match now() {
-                now if now >= seconds => Round::Calm,
-                now if now <= SETTLE_TIMEOUT.as_secs() => Round::Busy,
+                now if now >= seconds => SettlingRound::Calm,
+                now if now <= SETTLE_TIMEOUT.as_secs() => SettlingRound::Busy,
                 _ => late,
             })
         };
@@ -170,8 +170,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_end_of_repairs_is_awaited_after_the_timeout() {
-        assert_eq!(seconds_to_settle(Round::Busy, 20).await, (Some(20), 20));
-        for late in [Round::Busy, Round::Unanswered, Round::Alone] {
+        assert_eq!(seconds_to_settle(SettlingRound::Busy, 20).await, (Some(20), 20));
+        for late in [SettlingRound::Busy, SettlingRound::Unanswered, SettlingRound::Alone] {
             assert_eq!(seconds_to_settle(late, 95).await, (Some(30), 100), "{late:?}");
         }
     }

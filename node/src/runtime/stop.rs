@@ -165,7 +165,7 @@ impl Runtime {
         .await;
         self.services.locks.stop().await;
         self.services.progress.send_last_confirmation().await;
-        self.say_goodbye(for_good).await;
+        self.send_goodbye(for_good).await;
         self.peers.stop.cancel();
         self.transport.close().await;
         self.abort();
@@ -254,7 +254,7 @@ impl Runtime {
         }
     }
 
-    async fn say_goodbye(&self, for_good: bool) {
+    async fn send_goodbye(&self, for_good: bool) {
         let peers = self.peers.connected();
         let mut goodbyes = tokio::task::JoinSet::new();
         for peer in peers {

@@ -15,7 +15,7 @@ use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
 use crate::config::HANDED_KEYS_LIMIT;
 use crate::peers::Rpc;
-use crate::replica::outbox::{AckTracker, Change, Priority};
+use crate::replica::outbox::{AckTracker, OutboundChange, Priority};
 use crate::report::events::Event;
 use crate::services::sync::Thoroughness;
 
@@ -98,7 +98,7 @@ impl Runtime {
             let is_held =
                 |key: &&Bytes| self.replica.store.peek(key, self.replica.clock.due_ms(), |_| ()).is_some();
             for key in keys.iter().filter(is_held) {
-                self.replica.fanout.enqueue(key, &Change::Whole, Priority::Awaited, Some(&tracker));
+                self.replica.fanout.enqueue(key, &OutboundChange::Whole, Priority::Awaited, Some(&tracker));
             }
             worker::yield_between_steps().await;
             while Instant::now() < deadline {

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::invalidation::InvalidationService;
-use crate::caching::loads::{Keep, Kept, Known, Outcome, StaleUse, Turn};
+use crate::caching::loads::{Keep, Kept, Known, LoadDecision, LoadOutcome, StaleUse};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Peers, Rpc, Serve, VERSION_4, unavailable};
@@ -55,7 +55,7 @@ pub(crate) enum LoadStep {
     /// Renews the lease of a running load.
     Renew { number: u64 },
     /// Reports the outcome of a load and how long to cache it.
-    End { number: u64, outcome: Outcome, keep: Keep },
+    End { number: u64, outcome: LoadOutcome, keep: Keep },
 }
 
 /// The response to a [`LoadRequest`].
@@ -64,7 +64,7 @@ pub(crate) enum LoadReply {
     /// Grants the lease. Later requests identify it by `number`.
     Load { number: u64 },
     /// Another load has finished, or the receiver already has the value.
-    Ended(Outcome),
+    Ended(LoadOutcome),
     /// Another load is still running. The sender should repeat the request.
     Waits,
     /// Too many loads are running to track another. The sender loads without a lease.
@@ -83,7 +83,7 @@ impl Rpc for LoadRequest {
 
 /// A lease to load a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub(crate) struct LoadGrant {
     /// The incarnation that granted the lease.
     pub(crate) by: u64,
     pub(crate) number: u64,
@@ -94,8 +94,8 @@ pub(crate) struct Grant {
 pub(crate) enum Asked {
     /// The caller should load the key. Without a grant, others may load it concurrently, and the value is not
     /// cached.
-    Load(Option<Grant>),
-    Ended(Outcome),
+    Load(Option<LoadGrant>),
+    Ended(LoadOutcome),
 }
 
 /// Requests load leases from the member that grants them, which may be this node, and grants them to peers.
@@ -125,8 +125,8 @@ impl LoadingService {
     /// Reports the end of a load, and returns whether the value was cached.
     pub(crate) fn end(
         self: Arc<Self>,
-        grant: Grant,
-        outcome: Outcome,
+        grant: LoadGrant,
+        outcome: LoadOutcome,
         keep: Keep,
     ) -> BoxFuture<'static, Kept> {
         Box::pin(async move {
@@ -138,7 +138,7 @@ impl LoadingService {
     }
 
     /// Renews the lease of a running load.
-    pub(crate) async fn renew(&self, grant: Grant) {
+    pub(crate) async fn renew(&self, grant: LoadGrant) {
         self.report_load(grant, LoadStep::Renew { number: grant.number }).await;
     }
 
@@ -152,7 +152,7 @@ impl LoadingService {
     }
 
     /// Waits until the member that granted a lease is suspect.
-    pub(crate) async fn granter_suspected(&self, grant: Grant) {
+    pub(crate) async fn granter_suspected(&self, grant: LoadGrant) {
         loop {
             sleep(SUSPICION_CHECK_INTERVAL).await;
             let granter = self.peers.view.lock().peers().find(|member| member.incarnation == grant.by);
@@ -187,16 +187,16 @@ impl LoadingService {
                 };
                 let Some(peer) = self.granter(&key) else {
                     match self.replica.ask_to_load(&key, self.peers.me.incarnation, known, Instant::now()) {
-                        Turn::Loads(number) => {
-                            return Asked::Load(Some(Grant { by: self.peers.me.incarnation, number }));
+                        LoadDecision::Loads(number) => {
+                            return Asked::Load(Some(LoadGrant { by: self.peers.me.incarnation, number }));
                         }
-                        Turn::Ended(outcome) => return Asked::Ended(outcome),
-                        Turn::Full => return Asked::Load(None),
-                        Turn::Later(after) => sleep(after).await,
-                        Turn::Waits(_) if known.refreshes => return Asked::Ended(Outcome::Lost),
-                        Turn::Waits(outcome) => {
+                        LoadDecision::Ended(outcome) => return Asked::Ended(outcome),
+                        LoadDecision::Full => return Asked::Load(None),
+                        LoadDecision::Later(after) => sleep(after).await,
+                        LoadDecision::Waits(_) if known.refreshes => return Asked::Ended(LoadOutcome::Lost),
+                        LoadDecision::Waits(outcome) => {
                             match awaited(outcome, if is_patient { left } else { WAIT_LIMIT }).await {
-                                Some(Outcome::Lost) | None => {}
+                                Some(LoadOutcome::Lost) | None => {}
                                 Some(outcome) => return Asked::Ended(outcome),
                             }
                         }
@@ -209,9 +209,9 @@ impl LoadingService {
                     let _ = self.invalidation.send_all(&peer).await;
                 }
                 match self.request_load(&peer, asking(&key, known, waits)).await {
-                    Some(LoadReply::Load { number }) => return Asked::Load(Some(Grant { by, number })),
-                    Some(LoadReply::Ended(Outcome::Lost)) if !known.refreshes => {}
-                    Some(LoadReply::Waits) if known.refreshes => return Asked::Ended(Outcome::Lost),
+                    Some(LoadReply::Load { number }) => return Asked::Load(Some(LoadGrant { by, number })),
+                    Some(LoadReply::Ended(LoadOutcome::Lost)) if !known.refreshes => {}
+                    Some(LoadReply::Waits) if known.refreshes => return Asked::Ended(LoadOutcome::Lost),
                     Some(LoadReply::Waits) if is_patient => sleep(left.min(RETRY_DELAY)).await,
                     Some(LoadReply::Waits) if waits => sleep(RETRY_DELAY).await,
                     Some(LoadReply::Waits) => waits = true,
@@ -223,7 +223,7 @@ impl LoadingService {
                     }
                 }
             }
-            Asked::Ended(Outcome::Lost)
+            Asked::Ended(LoadOutcome::Lost)
         })
     }
 
@@ -272,7 +272,7 @@ impl LoadingService {
 
     /// Reports the progress of a load to the node that granted the lease. If that node is gone, the lease is
     /// lost.
-    async fn report_load(&self, grant: Grant, step: LoadStep) -> Option<LoadReply> {
+    async fn report_load(&self, grant: LoadGrant, step: LoadStep) -> Option<LoadReply> {
         if grant.by == self.peers.me.incarnation {
             return Some(self.renew_or_end_load(&self.peers.me, step));
         }
@@ -304,11 +304,11 @@ impl LoadingService {
         let known = Known { write: known, changed, stale, refreshes };
         loop {
             match self.replica.ask_to_load(&key, from.incarnation, known, Instant::now()) {
-                Turn::Loads(number) => return LoadReply::Load { number },
-                Turn::Ended(outcome) => return LoadReply::Ended(outcome),
-                Turn::Full => return LoadReply::Full,
-                Turn::Later(after) => sleep(after).await,
-                Turn::Waits(outcome) => {
+                LoadDecision::Loads(number) => return LoadReply::Load { number },
+                LoadDecision::Ended(outcome) => return LoadReply::Ended(outcome),
+                LoadDecision::Full => return LoadReply::Full,
+                LoadDecision::Later(after) => sleep(after).await,
+                LoadDecision::Waits(outcome) => {
                     return match self.load_waits.try_acquire() {
                         Ok(_permit) if waits => {
                             awaited(outcome, WAIT_LIMIT).await.map_or(LoadReply::Waits, LoadReply::Ended)
@@ -342,11 +342,11 @@ fn asking(key: &Bytes, known: Known, waits: bool) -> LoadStep {
 }
 
 /// Waits up to `limit` for the outcome of another caller's load.
-async fn awaited(mut outcome: watch::Receiver<Option<Outcome>>, limit: Duration) -> Option<Outcome> {
+async fn awaited(mut outcome: watch::Receiver<Option<LoadOutcome>>, limit: Duration) -> Option<LoadOutcome> {
     let ended = timeout(limit, outcome.wait_for(Option::is_some)).await;
     match ended {
         Ok(Ok(outcome)) => outcome.clone(),
-        Ok(Err(_)) => Some(Outcome::Lost),
+        Ok(Err(_)) => Some(LoadOutcome::Lost),
         Err(_) => None,
     }
 }

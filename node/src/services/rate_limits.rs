@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use crate::caching::rate_limits::{BATCH_SHARES, Decision, KeyId, Quota, RateLimitStatus, RateTable, Share};
+use crate::caching::rate_limits::{
+    BATCH_SHARES, Decision, KeyId, Quota, RateLimitShare, RateLimitStatus, RateTable,
+};
 use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4};
 
 /// The pause after a message, in which further changes gather. It is part of the documented overshoot.
@@ -22,9 +24,9 @@ const KEYS_PER_TICK: usize = 2_000;
 
 /// Shares of rate limiters' counters.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Counts(Vec<(KeyId, Share)>);
+pub(crate) struct RateLimitCounts(Vec<(KeyId, RateLimitShare)>);
 
-impl Rpc for Counts {
+impl Rpc for RateLimitCounts {
     const KIND: u8 = 38;
     const SINCE: u16 = VERSION_4;
     type Reply = ();
@@ -113,7 +115,7 @@ impl RateLimitService {
                 continue;
             }
             let is_full = batch.len() >= BATCH_SHARES;
-            Counts(batch).send(peer, REPLY_TIMEOUT).await?;
+            RateLimitCounts(batch).send(peer, REPLY_TIMEOUT).await?;
             if !is_full {
                 sleep(SEND_PAUSE).await;
             }
@@ -122,8 +124,12 @@ impl RateLimitService {
     }
 }
 
-impl Serve<Counts> for RateLimitService {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, Counts(shares): Counts) -> Result<(), RequestRefused> {
+impl Serve<RateLimitCounts> for RateLimitService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        RateLimitCounts(shares): RateLimitCounts,
+    ) -> Result<(), RequestRefused> {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
         let was_empty = table.is_empty();

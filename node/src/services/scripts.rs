@@ -43,7 +43,7 @@ impl Rpc for ScriptRequest {
 /// How a script entered the cache. Applications that load a script may never send it again, so such scripts
 /// are dropped last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Origin {
+pub(crate) enum ScriptOrigin {
     Evaluated,
     Loaded,
 }
@@ -51,7 +51,7 @@ pub(crate) enum Origin {
 #[derive(Default)]
 struct Sources {
     /// Each source with its origin and the number of its latest use.
-    scripts: BTreeMap<ScriptId, (Bytes, Origin, u64)>,
+    scripts: BTreeMap<ScriptId, (Bytes, ScriptOrigin, u64)>,
     /// Recently inserted scripts, by one byte of a hash that is much faster than SHA-1.
     recent: BTreeMap<u8, ScriptId>,
     bytes: usize,
@@ -66,7 +66,7 @@ impl Sources {
         Some(source.clone())
     }
 
-    fn insert(&mut self, id: ScriptId, source: &Bytes, origin: Origin) {
+    fn insert(&mut self, id: ScriptId, source: &Bytes, origin: ScriptOrigin) {
         self.recent.insert(xxh3_64(source) as u8, id);
         if let Some((_, known, _)) = self.scripts.get_mut(&id) {
             *known = origin.max(*known);
@@ -110,7 +110,7 @@ impl ScriptService {
         self.sources.lock().get(id)
     }
 
-    pub(crate) fn insert(&self, id: ScriptId, source: &Bytes, origin: Origin) {
+    pub(crate) fn insert(&self, id: ScriptId, source: &Bytes, origin: ScriptOrigin) {
         self.sources.lock().insert(id, source, origin);
     }
 
@@ -151,7 +151,7 @@ impl ScriptService {
             if let Ok(Some(source)) = reply
                 && digest(&SHA1_FOR_LEGACY_USE_ONLY, &source).as_ref() == id
             {
-                self.insert(id, &source, Origin::Loaded);
+                self.insert(id, &source, ScriptOrigin::Loaded);
                 return Some(source);
             }
         }
@@ -194,9 +194,9 @@ mod tests {
     #[test]
     fn evaluated_scripts_are_dropped_before_loaded_ones_and_in_the_order_of_their_use() {
         let (mut sources, source) = (Sources::default(), Bytes::from(vec![b' '; 1 << 20]));
-        sources.insert([0; 20], &source, Origin::Loaded);
+        sources.insert([0; 20], &source, ScriptOrigin::Loaded);
         for script in 1..40 {
-            sources.insert([script; 20], &source, Origin::Evaluated);
+            sources.insert([script; 20], &source, ScriptOrigin::Evaluated);
             assert!(sources.get(&[1; 20]).is_some() && sources.bytes <= CACHE_BYTES_LIMIT);
         }
         assert!(sources.get(&[0; 20]).is_some() && sources.get(&[2; 20]).is_none());

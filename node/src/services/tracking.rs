@@ -103,7 +103,7 @@ impl TrackingService {
     }
 
     fn record_poll_reply(&self, peer: &Peer, asked: Option<Instant>) {
-        self.replica.near.iter().for_each(|near| near.copies().heard(peer.info().incarnation, asked));
+        self.replica.near.iter().for_each(|near| near.copies().record_report(peer.info().incarnation, asked));
     }
 
     /// Treats all tracked keys as changed, because a peer can no longer report changes to the keys that were
@@ -121,7 +121,7 @@ impl TrackingService {
             keys.retain(|(key, _)| !self.replica.store.serves(key));
         }
         self.reads.mark_fetches_stale(&changed);
-        self.replica.tracked.hear(&changed);
+        self.replica.tracked.handle_notices(&changed);
     }
 
     /// Drops the near copies and pending fetches of foreign keys, but notifies no client.

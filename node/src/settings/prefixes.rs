@@ -39,8 +39,9 @@ mod tests {
     fn prefixes_in_buckets_are_checked_too() {
         let source = toml::from_str("namespace = 'images'\nurl = 's3://bucket/images/*'").unwrap();
         let snapshots = Some("s3://bucket/saved\u{A0}".to_owned());
-        let said = warnings(&RunArgs { snapshots, sources: vec![source], ..RunArgs::default() });
-        let likely = Vec::from_iter(said.iter().filter_map(|line| Some(line.split_once("did you mean ")?.1)));
+        let messages = warnings(&RunArgs { snapshots, sources: vec![source], ..RunArgs::default() });
+        let likely =
+            Vec::from_iter(messages.iter().filter_map(|line| Some(line.split_once("did you mean ")?.1)));
         assert_eq!(likely, ["\"saved\"?", "\"images/\"?"]);
     }
 }

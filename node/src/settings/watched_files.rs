@@ -25,8 +25,9 @@ impl<'a> WatchedFiles<'a> {
         take: impl Fn(&T) -> Result<(), String> + Send + 'a,
     ) {
         let mut looks = Looks { last: Ok(used.clone()), used };
-        self.0
-            .push(Box::new(move || tell(what, looks.take(read().map_err(SettingsError::into_text), &take))));
+        self.0.push(Box::new(move || {
+            log_reload(what, looks.take(read().map_err(SettingsError::into_text), &take));
+        }));
     }
 
     /// Like `watch`, for files that other code also loads or writes. `used` returns the contents that it last
@@ -42,7 +43,7 @@ impl<'a> WatchedFiles<'a> {
         self.0.push(Box::new(move || {
             let found = read().map_err(SettingsError::into_text);
             looks.used = used();
-            tell(what, looks.take(found, &take));
+            log_reload(what, looks.take(found, &take));
         }));
     }
 
@@ -51,7 +52,7 @@ impl<'a> WatchedFiles<'a> {
     }
 }
 
-fn tell(what: &str, outcome: Option<Result<(), String>>) {
+fn log_reload(what: &str, outcome: Option<Result<(), String>>) {
     match outcome {
         Some(Ok(())) => tracing::info!("reloaded the {what} from the changed files"),
         Some(Err(why)) => {

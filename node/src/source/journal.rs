@@ -40,8 +40,8 @@ pub(crate) fn subject_of(key: &[u8]) -> Option<&[u8]> {
 
 /// Returns the write-behind entry for a value or a delete that has not reached the source yet.
 pub(crate) fn dirty(value: Option<&[u8]>, stamp: Stamp) -> Entry {
-    let said = value.map_or_else(|| vec![DELETED], |value| [&[SET], value].concat());
-    Entry::value(said.into(), None, stamp, None)
+    let encoded = value.map_or_else(|| vec![DELETED], |value| [&[SET], value].concat());
+    Entry::value(encoded.into(), None, stamp, None)
 }
 
 /// Returns the write-through entry, which marks that the source may change until `until_ms`.
@@ -51,10 +51,10 @@ pub(crate) fn mark(until_ms: u64, stamp: Stamp) -> Entry {
 
 /// Returns the pending write of a journal entry: `Some(Some(value))` for a value, `Some(None)` for a delete.
 pub(crate) fn unwritten(entry: &Entry) -> Option<Option<Bytes>> {
-    let (Body::Value(said), None) = (entry.body(), entry.expiry().at_ms) else { return None };
-    match *said.first()? {
+    let (Body::Value(encoded), None) = (entry.body(), entry.expiry().at_ms) else { return None };
+    match *encoded.first()? {
         DELETED => Some(None),
-        SET => Some(Some(said.slice(1..))),
+        SET => Some(Some(encoded.slice(1..))),
         _ => None,
     }
 }

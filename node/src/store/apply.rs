@@ -5,20 +5,20 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rumour_crdt::{ActorId, Contents, Entry, Hlc, Merged, Stamp};
 
-use super::coherence::horizon::Cause;
+use super::coherence::horizon::LossCause;
 use super::coherence::pins::Pin;
 use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
-use crate::progress::{ANY_WRITER, Copy, EvictedWrite};
+use crate::progress::{ANY_WRITER, EvictedWrite, OwnerCopy};
 use crate::store::invalidations::Hidden;
 
 /// How an entry arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    ByReplication(Sender),
-    BySync(Sender),
+    ByReplication(EntrySender),
+    BySync(EntrySender),
     /// As the answer to a read. For a key that may have been evicted here, it waits for [`Store::conclude`].
     AsHeld,
     FromSnapshot,
@@ -31,7 +31,7 @@ pub(crate) enum Delivery {
 
 /// The peer that sent an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sender {
+pub(crate) struct EntrySender {
     pub(crate) actor: ActorId,
     /// Its clock before it read the entry.
     pub(crate) read: Hlc,
@@ -164,7 +164,7 @@ impl Store {
         {
             // The held entry would lose to the incoming one, which in turn may have lost to an evicted entry.
             // Neither can be served.
-            self.remove_record_if(&mut shard, slot, hash, Cause::Stale, |record, _| {
+            self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |record, _| {
                 record.key() == key && self.may_drop(slot, record)
             });
         }
@@ -313,13 +313,13 @@ impl Store {
                     // The sender receives no writes for this slot. It knows nothing later than the epoch,
                     // which it may have fetched from a stale owner, or than its own recreation of the key.
                     let known = if entry.stamp() <= self.floor(key) { newest } else { epoch };
-                    Sender { read: sender.read.min(known), ..sender }
+                    EntrySender { read: sender.read.min(known), ..sender }
                 } else {
                     return false;
                 }
             }
         };
-        let copy = [Copy { owner: sender.actor, read: sender.read, version: entry.version() }];
+        let copy = [OwnerCopy { owner: sender.actor, read: sender.read, version: entry.version() }];
         doubts().iter().all(|doubt| doubt.is_resolved(epoch, &copy))
     }
 

@@ -26,12 +26,12 @@ pub(crate) struct ComparedKeys {
 #[derive(Debug)]
 struct Known {
     baseline: u64,
-    comparisons: SmallVec<[(ActorId, Comparison); 2]>,
+    comparisons: SmallVec<[(ActorId, KeyComparison); 2]>,
 }
 
 /// The latest time that this node was found to have all of an owner's copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Comparison {
+pub(crate) struct KeyComparison {
     /// The owner's baseline before it read its copy.
     pub(crate) baseline: u64,
     /// A [number](ComparedKeys::next_number) that was drawn before the owner was asked.
@@ -49,13 +49,13 @@ impl ComparedKeys {
         self.with(hash, |known| known.baseline)
     }
 
-    pub(crate) fn comparison(&self, hash: u64, owner: ActorId) -> Option<Comparison> {
+    pub(crate) fn comparison(&self, hash: u64, owner: ActorId) -> Option<KeyComparison> {
         let keys = self.keys.lock();
         keys.get(&hash)?.comparisons.iter().find(|(other, _)| *other == owner).map(|(_, latest)| *latest)
     }
 
     /// Records a comparison, unless a later one is known.
-    pub(crate) fn note(&self, hash: u64, owner: ActorId, comparison: Comparison) {
+    pub(crate) fn note(&self, hash: u64, owner: ActorId, comparison: KeyComparison) {
         self.with(hash, |known| match known.comparisons.iter_mut().find(|(other, _)| *other == owner) {
             Some((_, latest)) if latest.asked > comparison.asked => {}
             Some((_, latest)) => *latest = comparison,
@@ -119,9 +119,9 @@ mod tests {
     fn answer_to_an_earlier_request_does_not_replace_a_later_one() {
         let (compared, owner) = (ComparedKeys::default(), ActorId::new(2));
         for asked in [1, 3, 2] {
-            compared.note(7, owner, Comparison { baseline: 10 * asked, asked });
+            compared.note(7, owner, KeyComparison { baseline: 10 * asked, asked });
         }
-        assert_eq!(compared.comparison(7, owner), Some(Comparison { baseline: 30, asked: 3 }));
+        assert_eq!(compared.comparison(7, owner), Some(KeyComparison { baseline: 30, asked: 3 }));
         assert_eq!(compared.comparison(7, ActorId::new(3)), None);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqC
 use bytes::Bytes;
 use rumour_crdt::{Entry, Stamp, WriteRecord};
 
-use super::coherence::horizon::Cause;
+use super::coherence::horizon::LossCause;
 use super::layout::record::Record;
 use super::layout::shard::Shard;
 use super::layout::slots::Slot;
@@ -229,7 +229,7 @@ impl Store {
         if !self.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {
             let may_go =
                 |record: &Record, _: &_| record.key() == key && self.may_evict(key, || record.has_expiry());
-            self.remove_record_if(&mut shard, slot, hash, Cause::Delivered, may_go);
+            self.remove_record_if(&mut shard, slot, hash, LossCause::Delivered, may_go);
         }
     }
 

@@ -10,7 +10,7 @@ use super::layout::shard::Shard;
 use super::{ReplacedDots, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;
-use crate::store::invalidations::{Hidden, Invalidations, KeyFilter, SweepWork};
+use crate::store::invalidations::{Hidden, Invalidations, ScopeFilter, SweepWork};
 
 /// Number of keys of one tag that are swept before yielding.
 const KEYS_PER_STEP: usize = 256;
@@ -130,7 +130,7 @@ impl Store {
     pub(crate) fn sweep(
         &self,
         from: usize,
-        filter: &KeyFilter,
+        filter: &ScopeFilter,
         now_ms: u64,
         work: &mut SweepWork,
     ) -> Option<usize> {
@@ -234,7 +234,7 @@ mod tests {
             .iter()
             .for_each(|key| write(&store, &mut minter, *key, Some(b"v"), 1));
         let (scope, stamp) = (Scope::Prefix("a".into()), minter.mint(2, None));
-        let (filter, mut work) = (KeyFilter::new(std::slice::from_ref(&scope)), SweepWork::default());
+        let (filter, mut work) = (ScopeFilter::new(std::slice::from_ref(&scope)), SweepWork::default());
         invalidate(&store, scope, stamp);
         assert_eq!([b"a1", b"b1"].map(|key| store.floor(key)), [stamp, Stamp::ZERO]);
         assert_eq!(get(&store, b"a1", 2), None);

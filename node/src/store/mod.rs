@@ -47,7 +47,7 @@ use crate::cluster::slot::{SLOTS, SLOTS_PER_SHARD, slot_of};
 use crate::progress::{OpenWrites, Progress};
 use crate::store::invalidations::Invalidations;
 use apply::Located;
-pub(crate) use apply::{Applied, Dead, Delivery, Sender, is_written_only_by};
+pub(crate) use apply::{Applied, Dead, Delivery, EntrySender, is_written_only_by};
 pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
 pub(crate) use coherence::purge::{Purged, SlotContents};
@@ -73,13 +73,13 @@ pub(crate) use layout::copies::Copies;
 pub(crate) use layout::prefetch::PREFETCH_LIMIT;
 use layout::prefetch::Places;
 use layout::record::Record;
-pub(crate) use layout::record::{Held, Register, Rewrite, SmallRecord};
+pub(crate) use layout::record::{Held, InlineRegister, Rewrite, SmallRecord};
 use layout::shard::{Shard, Target};
 use layout::slots::SlotMut;
 use recent_edits::RecentEdits;
 pub(crate) use removal::fence::{Evictable, ReplacedDots};
 use removal::fence::{PrunedDots, RemovedRecords};
-pub(crate) use removal::tombstone_collection::{Collected, Pressure, Rule};
+pub(crate) use removal::tombstone_collection::{Collected, CollectionRule, Pressure};
 pub(crate) use scan::{
     CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, cursor_at, slot_at, slots_of,
 };
@@ -270,7 +270,7 @@ impl Store {
         let shard = self.shard(slot);
         let record = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key)?;
         let changed_ms = record.newest(shard.actors()).time.millis();
-        record.is_shown(now_ms).then(|| shard.usage().told(record.access(), changed_ms, now_ms))
+        record.is_shown(now_ms).then(|| shard.usage().key_use(record.access(), changed_ms, now_ms))
     }
 
     /// Returns the number of elements in a large collection, and at most 1 for any other key.
@@ -383,8 +383,8 @@ impl Store {
 
     /// Reports that a value, or a part of it, has gone without a write. See [`set_value_ended_hook`](Self::set_value_ended_hook).
     fn notify_ended(&self, key: &[u8], cause: Cause, stale: Option<(&Entry, Stamp)>) {
-        if let Some(tell) = self.memory.tell_ending.get() {
-            tell(key, cause, stale);
+        if let Some(notify) = self.memory.on_value_ended.get() {
+            notify(key, cause, stale);
         }
     }
 
@@ -406,7 +406,7 @@ impl Store {
         ending: impl Fn(&[u8], Cause, Option<(&Entry, Stamp)>) + Send + Sync + 'static,
     ) {
         // Set once, when the node is built.
-        let _ = self.memory.tell_ending.set(Box::new(ending));
+        let _ = self.memory.on_value_ended.set(Box::new(ending));
     }
 
     /// Returns the slot and hash of a key, and prefetches the memory that a lookup needs.

@@ -276,9 +276,10 @@ proptest! {
             let mut overwrite = || quick.rewrite_by_draft(&key, &value, true, now_ms, &mut |draft, value| {
                 draft.replace((Some(value), expires_at_ms), quick.actor(), &mut mint)
             });
-            match by == 0 && overwrite().is_some() {
-                true => in_place += 1,
-                false => set(&quick, &mut minters[by]),
+            if by == 0 && overwrite().is_some() {
+                in_place += 1;
+            } else {
+                set(&quick, &mut minters[by]);
             }
             if number % 5 != 0 {
                 let written = quick.copy(&key, 0, Bytes::copy_from_slice).expect("it was written");

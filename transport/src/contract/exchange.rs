@@ -113,7 +113,7 @@ pub async fn gossip_passes_by_datagram_and_by_stream(network: &impl Network) {
         .collect();
     for (count, body) in bodies.iter().enumerate() {
         // Gossip may be lost, so resend until it arrives.
-        while b.recorder.gossip().iter().filter(|heard| *heard == body).count() == 0 {
+        while b.recorder.gossip().iter().filter(|received| *received == body).count() == 0 {
             peer.gossip(body.clone());
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
@@ -123,11 +123,11 @@ pub async fn gossip_passes_by_datagram_and_by_stream(network: &impl Network) {
     let sent = a.transport.stats();
     assert!(sent.gossip_datagrams_out >= 3 && sent.gossip_streams_out >= 3, "{sent:?}");
     assert_eq!(sent.refused.gossip_overflow, 1);
-    let mut heard = b.recorder.gossip();
-    heard.sort();
-    heard.dedup();
+    let mut received = b.recorder.gossip();
+    received.sort();
+    received.dedup();
     bodies.sort();
-    assert_eq!(heard, bodies);
+    assert_eq!(received, bodies);
     assert_eq!(b.refused().total(), 0);
 }
 

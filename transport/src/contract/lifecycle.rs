@@ -108,12 +108,12 @@ pub async fn a_dead_peer_is_noticed_and_comes_back(network: &impl Network) {
     let peer = a.dial(&back).await;
     assert_eq!(peer.info().incarnation, 2);
     echo(&peer, b"alive again").await;
-    let told = [
+    let notifications = [
         Event::Connected(node_id("b"), 1),
         Event::Disconnected(node_id("b"), 1, "timed out".to_owned()),
         Event::Connected(node_id("b"), 2),
     ];
-    assert_eq!(a.recorder.events(), told);
+    assert_eq!(a.recorder.events(), notifications);
 }
 
 /// A peer that restarts at the same address resets its previous connections, so nobody waits for the idle
@@ -139,12 +139,12 @@ pub async fn a_new_incarnation_replaces_the_old(network: &impl Network) {
     };
     back.dial(&a).await;
     eventually("a knows the new b", || a.recorder.met("b") == 2).await;
-    let told = [
+    let notifications = [
         Event::Connected(node_id("b"), 1),
         Event::Disconnected(node_id("b"), 1, "replaced by a newer connection".to_owned()),
         Event::Connected(node_id("b"), 2),
     ];
-    assert_eq!(a.recorder.events(), told);
+    assert_eq!(a.recorder.events(), notifications);
     assert!(!old.is_open());
     let cut_off = pending.await.expect("the request ended");
     assert!(matches!(cut_off, Err(RequestError::Closed { .. })), "{cut_off:?}");

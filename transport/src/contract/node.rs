@@ -152,11 +152,11 @@ impl Recorder {
     }
 
     pub(super) fn gossip(&self) -> Vec<Bytes> {
-        let heard = |event: Event| match event {
+        let received = |event: Event| match event {
             Event::Gossip(_, body) => Some(body),
             _ => None,
         };
-        self.events().into_iter().filter_map(heard).collect()
+        self.events().into_iter().filter_map(received).collect()
     }
 
     pub(super) fn lost(&self, name: &str) -> usize {

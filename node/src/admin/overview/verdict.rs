@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{History, MemberOverview, Sample};
 use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::membership::MemberState;
-use crate::engine::Place;
+use crate::engine::MemberPlace;
 use crate::error::NotReady;
 use crate::report::status::{Coverage, Status, Warning};
 
@@ -73,7 +73,7 @@ pub(super) enum MemberProblem {
 pub(super) fn members(
     status: &Status,
     history: &History,
-    place_of: impl Fn(&NodeId) -> Place,
+    place_of: impl Fn(&NodeId) -> MemberPlace,
 ) -> Vec<(MemberProblem, MemberOverview)> {
     let placed = status.configuration.iter().flat_map(|known| &known.members);
     let names: BTreeSet<&NodeId> = status.members.iter().map(|member| &member.node).chain(placed).collect();
@@ -308,7 +308,7 @@ mod tests {
         });
         let verdict = |down: usize, not_ready: Option<NotReady>| {
             // The status lists none of the three as running, so those that are retained count as stopped.
-            let mut gone = members(&status, &History::default(), |_| Place::default());
+            let mut gone = members(&status, &History::default(), |_| MemberPlace::default());
             gone.retain(|(_, member)| nodes[..down].contains(&member.node));
             let copies_min = 3 - down as u64;
             let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min, moving: false };

@@ -32,12 +32,12 @@ const _: () = assert!(LEASE_TIMEOUT.as_millis() > 2 * RENEW_INTERVAL.as_millis()
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent loads, and of keys remembered as having no value.
 const KEYS_LIMIT: usize = 65_536;
-/// The start of the reason of an [unstorable](Outcome::unstorable) outcome. Nodes of all versions exchange it.
+/// The start of the reason of an [unstorable](LoadOutcome::unstorable) outcome. Nodes of all versions exchange it.
 const UNSTORABLE: &str = "the loaded value cannot be stored: ";
 
 /// The result of a load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Outcome {
+pub(crate) enum LoadOutcome {
     Value(Bytes),
     /// The key's previous value, because the load failed or is still running.
     Stale(Bytes),
@@ -49,7 +49,7 @@ pub(crate) enum Outcome {
     Lost,
 }
 
-impl Outcome {
+impl LoadOutcome {
     /// Returns the outcome of a load whose value can be neither cached nor sent to the waiters. It is a failure
     /// with a fixed reason, because nodes of wire version 4 would refuse a new variant.
     pub(crate) fn unstorable(problem: impl Display) -> Self {
@@ -100,13 +100,13 @@ pub(crate) enum Lifetime {
 
 /// The decision on a request to load a key.
 #[derive(Debug)]
-pub(crate) enum Turn {
+pub(crate) enum LoadDecision {
     /// The caller loads the key. Holds the number of the load.
     Loads(u64),
     /// Another caller is loading the key.
-    Waits(watch::Receiver<Option<Outcome>>),
+    Waits(watch::Receiver<Option<LoadOutcome>>),
     /// The value is cached by now, or the key is known to have no value.
-    Ended(Outcome),
+    Ended(LoadOutcome),
     /// Try again after this delay. A value loaded now might not get a later stamp than the latest write.
     Later(Duration),
     /// There are too many loads to track this one. The caller loads the key anyway.
@@ -160,13 +160,13 @@ pub(crate) struct Ended<H> {
     /// Whether the key has not changed since the load began.
     pub(crate) is_latest: bool,
     began: Instant,
-    waiting: watch::Sender<Option<Outcome>>,
+    waiting: watch::Sender<Option<LoadOutcome>>,
     _hold: H,
 }
 
 impl<H> Ended<H> {
     /// Sends the outcome to the waiters.
-    pub(crate) fn tell(&self, outcome: Outcome) {
+    pub(crate) fn notify_waiters(&self, outcome: LoadOutcome) {
         self.waiting.send_replace(Some(outcome));
     }
 }
@@ -179,7 +179,7 @@ struct Load<H> {
     is_latest: bool,
     began: Instant,
     renewed: Instant,
-    waiting: watch::Sender<Option<Outcome>>,
+    waiting: watch::Sender<Option<LoadOutcome>>,
     hold: H,
 }
 
@@ -232,8 +232,8 @@ impl<H> Loads<H> {
         loader: u64,
         known: Known,
         now: Instant,
-        begin: impl FnOnce() -> Result<(LoadStart, H), Turn>,
-    ) -> Turn {
+        begin: impl FnOnce() -> Result<(LoadStart, H), LoadDecision>,
+    ) -> LoadDecision {
         let mut table = self.table.lock();
         table.expire_leases(now);
         // The requester may know of a change that has not arrived here yet.
@@ -241,13 +241,13 @@ impl<H> Loads<H> {
             known.write > after || known.changed.is_some_and(|changed| changed >= began)
         });
         if table.nothing.get(key).is_some_and(|nothing| now < nothing.until) {
-            return Turn::Ended(Outcome::Nothing);
+            return LoadDecision::Ended(LoadOutcome::Nothing);
         }
         if let Some(load) = table.latest.get(key).and_then(|number| table.loads.get(number)) {
-            return Turn::Waits(load.waiting.subscribe());
+            return LoadDecision::Waits(load.waiting.subscribe());
         }
         if table.loads.len() >= KEYS_LIMIT {
-            return Turn::Full;
+            return LoadDecision::Full;
         }
         // Register the load first: a later change then finds it, and `begin` sees any earlier change.
         let number = table.last + 1;
@@ -269,7 +269,7 @@ impl<H> Loads<H> {
                     hold,
                 };
                 table.loads.insert(number, load);
-                Turn::Loads(number)
+                LoadDecision::Loads(number)
             }
             Err(turn) => {
                 table.latest.remove(key);
@@ -386,7 +386,10 @@ impl<H> Table<H> {
     fn end_all(&mut self, which: impl Fn(&Load<H>) -> bool) {
         let numbers: Vec<u64> =
             self.loads.iter().filter(|(_, load)| which(load)).map(|(number, _)| *number).collect();
-        numbers.into_iter().filter_map(|number| self.end(number)).for_each(|ended| ended.tell(Outcome::Lost));
+        numbers
+            .into_iter()
+            .filter_map(|number| self.end(number))
+            .for_each(|ended| ended.notify_waiters(LoadOutcome::Lost));
     }
 
     fn expire_leases(&mut self, now: Instant) {

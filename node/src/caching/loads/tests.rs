@@ -10,21 +10,21 @@ fn known_of(write: Stamp) -> Known {
     Known::of(write)
 }
 
-fn ask(loads: &Loads<()>, loader: u64, known: Stamp, now: Instant, ms: u64) -> Turn {
+fn ask(loads: &Loads<()>, loader: u64, known: Stamp, now: Instant, ms: u64) -> LoadDecision {
     let begun = LoadStart { after: stamp(ms), stamp: None };
     loads.ask(&Bytes::from_static(b"k"), loader, known_of(known), now, || Ok((begun, ())))
 }
 
-fn loads_as(turn: Turn) -> u64 {
+fn loads_as(turn: LoadDecision) -> u64 {
     match turn {
-        Turn::Loads(number) => number,
+        LoadDecision::Loads(number) => number,
         other => panic!("{other:?}"),
     }
 }
 
-fn waits(turn: Turn) -> watch::Receiver<Option<Outcome>> {
+fn waits(turn: LoadDecision) -> watch::Receiver<Option<LoadOutcome>> {
     match turn {
-        Turn::Waits(outcome) => outcome,
+        LoadDecision::Waits(outcome) => outcome,
         other => panic!("{other:?}"),
     }
 }
@@ -37,8 +37,8 @@ async fn one_caller_loads_and_waiters_get_its_outcome() {
     assert!(loads.end(number, 2, None).is_none(), "another one cannot end it");
     let ended = loads.end(number, 1, None).expect("it loads");
     assert!(ended.is_latest && ended.begun.after == stamp(10));
-    ended.tell(Outcome::Nothing);
-    assert_eq!(*waiting.borrow(), Some(Outcome::Nothing));
+    ended.notify_waiters(LoadOutcome::Nothing);
+    assert_eq!(*waiting.borrow(), Some(LoadOutcome::Nothing));
     loads_as(ask(&loads, 2, Stamp::ZERO, now, 12));
 }
 
@@ -55,8 +55,8 @@ async fn request_after_a_change_starts_a_new_load() {
     let third = loads_as(ask(&loads, 3, stamp(25), now, 30));
     let ended = loads.end(first, 1, None).expect("it loads");
     assert!(!ended.is_latest);
-    ended.tell(Outcome::Value("old".into()));
-    assert_eq!(*before.borrow(), Some(Outcome::Value("old".into())), "it asked before");
+    ended.notify_waiters(LoadOutcome::Value("old".into()));
+    assert_eq!(*before.borrow(), Some(LoadOutcome::Value("old".into())), "it asked before");
     assert!(!loads.end(second, 2, None).expect("it loads").is_latest);
     loads.all_changed();
     assert!(!loads.end(third, 3, None).expect("it loads").is_latest);
@@ -68,7 +68,7 @@ async fn dead_or_silent_loader_loses_its_lease() {
     loads_as(ask(&loads, 1, Stamp::ZERO, now, 10));
     let waiting = waits(ask(&loads, 2, Stamp::ZERO, now, 11));
     assert!(!loads.gone(2) && loads.gone(1));
-    assert_eq!(*waiting.borrow(), Some(Outcome::Lost));
+    assert_eq!(*waiting.borrow(), Some(LoadOutcome::Lost));
     let number = loads_as(ask(&loads, 2, Stamp::ZERO, now, 20));
     let later = now + LEASE_TIMEOUT;
     assert!(loads.renew(number, 2, later) && !loads.renew(number, 3, later));
@@ -83,8 +83,8 @@ async fn miss_is_remembered_until_it_expires_or_key_changes() {
     let until = now + Duration::from_secs(5);
     let find_nothing = |ms| {
         let number = loads_as(ask(&loads, 1, Stamp::ZERO, now, ms));
-        loads.end(number, 1, Some(until)).expect("it loads").tell(Outcome::Nothing);
-        assert!(matches!(ask(&loads, 1, Stamp::ZERO, now, ms), Turn::Ended(Outcome::Nothing)));
+        loads.end(number, 1, Some(until)).expect("it loads").notify_waiters(LoadOutcome::Nothing);
+        assert!(matches!(ask(&loads, 1, Stamp::ZERO, now, ms), LoadDecision::Ended(LoadOutcome::Nothing)));
     };
     find_nothing(10);
     let number = loads_as(ask(&loads, 1, stamp(15), now, 20));
@@ -112,9 +112,10 @@ async fn latest_known_write_can_be_set_after_load_begins() {
 async fn value_cached_meanwhile_is_not_loaded() {
     let (loads, now) = (Loads::<()>::default(), Instant::now());
     let key = Bytes::from_static(b"k");
-    let turn =
-        loads.ask(&key, 1, known_of(Stamp::ZERO), now, || Err(Turn::Ended(Outcome::Value("v".into()))));
-    assert!(matches!(turn, Turn::Ended(Outcome::Value(_))));
+    let turn = loads.ask(&key, 1, known_of(Stamp::ZERO), now, || {
+        Err(LoadDecision::Ended(LoadOutcome::Value("v".into())))
+    });
+    assert!(matches!(turn, LoadDecision::Ended(LoadOutcome::Value(_))));
     loads_as(ask(&loads, 1, Stamp::ZERO, now, 10));
 }
 
@@ -125,8 +126,8 @@ async fn writer_skips_an_earlier_load_despite_clock_skew() {
     let asks = |changed| {
         let (key, known) =
             (Bytes::from_static(b"k"), Known { changed: Some(changed), ..Known::of(stamp(50)) });
-        loads.ask(&key, 2, known, now + Duration::from_secs(2), || Err(Turn::Full))
+        loads.ask(&key, 2, known, now + Duration::from_secs(2), || Err(LoadDecision::Full))
     };
     waits(asks(now - Duration::from_secs(1)));
-    assert!(matches!(asks(now + Duration::from_secs(1)), Turn::Full), "it may load");
+    assert!(matches!(asks(now + Duration::from_secs(1)), LoadDecision::Full), "it may load");
 }

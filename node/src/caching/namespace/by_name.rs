@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn rules_round_trip_and_invalid_ones_are_refused() {
-        let said = [
+        let descriptions = [
             ("ttl", "5m"),
             ("expire_after_idle", "30m"),
             ("expiry", "longest"),
@@ -166,9 +166,9 @@ mod tests {
             ("lease_limit", "30s"),
         ];
         let new = NamespaceSettings::new("users", "user:");
-        let all = said.iter().try_fold(new.clone(), |it, (rule, value)| it.rule(rule, value));
+        let all = descriptions.iter().try_fold(new.clone(), |it, (rule, value)| it.rule(rule, value));
         let all = all.expect("they are right");
-        assert_eq!(all.rules(), said.map(|(rule, value)| (rule, value.to_owned())));
+        assert_eq!(all.rules(), descriptions.map(|(rule, value)| (rule, value.to_owned())));
         assert_eq!(all.clone().rule("MAX_MEMORY", " 4 KiB "), Ok(all));
         for (rule, value) in
             [("tttl", "5m"), ("ttl", "soon"), ("write", "two"), ("pause_after", "-1"), ("cascade", "1")]

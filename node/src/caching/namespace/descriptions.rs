@@ -2,18 +2,18 @@
 
 /// The values that a key takes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Values {
+pub(crate) enum RuleValues {
     Text,
     Number,
     Flag,
     OneOf(&'static [&'static str]),
 }
 
-const LEVELS: Values = Values::OneOf(&["one", "quorum", "all"]);
+const LEVELS: RuleValues = RuleValues::OneOf(&["one", "quorum", "all"]);
 
 /// Returns each rule's name, values and description.
-pub(crate) fn described_rules() -> impl Iterator<Item = (&'static str, Values, &'static str)> {
-    use Values::{Flag, Number, OneOf, Text};
+pub(crate) fn described_rules() -> impl Iterator<Item = (&'static str, RuleValues, &'static str)> {
+    use RuleValues::{Flag, Number, OneOf, Text};
     [
         ("ttl", Text, "Time-to-live of keys that are written without an expiry, such as 30m"),
         ("expire_after_idle", Text, "Time without use after which such keys expire, in place of ttl"),

@@ -24,7 +24,7 @@ pub(crate) use counts::Counted;
 use counts::NamespaceCounts;
 pub use counts::NamespaceStats;
 #[cfg(feature = "settings")]
-pub(crate) use descriptions::{Values, described_rules};
+pub(crate) use descriptions::{RuleValues, described_rules};
 pub(crate) use key_rules::KeyRules;
 pub(crate) use rules::Rules;
 pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX, enable_loading};

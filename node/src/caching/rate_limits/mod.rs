@@ -44,7 +44,7 @@ impl KeyId {
 
 /// The requests that one incarnation allowed in one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Share {
+pub(crate) struct RateLimitShare {
     /// The Unix time in milliseconds at which the requests leave the window.
     ends_ms: u64,
     node: u64,
@@ -73,35 +73,35 @@ pub struct RateLimitStatus {
 #[derive(Debug, Default)]
 struct Window {
     /// Ordered by end, and then by node.
-    shares: Vec<Share>,
+    shares: Vec<RateLimitShare>,
     /// The number of this node's last change to any share, or zero.
     change: u64,
 }
 
 impl Window {
     fn bytes(&self) -> usize {
-        KEY_BYTES + self.shares.capacity() * size_of::<Share>()
+        KEY_BYTES + self.shares.capacity() * size_of::<RateLimitShare>()
     }
 
     /// Returns the share of `node` that ends at `ends_ms`, which starts at zero. Drops those that have ended.
-    fn share(&mut self, ends_ms: u64, node: u64, now_ms: u64) -> &mut Share {
+    fn share(&mut self, ends_ms: u64, node: u64, now_ms: u64) -> &mut RateLimitShare {
         self.shares.drain(..self.shares.partition_point(|share| share.ends_ms <= now_ms));
         let found = self.shares.binary_search_by_key(&(ends_ms, node), |share| (share.ends_ms, share.node));
         let at = found.unwrap_or_else(|at| {
             // Most keys only ever have one share.
             self.shares.reserve_exact(usize::from(self.shares.is_empty()));
-            self.shares.insert(at, Share { ends_ms, node, count: 0, change: 0 });
+            self.shares.insert(at, RateLimitShare { ends_ms, node, count: 0, change: 0 });
             at
         });
         &mut self.shares[at]
     }
 
-    fn current(&self, now_ms: u64) -> &[Share] {
+    fn current(&self, now_ms: u64) -> &[RateLimitShare] {
         &self.shares[self.shares.partition_point(|share| share.ends_ms <= now_ms)..]
     }
 }
 
-fn sum(shares: &[Share]) -> u64 {
+fn sum(shares: &[RateLimitShare]) -> u64 {
     shares.iter().fold(0, |sum, share| sum.saturating_add(share.count))
 }
 
@@ -159,7 +159,7 @@ impl RateTable {
         let remaining = limit.saturating_sub(used);
         if cost > remaining {
             let mut left = used;
-            let frees_enough = |share: &&Share| {
+            let frees_enough = |share: &&RateLimitShare| {
                 left = left.saturating_sub(share.count);
                 cost <= limit.saturating_sub(left)
             };
@@ -205,7 +205,7 @@ impl RateTable {
     }
 
     /// Merges shares from a peer.
-    pub(crate) fn merge(&mut self, shares: &[(KeyId, Share)], now_ms: u64) {
+    pub(crate) fn merge(&mut self, shares: &[(KeyId, RateLimitShare)], now_ms: u64) {
         for (key, theirs) in shares.iter().filter(|(_, share)| share.ends_ms > now_ms) {
             self.update(*key, now_ms, |window| {
                 let share = window.share(theirs.ends_ms, theirs.node, now_ms);
@@ -255,7 +255,7 @@ impl RateTable {
 
     /// Returns the next shares for a peer: this node's changes, and then more of the first copy. The copy has the
     /// shares of all nodes, so that they outlive a rolling restart.
-    pub(crate) fn next_batch(&self, cursor: &mut Cursor, now_ms: u64) -> Vec<(KeyId, Share)> {
+    pub(crate) fn next_batch(&self, cursor: &mut Cursor, now_ms: u64) -> Vec<(KeyId, RateLimitShare)> {
         let mut batch = Vec::new();
         for (change, key) in self.changed.range(cursor.position + 1..) {
             let shares = self.windows.get(key).into_iter().flat_map(|window| window.current(now_ms));

@@ -205,7 +205,7 @@ impl ListenerGuard {
         let forgotten = part.insert(key, self.id);
         drop(part);
         for (key, ids) in forgotten {
-            self.keys.tell(&key, Reason::default(), &ids, |id, _| ids.contains(&id));
+            self.keys.notify_listeners(&key, Reason::default(), &ids, |id, _| ids.contains(&id));
         }
     }
 
@@ -329,7 +329,9 @@ impl TrackedKeys {
     pub(crate) fn changed(&self, key: &[u8], by: Option<u64>, reason: impl FnOnce() -> Reason) {
         if self.has_any.load(SeqCst) {
             let ids = self.part(key).lock().remove(key);
-            self.tell(key, reason(), &ids, |id, listener| !(listener.skips_own && by == Some(id)));
+            self.notify_listeners(key, reason(), &ids, |id, listener| {
+                !(listener.skips_own && by == Some(id))
+            });
         }
     }
 
@@ -379,7 +381,7 @@ impl TrackedKeys {
     }
 
     /// Handles a change notice from a peer.
-    pub(crate) fn hear(&self, changed: &Notices) {
+    pub(crate) fn handle_notices(&self, changed: &Notices) {
         // Record the notice before notifying listeners, because readers track a key before they check for
         // notices.
         let number = self.notices.fetch_add(1, SeqCst) + 1;
@@ -388,7 +390,9 @@ impl TrackedKeys {
                 for (key, reason) in keys {
                     self.noticed(key).fetch_max(number, SeqCst);
                     let ids = self.part(key).lock().remove(key);
-                    self.tell(key, *reason, &ids, |id, listener| !listener.is_peer || ids.contains(&id));
+                    self.notify_listeners(key, *reason, &ids, |id, listener| {
+                        !listener.is_peer || ids.contains(&id)
+                    });
                 }
             }
             Notices::Everything(reason) => {
@@ -406,15 +410,15 @@ impl TrackedKeys {
         self.noticed(key).fetch_max(self.notices.fetch_add(1, SeqCst) + 1, SeqCst);
     }
 
-    /// Handles a peer that has so far reported only the prefixes in `told`. Clients with other prefixes may
+    /// Handles a peer that has so far reported only the prefixes in `announced`. Clients with other prefixes may
     /// have missed changes and must drop everything.
-    pub(crate) fn invalidate_uncovered(&self, told: &BTreeSet<Bytes>) {
-        let is_told = |prefix: &Bytes| told.iter().any(|told| prefix.starts_with(told));
+    pub(crate) fn invalidate_uncovered(&self, announced: &BTreeSet<Bytes>) {
+        let is_announced = |prefix: &Bytes| announced.iter().any(|announced| prefix.starts_with(announced));
         let listeners = self.listeners.read();
         let missed = listeners
             .all
             .values()
-            .filter(|listener| !listener.is_peer && !listener.prefixes.iter().all(is_told));
+            .filter(|listener| !listener.is_peer && !listener.prefixes.iter().all(is_announced));
         missed.for_each(|listener| listener.inbox.push_everything(Reason::default()));
     }
 
@@ -432,7 +436,13 @@ impl TrackedKeys {
         &self.noticed[xxh3_64(key) as usize % NOTICE_BUCKETS]
     }
 
-    fn tell(&self, key: &[u8], reason: Reason, ids: &[u64], hears: impl Fn(u64, &Listener) -> bool) {
+    fn notify_listeners(
+        &self,
+        key: &[u8],
+        reason: Reason,
+        ids: &[u64],
+        is_recipient: impl Fn(u64, &Listener) -> bool,
+    ) {
         let listeners = self.listeners.read();
         let is_meant = |listener: &Listener| {
             listener.database.is_none_or(|database| database == database_of(key))
@@ -443,7 +453,7 @@ impl TrackedKeys {
             .iter()
             .filter(|id| ids.binary_search(id).is_err() && listeners.all.get(id).is_some_and(is_meant));
         for id in ids.iter().chain(unread) {
-            let listener = listeners.all.get(id).filter(|listener| hears(*id, listener));
+            let listener = listeners.all.get(id).filter(|listener| is_recipient(*id, listener));
             listener
                 .into_iter()
                 .for_each(|listener| listener.inbox.push(Bytes::copy_from_slice(key), reason));

@@ -18,7 +18,7 @@ fn keys(names: &[&'static str]) -> Option<Changed> {
 fn tracked_keys_notify_once_and_prefixes_notify_always() {
     let all = Arc::new(TrackedKeys::default());
     let (reader, read) = listen(&all, false, &[]);
-    let (broad, heard) = listen(&all, true, &["user:", "b"]);
+    let (broad, received) = listen(&all, true, &["user:", "b"]);
     reader.track(b"a");
     reader.track(b"a");
     for key in ["a", "a", "user:1", "user"] {
@@ -27,14 +27,14 @@ fn tracked_keys_notify_once_and_prefixes_notify_always() {
     all.changed(b"b", Some(broad.id), Reason::default);
     all.changed(b"b", Some(reader.id), Reason::default);
     all.changed(b"\xffdb\xff\x01b", None, Reason::default);
-    assert_eq!((read.take(), heard.take()), (keys(&["a"]), keys(&["user:1", "b"])));
-    assert_eq!((read.take(), heard.take()), (None, None));
+    assert_eq!((read.take(), received.take()), (keys(&["a"]), keys(&["user:1", "b"])));
+    assert_eq!((read.take(), received.take()), (None, None));
     reader.track(b"a");
     drop(reader);
     all.changed(b"a", None, Reason::default);
     assert_eq!(read.take(), None);
     all.all_changed(Reason::default());
-    assert_eq!(heard.take(), Some(Changed::Everything));
+    assert_eq!(received.take(), Some(Changed::Everything));
     drop(broad);
     assert!(!all.has_any.load(SeqCst));
 }
@@ -65,7 +65,7 @@ fn peer_invalidations_reach_clients_but_not_other_peers() {
     let (_client, inbox) = listen(&all, false, &["a"]);
     assert_eq!(all.wanted(), Some(["a".into()].into()));
     for changed in [Changed::Keys(vec!["a".into()]), Changed::Everything] {
-        all.hear(&changed.clone().into());
+        all.handle_notices(&changed.clone().into());
         assert_eq!((inbox.take(), for_peer.take()), (Some(changed), None));
     }
 }
@@ -75,10 +75,10 @@ fn peer_invalidations_reach_clients_but_not_other_peers() {
 fn invalidation_that_overtakes_a_fetch_is_not_missed() {
     let all = TrackedKeys::default();
     let before = all.notices();
-    all.hear(&Changed::Keys(vec!["a".into()]).into());
+    all.handle_notices(&Changed::Keys(vec!["a".into()]).into());
     assert!(all.has_notice_after(b"a", before) && !all.has_notice_after(b"b", before));
     assert!(!all.has_notice_after(b"a", all.notices()));
-    all.hear(&Changed::Everything.into());
+    all.handle_notices(&Changed::Everything.into());
     assert!(all.has_notice_after(b"b", before));
 }
 

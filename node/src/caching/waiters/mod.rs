@@ -53,7 +53,7 @@ pub(crate) enum Interest {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) interest: Interest,
-    /// The awaited keys, each with a [version](KeyState::version) that has nothing for this waiter.
+    /// The awaited keys, each with a [version](AwaitedKeyState::version) that has nothing for this waiter.
     pub(crate) sources: Vec<(Bytes, u64)>,
     /// The key to which the request moves its element.
     pub(crate) destination: Option<Bytes>,
@@ -62,7 +62,7 @@ pub(crate) struct Wait {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct KeyState {
+pub(crate) struct AwaitedKeyState {
     /// Zero for an absent key.
     pub(crate) version: u64,
     /// The number of waiters, of one group or of none, that may get a reply. It need not be exact above
@@ -82,7 +82,7 @@ pub(crate) struct Visitor {
 /// The queues of one node. Their lock must not be taken under that of a shard.
 #[derive(Debug)]
 pub(crate) struct Waiters {
-    filter: Arc<KeyFilter>,
+    filter: Arc<QueuedKeyFilter>,
     queues: Mutex<Queues>,
     /// Wakes the task that delivers [calls](Queues::poll_calls).
     pub(crate) called: Notify,
@@ -100,22 +100,22 @@ pub(crate) struct Visit {
 
 /// The result for a command that must let waiters go first.
 #[derive(Debug)]
-pub(crate) struct Held(watch::Receiver<()>);
+pub(crate) struct HeldCommand(watch::Receiver<()>);
 
 /// Counts the keys that have a queue by their hashes, so that commands on other keys take no lock.
 #[derive(Debug)]
-struct KeyFilter {
+struct QueuedKeyFilter {
     total: AtomicUsize,
     cells: Box<[AtomicUsize]>,
 }
 
-impl Default for KeyFilter {
+impl Default for QueuedKeyFilter {
     fn default() -> Self {
         Self { total: AtomicUsize::new(0), cells: (0..FILTER_CELLS).map(|_| AtomicUsize::new(0)).collect() }
     }
 }
 
-impl KeyFilter {
+impl QueuedKeyFilter {
     fn counts(&self, key: &[u8]) -> [&AtomicUsize; 2] {
         [&self.total, &self.cells[xxh3_64(key) as usize % FILTER_CELLS]]
     }
@@ -147,7 +147,7 @@ impl Waiters {
         self: &Arc<Self>,
         keys: impl Iterator<Item = &'a [u8]>,
         visitor: Visitor,
-    ) -> Result<Option<Visit>, Held> {
+    ) -> Result<Option<Visit>, HeldCommand> {
         let keys = Vec::from_iter(keys.filter(|key| self.may_list(key)));
         if keys.is_empty() {
             return Ok(None);
@@ -158,13 +158,13 @@ impl Waiters {
 
     /// Checks that the turns which had begun at the first call have ended. `horizon` must then be `None`.
     #[cfg(feature = "redis")]
-    pub(crate) fn follow_turns(&self, horizon: &mut Option<u64>) -> Result<(), Held> {
+    pub(crate) fn follow_turns(&self, horizon: &mut Option<u64>) -> Result<(), HeldCommand> {
         self.admit(|queues| queues.have_turns_ended(horizon).then_some(()))
     }
 
-    fn admit<R>(&self, decide: impl FnOnce(&mut Queues) -> Option<R>) -> Result<R, Held> {
+    fn admit<R>(&self, decide: impl FnOnce(&mut Queues) -> Option<R>) -> Result<R, HeldCommand> {
         // Subscribing under the lock misses no release.
-        self.update(|queues| decide(queues).ok_or_else(|| Held(self.released.subscribe())))
+        self.update(|queues| decide(queues).ok_or_else(|| HeldCommand(self.released.subscribe())))
     }
 
     /// Changes the queues, and wakes the tasks that this concerns.
@@ -197,7 +197,7 @@ impl Drop for Visit {
     }
 }
 
-impl Held {
+impl HeldCommand {
     /// Waits until the command may be admitted, for at most [`HOLD_STEP`].
     pub(crate) async fn wait(mut self) {
         let _ = timeout(HOLD_STEP, self.0.changed()).await;

@@ -8,19 +8,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{Interest, KeyFilter, KeyState, TURNS_LIMIT, Ticket, Visitor, Wait};
+use super::{AwaitedKeyState, Interest, QueuedKeyFilter, TURNS_LIMIT, Ticket, Visitor, Wait};
 
 /// The position of a waiter in the order of arrival. One order for all keys keeps turns from waiting in a circle.
 type Place = u64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
-    pub(super) filter: Arc<KeyFilter>,
+    pub(super) filter: Arc<QueuedKeyFilter>,
     keys: BTreeMap<Bytes, Queue>,
     waiters: BTreeMap<Place, Queued>,
     places: BTreeMap<Ticket, Place>,
     /// The open turns by their numbers.
-    turns: BTreeMap<u64, Turn>,
+    turns: BTreeMap<u64, WaiterTurn>,
     /// The latest number of a place or a turn.
     latest: u64,
     calls: Vec<Ticket>,
@@ -42,7 +42,7 @@ struct Queued {
 }
 
 #[derive(Debug)]
-struct Turn {
+struct WaiterTurn {
     place: Place,
     /// Since when the waiter has not been heard of, as far as [`Queues::expire_turns`] has observed.
     since: Option<Instant>,
@@ -82,7 +82,7 @@ impl Queues {
         is_remote: bool,
         Wait { interest, sources, destination, group }: &Wait,
         now: Instant,
-        state_of: impl Fn(&[u8], Option<&[u8]>) -> KeyState,
+        state_of: impl Fn(&[u8], Option<&[u8]>) -> AwaitedKeyState,
     ) {
         self.latest += 1;
         let place = self.places.get(&ticket).copied().unwrap_or(self.latest);
@@ -101,7 +101,7 @@ impl Queues {
         for (key, seen) in sources {
             let Some(queue) = self.keys.get_mut(key) else { continue };
             // The key is listed by now, so a later change is reported.
-            let KeyState { version, elements } = state_of(key, group.as_deref());
+            let AwaitedKeyState { version, elements } = state_of(key, group.as_deref());
             if *interest != Interest::Read {
                 let line = queue.lines.entry(group.clone()).or_default();
                 line.takers.insert(place);
@@ -171,7 +171,7 @@ impl Queues {
         }
     }
 
-    pub(crate) fn handle_change(&mut self, key: &[u8], state_for: impl Fn(Option<&[u8]>) -> KeyState) {
+    pub(crate) fn handle_change(&mut self, key: &[u8], state_for: impl Fn(Option<&[u8]>) -> AwaitedKeyState) {
         if let Some(queue) = self.keys.get_mut(key) {
             queue.has_changed = true;
             queue.has_elements = !queue.readers.is_empty() && state_for(None).elements > 0;
@@ -291,7 +291,7 @@ impl Queues {
         };
         self.latest += 1;
         waiter.turn = Some(self.latest);
-        self.turns.insert(self.latest, Turn { place, since: None });
+        self.turns.insert(self.latest, WaiterTurn { place, since: None });
         self.calls.push(waiter.ticket);
         for key in &waiter.keys {
             self.keys.get_mut(key).into_iter().for_each(|queue| _ = queue.reserving.insert(place));

@@ -21,18 +21,20 @@ impl Primary {
             destination: destination.map(Bytes::from),
             group: None,
         };
-        self.0.update(|it| it.join(ticket(number), true, &wait, Instant::now(), |_, _| KeyState::default()));
+        self.0.update(|it| {
+            it.join(ticket(number), true, &wait, Instant::now(), |_, _| AwaitedKeyState::default());
+        });
     }
 
     fn change(&self, key: &str, elements: usize) {
-        self.0.update(|it| it.handle_change(key.as_bytes(), |_| KeyState { version: 1, elements }));
+        self.0.update(|it| it.handle_change(key.as_bytes(), |_| AwaitedKeyState { version: 1, elements }));
     }
 
     fn calls(&self) -> Vec<u64> {
         self.0.update(Queues::poll_calls).iter().map(|ticket| ticket.number).collect()
     }
 
-    fn visit(&self, keys: &[&str], visitor: Visitor) -> Result<Option<Visit>, Held> {
+    fn visit(&self, keys: &[&str], visitor: Visitor) -> Result<Option<Visit>, HeldCommand> {
         self.0.visit(keys.iter().map(|key| key.as_bytes()), visitor)
     }
 
@@ -124,12 +126,14 @@ fn each_group_has_its_own_line() {
     for (number, group) in [(1, "busy"), (2, "idle"), (3, "busy"), (4, "gone")] {
         let (sources, group) = (vec![("k".into(), 0)], Some(group.into()));
         let wait = Wait { interest: Interest::Consume, sources, destination: None, group };
-        primary
-            .0
-            .update(|it| it.join(ticket(number), true, &wait, Instant::now(), |_, _| KeyState::default()));
+        primary.0.update(|it| {
+            it.join(ticket(number), true, &wait, Instant::now(), |_, _| AwaitedKeyState::default());
+        });
     }
-    let state =
-        |group: Option<&[u8]>| KeyState { version: 1, elements: usize::from(group != Some(&b"idle"[..])) };
+    let state = |group: Option<&[u8]>| AwaitedKeyState {
+        version: 1,
+        elements: usize::from(group != Some(&b"idle"[..])),
+    };
     primary.0.update(|it| it.handle_change(b"k", state));
     assert_eq!(primary.calls(), [1, 4]);
 }

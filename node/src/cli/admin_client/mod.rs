@@ -130,9 +130,9 @@ impl AdminClient {
         if response.status().is_success() {
             return Ok(response);
         }
-        let is_said = response.body().mime_type() == Some("text/plain");
+        let is_plain_text = response.body().mime_type() == Some("text/plain");
         let text = response.body_mut().read_to_string().unwrap_or_default();
-        Err(match text.lines().next().filter(|_| is_said) {
+        Err(match text.lines().next().filter(|_| is_plain_text) {
             Some(why) => Failure::failed(why.replace(char::is_control, " ")),
             None => self.failed(path, &ureq::Error::StatusCode(response.status().as_u16())),
         })

@@ -148,11 +148,11 @@ pub(super) fn run(
                 .inspect_err(stop_all)
         };
         let threads: Vec<_> = connections.iter_mut().enumerate().map(spawn).collect::<Result<_, _>>()?;
-        let mut told = began;
+        let mut reported_at = began;
         while !threads.iter().all(thread::ScopedJoinHandle::is_finished) {
             thread::sleep(RECHECK_INTERVAL);
-            if told.elapsed() >= PROGRESS_INTERVAL {
-                told = Instant::now();
+            if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = Instant::now();
                 complain(&run.progress());
             }
         }

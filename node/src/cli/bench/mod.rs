@@ -18,7 +18,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{print_json, say};
+use super::output::{outln, print_json};
 use super::redis_client::{Connection, RedisAccess, host_and_port};
 use load::Pace;
 use report::Report;
@@ -93,5 +93,5 @@ pub(super) fn bench(args: &BenchArgs) -> Result<(), Failure> {
         |rate| rate.get().into(),
     );
     let report = Report::new(args, most.as_ref(), rate, &run(Pace::Rate(rate))?);
-    if args.json { print_json(&report) } else { say!("{report}") }
+    if args.json { print_json(&report) } else { outln!("{report}") }
 }

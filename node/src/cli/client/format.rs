@@ -85,7 +85,7 @@ impl Format {
                     if is_unsafe(character) {
                         _ = write!(line, "\\u{:04x}", u32::from(character));
                     } else {
-                        line.push(character)
+                        line.push(character);
                     }
                 }
                 (line + "\n").into_bytes()
@@ -109,7 +109,7 @@ pub(super) fn escaped(bytes: &[u8], special: &[char]) -> String {
             if is_unsafe(character) || special.contains(&character) {
                 _ = write!(text, "{}", character.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii());
             } else {
-                text.push(character)
+                text.push(character);
             }
         }
         let _ = write!(text, "{}", chunk.invalid().escape_ascii());

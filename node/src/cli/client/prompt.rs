@@ -16,7 +16,7 @@ use super::session::Session;
 use super::warn;
 use super::words::{is_exit, split, starts_with};
 use crate::cli::Failure;
-use crate::cli::output::say;
+use crate::cli::output::outln;
 
 const HISTORY_LINES: usize = 1_000;
 
@@ -91,7 +91,7 @@ impl Prompt {
     fn execute(&mut self, line: &str, words: &[Vec<u8>]) -> Result<(), Failure> {
         self.remember(line, words)?;
         if starts_with(words, &["help"]) {
-            return self.editor.helper().map_or(Ok(()), |catalog| say!("{}", catalog.help(&words[1..])));
+            return self.editor.helper().map_or(Ok(()), |catalog| outln!("{}", catalog.help(&words[1..])));
         }
         if starts_with(words, &["clear"]) {
             return self.editor.clear_screen().map_err(Failure::failed);

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use crate::cli::{Failure, text_file};
 
 /// A file beside the final one. It is removed on drop, unless it was published.
-pub(super) struct Draft<'a> {
+pub(super) struct PendingFile<'a> {
     file: File,
     path: PathBuf,
     final_path: &'a Path,
     overwrite: bool,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> PendingFile<'a> {
     pub(super) fn create(final_path: &'a Path, overwrite: bool) -> Result<Self, Failure> {
         check_name(final_path, overwrite)?;
         let mut path = final_path.as_os_str().to_owned();
@@ -42,7 +42,7 @@ impl<'a> Draft<'a> {
     }
 }
 
-impl Drop for Draft<'_> {
+impl Drop for PendingFile<'_> {
     fn drop(&mut self) {
         // A published draft no longer has this path.
         let _ = fs::remove_file(&self.path);

@@ -10,9 +10,9 @@ use redis_rs::Value;
 use rumour::rdb::{self, Target};
 
 use super::Failure;
-use super::output::{print_json, say};
+use super::output::{outln, print_json};
 use super::redis_client::{Connection, RedisNode, field, first_error, text};
-use draft::Draft;
+use draft::PendingFile;
 use report::Report;
 
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ pub(crate) struct ExportArgs {
 
 pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     let mut connection = args.node.connect()?;
-    let draft = Draft::create(&args.file, args.overwrite)?;
+    let draft = PendingFile::create(&args.file, args.overwrite)?;
     let mut file = rdb::Writer::new(draft.file(), args.target).map_err(|error| draft.failure(error))?;
     let mut report = Report { strong_prefixes: strong_prefixes(&mut connection)?, ..Report::default() };
     match connection.call(&["FUNCTION", "DUMP"])? {
@@ -51,7 +51,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     report.streams_need = file.streams_need();
     report.rdb_version = file.finish().map_err(|error| draft.failure(error))?;
     draft.publish()?;
-    if args.json { print_json(&report) } else { say!("{report}") }
+    if args.json { print_json(&report) } else { outln!("{report}") }
 }
 
 /// Returns the names of the libraries that `FUNCTION DUMP` has left out.

@@ -29,7 +29,7 @@ pub(super) fn read(
     mut take: impl FnMut(&Key, &[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut cursor = "0".to_owned();
-    let mut told_at_ms = SystemClock.now_ms();
+    let mut reported_at_ms = SystemClock.now_ms();
     loop {
         let Page { next, rows, unread } =
             parse_page(request_page(connection, &cursor)?).ok_or_else(|| connection.refusal(UNEXPECTED))?;
@@ -47,8 +47,8 @@ pub(super) fn read(
         }
         cursor = next;
         let now_ms = SystemClock.now_ms();
-        if now_ms.abs_diff(told_at_ms) >= PROGRESS_INTERVAL_MS {
-            told_at_ms = now_ms;
+        if now_ms.abs_diff(reported_at_ms) >= PROGRESS_INTERVAL_MS {
+            reported_at_ms = now_ms;
             complain(&format!("{} exported", keys(report.exported)));
         }
     }

@@ -8,7 +8,7 @@ const DATABASES: u64 = 16;
 
 /// A key from the file, with its value or the reason for skipping it.
 #[derive(Debug, PartialEq)]
-pub(super) struct Entry {
+pub(super) struct ImportedKey {
     pub(super) key: Key,
     pub(super) value: Result<Value, Reason>,
 }
@@ -32,7 +32,7 @@ pub(super) enum Reason {
     OldRelease,
 }
 
-impl Entry {
+impl ImportedKey {
     /// Returns a record as a node could store it at `now_ms`: drops expired elements, and marks expired or
     /// unsupported keys as skipped.
     pub(super) fn at(Record { key, value }: Record, now_ms: u64) -> Self {
@@ -76,7 +76,7 @@ mod tests {
                 |at_ms: u8| Element { name: vec![at_ms], value: vec![], expires_at_ms: Some(at_ms.into()) };
             let key = Key { database: 0, name: vec![], expires_at_ms };
             let record = Record { key, value: Ok(Value::Collection(Kind::Hash, vec![field(5), field(7)])) };
-            Entry::at(record, now_ms).value.map(|value| value.bytes() / field(0).bytes())
+            ImportedKey::at(record, now_ms).value.map(|value| value.bytes() / field(0).bytes())
         };
         assert_eq!([4, 5, 7].map(|now_ms| fields_at(now_ms, None)), [Ok(2), Ok(1), Err(Reason::Expired)]);
         assert_eq!([2, 3].map(|now_ms| fields_at(now_ms, Some(3))), [Ok(2), Err(Reason::Expired)]);

@@ -17,12 +17,12 @@ use rumour::internals::{SystemClock, WallClock};
 use rumour::rdb;
 
 use super::Failure;
-use super::output::{complain, print_json, say};
+use super::output::{complain, outln, print_json};
 use super::redis_client::{Connection, RedisNode, first_error};
 use super::sourced_keys::SourcedKeys;
-use entry::Entry;
+use entry::ImportedKey;
 use report::{Report, Tally};
-use writer::Writer;
+use writer::ImportWriter;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 const PROGRESS_INTERVAL_MS: u64 = 5_000;
@@ -67,14 +67,14 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
         load_libraries(&file.libraries, &mut connection, args.overwrite, &mut tally)?;
     }
     let report = Report { dry_run: args.dry_run, file, tally };
-    if args.json { print_json(&report) } else { say!("{report}") }
+    if args.json { print_json(&report) } else { outln!("{report}") }
 }
 
 fn write(dump: &Dump<'_>, connection: &mut Connection, overwrite: bool) -> Result<Tally, Failure> {
     let evicted_before = connection.evicted_keys()?;
     let mut tally = Tally::default();
     let sourced = SourcedKeys::ask(connection)?;
-    let mut writer = Writer::new(connection, &mut tally, sourced, overwrite);
+    let mut writer = ImportWriter::new(connection, &mut tally, sourced, overwrite);
     if let Err(failure) = dump.read("imported", |entry| writer.add(entry)).and_then(|_| writer.flush()) {
         let how =
             if writer.may_be_incomplete() { " with --overwrite, as some may be incomplete" } else { "" };
@@ -120,12 +120,12 @@ impl<'a> Dump<'a> {
     fn read(
         &self,
         done: &str,
-        mut take: impl FnMut(Entry) -> Result<(), Failure>,
+        mut take: impl FnMut(ImportedKey) -> Result<(), Failure>,
     ) -> Result<rdb::About, Failure> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
         source.rewind().map_err(|error| unreadable(self.path, error))?;
         let mut reader = rdb::Reader::new(source).map_err(|error| unreadable(self.path, error))?;
-        let mut told_at_ms = SystemClock.now_ms();
+        let mut reported_at_ms = SystemClock.now_ms();
         while let Some(record) = reader.next_record().map_err(|error| {
             Failure::failed(format!(
                 "cannot read {} at byte {}: {error}",
@@ -134,9 +134,9 @@ impl<'a> Dump<'a> {
             ))
         })? {
             let now_ms = SystemClock.now_ms();
-            take(Entry::at(record, now_ms))?;
-            if now_ms.abs_diff(told_at_ms) >= PROGRESS_INTERVAL_MS {
-                told_at_ms = now_ms;
+            take(ImportedKey::at(record, now_ms))?;
+            if now_ms.abs_diff(reported_at_ms) >= PROGRESS_INTERVAL_MS {
+                reported_at_ms = now_ms;
                 complain(&format!("{}% {done}", reader.offset() * 100 / self.bytes.max(reader.offset())));
             }
         }

@@ -3,7 +3,7 @@
 use redis_rs::Value as Reply;
 use rumour::rdb::{Key, Value};
 
-use super::entry::{Entry, Reason};
+use super::entry::{ImportedKey, Reason};
 use super::report::Tally;
 use super::requests::{self, Request, Step};
 use crate::cli::Failure;
@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Buffers the keys passed to [`add`](Self::add). Call [`flush`](Self::flush) to write the last batch. Must
 /// not be used after a failure.
-pub(super) struct Writer<'a> {
+pub(super) struct ImportWriter<'a> {
     connection: &'a mut Connection,
     tally: &'a mut Tally,
     sourced: SourcedKeys,
@@ -42,7 +42,7 @@ enum Setback {
     Refused(String),
 }
 
-impl<'a> Writer<'a> {
+impl<'a> ImportWriter<'a> {
     pub(super) fn new(
         connection: &'a mut Connection,
         tally: &'a mut Tally,
@@ -62,7 +62,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) fn add(&mut self, Entry { key, value }: Entry) -> Result<(), Failure> {
+    pub(super) fn add(&mut self, ImportedKey { key, value }: ImportedKey) -> Result<(), Failure> {
         match value {
             Err(reason) => self.tally.count(&key, Err(reason)),
             Ok(_) if self.has_source(&key) == Some(true) => self.tally.count(&key, Err(Reason::Source)),
@@ -243,11 +243,11 @@ mod tests {
         let addr = listener.local_addr().unwrap().to_string();
         let replies = format!("+rumour_version:1\r\n{}\r\n", replies.join("\r\n"));
         let node = std::thread::spawn(move || {
-            let (mut stream, mut heard) = (listener.accept().unwrap().0, Vec::new());
+            let (mut stream, mut received) = (listener.accept().unwrap().0, Vec::new());
             stream.write_all(replies.as_bytes()).unwrap();
             stream.shutdown(Shutdown::Write).unwrap();
-            stream.read_to_end(&mut heard).unwrap();
-            String::from_utf8_lossy(&heard)
+            stream.read_to_end(&mut received).unwrap();
+            String::from_utf8_lossy(&received)
                 .lines()
                 .filter(|line| line.starts_with(char::is_uppercase))
                 .skip(1)
@@ -257,9 +257,9 @@ mod tests {
         let mut connection =
             Connection::to_node(&addr, &Default::default()).map_err(Failure::into_text).unwrap();
         let mut tally = Tally::default();
-        let mut writer = Writer::new(&mut connection, &mut tally, SourcedKeys::none(), false);
+        let mut writer = ImportWriter::new(&mut connection, &mut tally, SourcedKeys::none(), false);
         let key = Key { database: 0, name: b"k".to_vec(), expires_at_ms: None };
-        let end = match writer.add(Entry { key, value: Ok(value) }).and_then(|()| writer.flush()) {
+        let end = match writer.add(ImportedKey { key, value: Ok(value) }).and_then(|()| writer.flush()) {
             Ok(()) => format!("{} imported", tally.imported()),
             Err(_) if writer.may_be_incomplete() => "failed with parts".to_owned(),
             Err(_) => "failed".to_owned(),
@@ -270,15 +270,15 @@ mod tests {
 
     #[test]
     fn transient_errors_are_retried() {
-        let heard = against(&["-LOADING", ":0", ":1", "-TRYAGAIN", ":1", ":0", ":1", ":2"]);
-        assert_eq!(heard, ["EXISTS EXISTS HSET HSET HLEN HSET HSET HLEN", "1 imported"]);
+        let received = against(&["-LOADING", ":0", ":1", "-TRYAGAIN", ":1", ":0", ":1", ":2"]);
+        assert_eq!(received, ["EXISTS EXISTS HSET HSET HLEN HSET HSET HLEN", "1 imported"]);
     }
 
     #[test]
     fn large_list_is_deleted_before_each_attempt() {
         let list = Value::List(vec![vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2]; 2]);
-        let heard = written(list, &[":0", ":0", ":1", "-TRYAGAIN", ":1", ":1", ":1", ":2", ":2"]);
-        assert_eq!(heard, ["EXISTS DEL RPUSH RPUSH LLEN DEL RPUSH RPUSH LLEN", "1 imported"]);
+        let received = written(list, &[":0", ":0", ":1", "-TRYAGAIN", ":1", ":1", ":1", ":2", ":2"]);
+        assert_eq!(received, ["EXISTS DEL RPUSH RPUSH LLEN DEL RPUSH RPUSH LLEN", "1 imported"]);
     }
 
     #[test]

@@ -133,9 +133,9 @@ impl Worker {
             let not_before = Instant::now() + retry::retry_after(retry_after.as_deref(), SystemTime::now());
             let gives_up = began.elapsed() >= RETRY_LIMIT;
             if gives_up {
-                self.lose(spans, "spans are lost: the collector is still unavailable", &reason)
+                self.lose(spans, "spans are lost: the collector is still unavailable", &reason);
             } else {
-                self.warn("the collector is unavailable; retrying", &reason)
+                self.warn("the collector is unavailable; retrying", &reason);
             }
             // A stopping node has little time, so it skips its own backoff. The collector's `Retry-After`
             // still applies, also to the next batch.

@@ -92,7 +92,7 @@ impl Acceptor {
             && self.is_near(*ballot)
             && base.precedes(next);
         if !makes_sense || self.learn(base) == Learned::Foreign {
-            return Reply::NoSay;
+            return Reply::NoVote;
         }
         if let Some(agreed) = self.agreed.as_ref().filter(|agreed| agreed.position() > base.position()) {
             return Reply::Agreed(agreed.clone());
@@ -100,7 +100,7 @@ impl Acceptor {
         let may_be_new = matches!(ask, Ask::Promise(_)) || next.recovers(base);
         let is_newcomer = may_be_new && next.names(self.incarnation);
         if !base.names(self.incarnation) && !is_newcomer {
-            return Reply::NoSay;
+            return Reply::NoVote;
         }
         if *ballot < self.promised {
             return Reply::Refused(self.promised);

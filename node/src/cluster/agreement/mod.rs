@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::placement::Configuration;
 
 pub(crate) use acceptor::{Acceptor, Learned};
-pub(crate) use proposal::{Progress, Proposal};
+pub(crate) use proposal::{Proposal, ProposalProgress};
 
 /// The maximum number of rounds by which a ballot may exceed the highest round seen. No correct proposer gets
 /// that far ahead.
@@ -75,7 +75,7 @@ pub(crate) enum Reply {
     /// The configuration number is already decided. Carries the latest configuration that the acceptor knows.
     Agreed(Configuration),
     /// This incarnation has no vote on the request, or the request is invalid.
-    NoSay,
+    NoVote,
 }
 
 #[cfg(test)]

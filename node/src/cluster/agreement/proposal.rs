@@ -8,7 +8,7 @@ use crate::cluster::placement::Configuration;
 /// One attempt to reach agreement on a configuration. Does no I/O: the caller sends the requests and passes
 /// in the replies.
 ///
-/// Send the [`requests`](Self::requests) at the start and after each [`Progress::Asks`]. A request whose
+/// Send the [`requests`](Self::requests) at the start and after each [`ProposalProgress::Asks`]. A request whose
 /// reply was lost may be resent. If too few replies arrive, drop the attempt and start a new one.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposal {
@@ -42,7 +42,7 @@ enum Step {
 
 /// The result of handling a reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum ProposalProgress {
     /// More replies are needed.
     Waits,
     /// The next phase has started, and its requests must be sent.
@@ -101,41 +101,41 @@ impl Proposal {
     }
 
     /// Handles the reply to one of the requests. Replies from another attempt or phase are ignored.
-    pub(crate) fn hear(&mut self, request: &Request, reply: Reply) -> Progress {
+    pub(crate) fn handle_reply(&mut self, request: &Request, reply: Reply) -> ProposalProgress {
         let is_step = match request.ask {
             Ask::Promise(_) => self.step == Step::Promises,
             Ask::Accept(_) => self.step == Step::Acceptances,
         };
         if !is_step || request.ballot != self.ballot || request.base != self.base {
-            return Progress::Waits;
+            return ProposalProgress::Waits;
         }
         match reply {
             Reply::Agreed(agreed) if agreed.is_later_than(&self.base) => {
                 self.step = Step::Over;
-                Progress::Agreed(agreed)
+                ProposalProgress::Agreed(agreed)
             }
             Reply::Refused(ballot) if ballot > self.ballot => {
                 self.step = Step::Over;
-                Progress::Outbid(ballot)
+                ProposalProgress::Outbid(ballot)
             }
             Reply::Promised(accepted) if self.step == Step::Promises => self.promised(request.to, accepted),
             Reply::Accepted if self.step == Step::Acceptances => {
                 self.votes.insert(request.to);
                 if !self.is_quorum() {
-                    return Progress::Waits;
+                    return ProposalProgress::Waits;
                 }
                 self.step = Step::Over;
-                Progress::Agreed(self.next.clone())
+                ProposalProgress::Agreed(self.next.clone())
             }
-            _ => Progress::Waits,
+            _ => ProposalProgress::Waits,
         }
     }
 
-    fn promised(&mut self, from: u64, accepted: Option<(Ballot, Configuration)>) -> Progress {
+    fn promised(&mut self, from: u64, accepted: Option<(Ballot, Configuration)>) -> ProposalProgress {
         if let Some((ballot, next)) = accepted {
             if !self.base.precedes(&next) {
                 // Ignore this promise, because its accepted value is not a valid successor of `base`.
-                return Progress::Waits;
+                return ProposalProgress::Waits;
             }
             // A recovery ignores accepted values: it supersedes any majority decision, and a different
             // recovery has a different epoch.
@@ -150,11 +150,11 @@ impl Proposal {
         // A value that may already be agreed does not need promises from a majority of its own members.
         let consent = self.latest.is_some() || self.next.is_majority(&self.votes);
         if !consent || !self.is_quorum() {
-            return Progress::Waits;
+            return ProposalProgress::Waits;
         }
         self.step = Step::Acceptances;
         self.votes.clear();
-        Progress::Asks
+        ProposalProgress::Asks
     }
 
     fn is_quorum(&self) -> bool {

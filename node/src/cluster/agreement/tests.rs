@@ -51,7 +51,7 @@ enum Event {
     /// An incarnation dies, and the node restarts with no state.
     Restart(u8),
     /// An incarnation sends its latest agreed configuration to another.
-    Tell {
+    SendAgreed {
         from: u8,
         to: u8,
     },
@@ -66,7 +66,7 @@ fn event() -> impl Strategy<Value = Event> {
         3 => index().prop_map(Event::Lose),
         4 => index().prop_map(Event::Repeat),
         1 => (0..7_u8).prop_map(Event::Restart),
-        2 => (0..7_u8, 0..7_u8).prop_map(|(from, to)| Event::Tell { from, to }),
+        2 => (0..7_u8, 0..7_u8).prop_map(|(from, to)| Event::SendAgreed { from, to }),
     ]
 }
 
@@ -187,11 +187,11 @@ impl World {
             Message::Reply(to, request, reply) => {
                 let Some(node) = self.running.get_mut(&to) else { return };
                 let Some(proposal) = &mut node.proposal else { return };
-                match proposal.hear(&request, reply) {
-                    Progress::Waits => {}
-                    Progress::Asks => self.ask(to),
-                    Progress::Agreed(configuration) => self.learn(to, &configuration),
-                    Progress::Outbid(by) => node.acceptor.outbid(by),
+                match proposal.handle_reply(&request, reply) {
+                    ProposalProgress::Waits => {}
+                    ProposalProgress::Asks => self.ask(to),
+                    ProposalProgress::Agreed(configuration) => self.learn(to, &configuration),
+                    ProposalProgress::Outbid(by) => node.acceptor.outbid(by),
                 }
             }
         }
@@ -227,11 +227,11 @@ impl World {
                 let incarnation = *incarnation;
                 self.start(incarnation);
             }
-            Event::Tell { from, to } => {
+            Event::SendAgreed { from, to } => {
                 let (from, to) = (self.nodes[usize::from(from)], self.nodes[usize::from(to)]);
-                let told = self.running.get(&from).and_then(|node| node.acceptor.agreed().cloned());
-                if let Some(told) = told {
-                    self.learn(to, &told);
+                let reported = self.running.get(&from).and_then(|node| node.acceptor.agreed().cloned());
+                if let Some(reported) = reported {
+                    self.learn(to, &reported);
                 }
             }
         }
@@ -313,17 +313,17 @@ fn proposal_needs_a_majority_in_both_phases() {
     let mut proposal = Proposal::new(&mut member_of(&base, 1), wish.clone()).expect("it follows");
     let promises = [1, 2, 1, 2].map(|from| asked(&proposal, from));
     for asked in promises {
-        assert_eq!(proposal.hear(&asked, Reply::Promised(None)), Progress::Waits);
+        assert_eq!(proposal.handle_reply(&asked, Reply::Promised(None)), ProposalProgress::Waits);
     }
     let promise = asked(&proposal, 3);
-    assert_eq!(proposal.hear(&promise, Reply::Promised(None)), Progress::Asks);
+    assert_eq!(proposal.handle_reply(&promise, Reply::Promised(None)), ProposalProgress::Asks);
     let acceptances = [1, 2, 1, 2].map(|from| asked(&proposal, from));
     for asked in acceptances {
-        assert_eq!(proposal.hear(&asked, Reply::Accepted), Progress::Waits);
+        assert_eq!(proposal.handle_reply(&asked, Reply::Accepted), ProposalProgress::Waits);
     }
-    assert_eq!(proposal.hear(&promise, Reply::Accepted), Progress::Waits, "of another step");
+    assert_eq!(proposal.handle_reply(&promise, Reply::Accepted), ProposalProgress::Waits, "of another step");
     let accept = asked(&proposal, 3);
-    assert_eq!(proposal.hear(&accept, Reply::Accepted), Progress::Agreed(wish));
+    assert_eq!(proposal.handle_reply(&accept, Reply::Accepted), ProposalProgress::Agreed(wish));
 }
 
 #[test]
@@ -336,11 +336,13 @@ fn newcomer_promises_but_cannot_accept() {
     assert_eq!(newcomer.answer(1, &request), Reply::Promised(None));
     assert_eq!(
         newcomer.answer(1, &Request { ask: Ask::Accept(next.clone()), ..request.clone() }),
-        Reply::NoSay
+        Reply::NoVote
     );
     assert_eq!(newcomer.agreed(), Some(&base));
-    for (from, progress) in [(1, Progress::Waits), (2, Progress::Waits), (4, Progress::Asks)] {
-        assert_eq!(proposal.hear(&asked(&proposal, from), Reply::Promised(None)), progress);
+    for (from, progress) in
+        [(1, ProposalProgress::Waits), (2, ProposalProgress::Waits), (4, ProposalProgress::Asks)]
+    {
+        assert_eq!(proposal.handle_reply(&asked(&proposal, from), Reply::Promised(None)), progress);
     }
     assert_eq!((newcomer.learn(&next), newcomer.learn(&base)), (Learned::News, Learned::Known));
     assert_eq!(newcomer.answer(1, &request), Reply::Agreed(next));
@@ -352,7 +354,7 @@ fn restarted_node_does_not_vote_for_old_incarnation() {
     let wish = after(&base, [1, 12, 3]);
     let proposal = Proposal::new(&mut member_of(&base, 1), wish).expect("it follows");
     let mut anew = Acceptor::new(12);
-    assert_eq!(anew.answer(1, &asked(&proposal, 2)), Reply::NoSay);
+    assert_eq!(anew.answer(1, &asked(&proposal, 2)), Reply::NoVote);
     assert_eq!(anew.answer(1, &asked(&proposal, 12)), Reply::Promised(None));
 }
 
@@ -362,7 +364,7 @@ fn next_proposer_adopts_the_accepted_value() {
     let (one, two) = (after(&base, 1..=2), after(&base, [1, 3]));
     let mut proposal = Proposal::new(&mut member_of(&base, 1), one.clone()).expect("it follows");
     for from in [1, 2] {
-        proposal.hear(&asked(&proposal, from), Reply::Promised(None));
+        proposal.handle_reply(&asked(&proposal, from), Reply::Promised(None));
     }
     let mut witness = member_of(&base, 3);
     assert_eq!(witness.answer(1, &asked(&proposal, 3)), Reply::Accepted);
@@ -370,13 +372,13 @@ fn next_proposer_adopts_the_accepted_value() {
     let promise = asked(&other, 3);
     let promised = witness.answer(3, &promise);
     assert!(matches!(&promised, Reply::Promised(Some((_, accepted))) if *accepted == one), "{promised:?}");
-    other.hear(&promise, promised);
+    other.handle_reply(&promise, promised);
     let promise = asked(&other, 2);
-    assert_eq!(other.hear(&promise, Reply::Promised(None)), Progress::Asks);
+    assert_eq!(other.handle_reply(&promise, Reply::Promised(None)), ProposalProgress::Asks);
     assert_eq!(asked(&other, 2).ask, Ask::Accept(one), "and not its own wish");
     // Replies to the previous attempt are ignored.
     let mut again = Proposal::new(&mut witness, two).expect("it follows");
-    assert_eq!(again.hear(&promise, Reply::Promised(None)), Progress::Waits);
+    assert_eq!(again.handle_reply(&promise, Reply::Promised(None)), ProposalProgress::Waits);
 }
 
 #[test]
@@ -389,7 +391,7 @@ fn accepted_value_with_highest_ballot_is_proposed() {
         let wish = after(&base, [2, 3]);
         let mut proposal = Proposal::new(&mut member_of(&base, 1), wish).expect("it follows");
         for (from, reply) in [2, 3].into_iter().zip(replies) {
-            proposal.hear(&asked(&proposal, from), reply);
+            proposal.handle_reply(&asked(&proposal, from), reply);
         }
         assert_eq!(asked(&proposal, 1).ask, Ask::Accept(late.clone()));
     }
@@ -404,9 +406,9 @@ fn recovery_ignores_previously_accepted_values() {
     let others = [after(&base, 1..=2), base.survived_by(&[2].into()).expect("one survives")];
     for accepted in others {
         let mut proposal = Proposal::new(&mut member_of(&base, 1), wish.clone()).expect("it follows");
-        for (from, progress) in [(1, Progress::Waits), (2, Progress::Asks)] {
+        for (from, progress) in [(1, ProposalProgress::Waits), (2, ProposalProgress::Asks)] {
             let promised = Reply::Promised(Some((ballot, accepted.clone())));
-            assert_eq!(proposal.hear(&asked(&proposal, from), promised), progress);
+            assert_eq!(proposal.handle_reply(&asked(&proposal, from), promised), progress);
         }
         assert_eq!(asked(&proposal, 2).ask, Ask::Accept(wish.clone()));
     }
@@ -421,7 +423,7 @@ fn two_clusters_do_not_mix() {
     assert_eq!(member.agreed(), Some(&ours));
     let wish = after(&theirs, 1..=2);
     let proposal = Proposal::new(&mut member_of(&theirs, 2), wish.clone()).expect("it follows");
-    assert_eq!(member.answer(2, &asked(&proposal, 1)), Reply::NoSay);
+    assert_eq!(member.answer(2, &asked(&proposal, 1)), Reply::NoVote);
     assert!(Proposal::new(&mut member, wish).is_none());
 }
 
@@ -433,8 +435,8 @@ fn implausible_ballots_do_not_block_agreement() {
     let proposal = Proposal::new(&mut member_of(&base, 1), wish.clone()).expect("it follows");
     let request = asked(&proposal, 2);
     let far = Ballot { round: u64::MAX, proposer: 1 };
-    assert_eq!(member.answer(1, &Request { ballot: far, ..request.clone() }), Reply::NoSay);
-    assert_eq!(member.answer(3, &request), Reply::NoSay, "under the name of another");
+    assert_eq!(member.answer(1, &Request { ballot: far, ..request.clone() }), Reply::NoVote);
+    assert_eq!(member.answer(3, &request), Reply::NoVote, "under the name of another");
     member.outbid(far);
     assert_eq!(member.next_ballot(), Ballot { round: 1, proposer: 2 });
     assert_eq!(member.answer(1, &request), Reply::Promised(None));

@@ -76,11 +76,11 @@ pub(super) struct ProgressTable {
     /// The latest configuration whose former owners are known to be done. Cached because the check scans all
     /// slots and stays true once it holds.
     formers_done: Option<RingEpoch>,
-    others: BTreeMap<u64, Told>,
+    others: BTreeMap<u64, ReportedProgress>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct ReportedProgress {
     known: Option<RingEpoch>,
     caught_up: Option<RingEpoch>,
     moved_on: Option<RingEpoch>,
@@ -95,19 +95,25 @@ struct Told {
 impl ProgressTable {
     /// Records the progress that an incarnation reported at its time `clock`. Returns whether anything
     /// changed. Reports may arrive out of order.
-    fn hear(&mut self, incarnation: u64, known: RingEpoch, progress: ConfigProgress, clock: Hlc) -> bool {
-        let told = self.others.entry(incarnation).or_default();
-        let before = (told.known, told.caught_up, told.moved_on);
-        if Some(known) > told.known {
-            told.known = Some(known);
-            told.since = clock;
+    fn handle_report(
+        &mut self,
+        incarnation: u64,
+        known: RingEpoch,
+        progress: ConfigProgress,
+        clock: Hlc,
+    ) -> bool {
+        let reported = self.others.entry(incarnation).or_default();
+        let before = (reported.known, reported.caught_up, reported.moved_on);
+        if Some(known) > reported.known {
+            reported.known = Some(known);
+            reported.since = clock;
         }
-        if progress.caught_up > told.caught_up {
-            told.caught_up = progress.caught_up;
-            told.caught_up_at = clock;
+        if progress.caught_up > reported.caught_up {
+            reported.caught_up = progress.caught_up;
+            reported.caught_up_at = clock;
         }
-        told.moved_on = told.moved_on.max(progress.moved_on);
-        (told.known, told.caught_up, told.moved_on) != before
+        reported.moved_on = reported.moved_on.max(progress.moved_on);
+        (reported.known, reported.caught_up, reported.moved_on) != before
     }
 
     /// Forgets all nodes except the members of this configuration and the previous one.
@@ -124,8 +130,13 @@ impl ProgressTable {
 
     /// Returns the progress that an incarnation last reported.
     pub(super) fn stands(&self, incarnation: u64) -> Stands {
-        let told = self.others.get(&incarnation);
-        told.map(|told| Stands { known: told.known, caught_up: told.caught_up, moved_on: told.moved_on })
+        let reported = self.others.get(&incarnation);
+        reported
+            .map(|reported| Stands {
+                known: reported.known,
+                caught_up: reported.caught_up,
+                moved_on: reported.moved_on,
+            })
             .unwrap_or_default()
     }
 }
@@ -190,14 +201,14 @@ impl ClusterConfig {
         let Some(owners) = &self.owners else { return OwnerProgress::default() };
         let stands = self.stands(incarnation);
         let placed = Some(owners.placed());
-        let told = self.progress.others.get(&incarnation).filter(|_| stands.caught_up >= placed);
+        let reported = self.progress.others.get(&incarnation).filter(|_| stands.caught_up >= placed);
         let was_member = owners.former_members().iter().any(|member| member.incarnation == incarnation);
-        let informed = self.progress.others.get(&incarnation).filter(|told| told.known >= placed);
+        let informed = self.progress.others.get(&incarnation).filter(|reported| reported.known >= placed);
         let uninformed = if owners.configuration().names(incarnation) { Hlc::MAX } else { Hlc::ZERO };
         OwnerProgress {
-            informed_at: informed.map_or(uninformed, |told| told.since),
+            informed_at: informed.map_or(uninformed, |reported| reported.since),
             was_complete: was_member && stands.caught_up >= owners.former_epoch(),
-            caught_up_at: told.map_or(Hlc::MAX, |told| told.caught_up_at),
+            caught_up_at: reported.map_or(Hlc::MAX, |reported| reported.caught_up_at),
             has_moved_on: stands.moved_on >= placed,
         }
     }
@@ -207,7 +218,7 @@ impl ClusterConfig {
     pub(crate) fn reported(&mut self, incarnation: u64, progress: ConfigProgress, clock: Hlc) -> bool {
         let is_member = self.current_and_former_members().any(|member| member.incarnation == incarnation);
         match self.here(progress) {
-            Some(known) if is_member => self.progress.hear(incarnation, known, progress, clock),
+            Some(known) if is_member => self.progress.handle_report(incarnation, known, progress, clock),
             _ => false,
         }
     }
@@ -306,8 +317,8 @@ impl ClusterConfig {
     /// latest configuration.
     pub(super) fn has_fetched_from(&self, incarnation: u64, given: impl Fn(u64) -> Hlc) -> bool {
         let epoch = self.configuration().map(Configuration::epoch);
-        let told = self.progress.others.get(&incarnation);
-        told.is_some_and(|told| told.known >= epoch && given(incarnation) > told.since)
+        let reported = self.progress.others.get(&incarnation);
+        reported.is_some_and(|reported| reported.known >= epoch && given(incarnation) > reported.since)
     }
 
     /// Returns `None` until this node has received each of its slots from enough nodes. Then returns the
@@ -360,8 +371,8 @@ impl ClusterConfig {
     /// Records that this node synced all its data to an incarnation while it already knew the configuration
     /// `epoch`.
     pub(crate) fn showed(&mut self, incarnation: u64, epoch: RingEpoch) {
-        if let Some(told) = self.progress.others.get_mut(&incarnation) {
-            told.shown = told.shown.max(Some(epoch));
+        if let Some(reported) = self.progress.others.get_mut(&incarnation) {
+            reported.shown = reported.shown.max(Some(epoch));
         }
     }
 
@@ -397,7 +408,7 @@ impl ClusterConfig {
             }
         }
         let was_shown = |member: &Share| {
-            self.progress.others.get(&member.incarnation).is_some_and(|told| told.shown >= placed)
+            self.progress.others.get(&member.incarnation).is_some_and(|reported| reported.shown >= placed)
         };
         let to_show = owners
             .configuration()

@@ -11,7 +11,7 @@ use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterConfig, Heard};
+use super::{ClusterConfig, ConfigOutcome};
 use crate::cluster::placement::{Configuration, InvalidConfiguration, Lineage, RingEpoch, Share};
 
 /// How the cluster is founded, from this node's point of view.
@@ -60,7 +60,7 @@ impl Votes {
 
     /// Handles a node's candidacy state. Frees this node's vote if it went to a candidacy that the node has
     /// abandoned.
-    pub(super) fn heard(&mut self, node: u64, Campaign { round, stands }: Campaign) {
+    pub(super) fn handle_campaign(&mut self, node: u64, Campaign { round, stands }: Campaign) {
         let is_over = |given: &Candidacy| given.round < round || (given.round == round && !stands);
         self.given = self.given.filter(|given| given.founder != node || !is_over(given));
     }
@@ -71,10 +71,10 @@ impl Votes {
 }
 
 impl ClusterConfig {
-    pub(super) fn found_alone(&mut self, now_ms: u64) -> Heard {
+    pub(super) fn found_alone(&mut self, now_ms: u64) -> ConfigOutcome {
         match self.settings.founding {
             Founding::Alone => self.found(vec![self.me.clone()], now_ms),
-            Founding::Together(_) | Founding::Others => Heard::Nothing,
+            Founding::Together(_) | Founding::Others => ConfigOutcome::Nothing,
         }
     }
 
@@ -132,31 +132,37 @@ impl ClusterConfig {
     }
 
     /// Handles a peer's vote on this node's candidacy, and founds the cluster once there are enough votes.
-    pub(crate) fn consented(&mut self, candidacy: Candidacy, by: u64, yes: bool, now_ms: u64) -> Heard {
-        let Founding::Together(expected) = self.settings.founding else { return Heard::Nothing };
+    pub(crate) fn consented(
+        &mut self,
+        candidacy: Candidacy,
+        by: u64,
+        yes: bool,
+        now_ms: u64,
+    ) -> ConfigOutcome {
+        let Founding::Together(expected) = self.settings.founding else { return ConfigOutcome::Nothing };
         let is_present = self.candidacy.given == Some(candidacy);
         if self.closed || !yes || !is_present || self.configuration().is_some() || self.ended.contains(by) {
-            return Heard::Nothing;
+            return ConfigOutcome::Nothing;
         }
         self.candidacy.received.insert(by);
         let voters = self.peers.values().map(|peer| &peer.share);
         let mut members: Vec<Share> =
             voters.filter(|voter| self.candidacy.received.contains(&voter.incarnation)).cloned().collect();
         if members.len() + 1 < expected {
-            return Heard::Nothing;
+            return ConfigOutcome::Nothing;
         }
         members.push(self.me.clone());
         self.found(members, now_ms)
     }
 
-    fn found(&mut self, members: Vec<Share>, now_ms: u64) -> Heard {
+    fn found(&mut self, members: Vec<Share>, now_ms: u64) -> ConfigOutcome {
         let alone = self.settings.founding == Founding::Alone;
         let lineage = Lineage { founded_ms: now_ms, founder: self.me.incarnation, alone };
         match Configuration::new(lineage, RingEpoch::FIRST, self.settings.replicas, members) {
             Ok(first) => self.found_with_config(&first, now_ms),
             Err(error) => {
                 tracing::error!(%error, "the cluster cannot be founded");
-                Heard::Nothing
+                ConfigOutcome::Nothing
             }
         }
     }
@@ -176,10 +182,10 @@ impl ClusterConfig {
     }
 
     /// Founds the cluster with `first` as its first configuration.
-    pub(crate) fn found_with_config(&mut self, first: &Configuration, now_ms: u64) -> Heard {
-        let heard = self.learn(first, now_ms);
+    pub(crate) fn found_with_config(&mut self, first: &Configuration, now_ms: u64) -> ConfigOutcome {
+        let outcome = self.learn(first, now_ms);
         // A lone node has no peer to catch up from and is already serving clients, so catch up immediately.
         self.catch_up(|_| Hlc::default());
-        heard
+        outcome
     }
 }

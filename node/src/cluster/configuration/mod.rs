@@ -41,7 +41,7 @@ use rand::RngExt;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use crate::cluster::agreement::{Acceptor, Learned, Progress, Proposal, Reply, Request};
+use crate::cluster::agreement::{Acceptor, Learned, Proposal, ProposalProgress, Reply, Request};
 use crate::cluster::placement::{Configuration, Owners, Replicas, Share};
 use crate::cluster::slot_set::SlotSet;
 use admission::StoppedNames;
@@ -112,7 +112,7 @@ pub(crate) enum Notice {
 
 /// The result of receiving a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum ConfigOutcome {
     /// The configuration is now the latest, and peers must be notified.
     News,
     /// Nothing has changed.
@@ -351,41 +351,41 @@ impl ClusterConfig {
     }
 
     /// Answers a proposer.
-    pub(crate) fn answer(&mut self, from: u64, request: &Request, now_ms: u64) -> (Reply, Heard) {
+    pub(crate) fn answer(&mut self, from: u64, request: &Request, now_ms: u64) -> (Reply, ConfigOutcome) {
         if self.closed || self.ended.contains(from) {
-            return (Reply::NoSay, Heard::Nothing);
+            return (Reply::NoVote, ConfigOutcome::Nothing);
         }
         let before = self.configuration().map(Configuration::position);
         let reply = self.acceptor.answer(from, request);
-        let heard = if self.configuration().map(Configuration::position) == before {
-            Heard::Nothing
+        let outcome = if self.configuration().map(Configuration::position) == before {
+            ConfigOutcome::Nothing
         } else {
             self.adopted(now_ms)
         };
-        (reply, heard)
+        (reply, outcome)
     }
 
     /// Handles a reply to one of this node's requests. Returns the requests to send next.
-    pub(crate) fn hear(
+    pub(crate) fn handle_reply(
         &mut self,
         request: &Request,
         reply: Reply,
         now: Instant,
         now_ms: u64,
         rng: &mut impl RngExt,
-    ) -> (Vec<Request>, Heard) {
-        let Some(attempt) = &mut self.attempt else { return (Vec::new(), Heard::Nothing) };
-        match attempt.proposal.hear(request, reply) {
-            Progress::Waits => (Vec::new(), Heard::Nothing),
-            Progress::Asks => self.ask(now, now_ms, rng),
-            Progress::Agreed(configuration) => {
+    ) -> (Vec<Request>, ConfigOutcome) {
+        let Some(attempt) = &mut self.attempt else { return (Vec::new(), ConfigOutcome::Nothing) };
+        match attempt.proposal.handle_reply(request, reply) {
+            ProposalProgress::Waits => (Vec::new(), ConfigOutcome::Nothing),
+            ProposalProgress::Asks => self.ask(now, now_ms, rng),
+            ProposalProgress::Agreed(configuration) => {
                 self.attempt = None;
                 (Vec::new(), self.learn(&configuration, now_ms))
             }
-            Progress::Outbid(ballot) => {
+            ProposalProgress::Outbid(ballot) => {
                 self.acceptor.outbid(ballot);
                 self.fail(now, rng);
-                (Vec::new(), Heard::Nothing)
+                (Vec::new(), ConfigOutcome::Nothing)
             }
         }
     }
@@ -398,9 +398,9 @@ impl ClusterConfig {
         now: Instant,
         now_ms: u64,
         rng: &mut impl RngExt,
-    ) -> (Vec<Request>, Heard) {
+    ) -> (Vec<Request>, ConfigOutcome) {
         if self.closed {
-            return (Vec::new(), Heard::Nothing);
+            return (Vec::new(), ConfigOutcome::Nothing);
         }
         if self.configuration().is_none() {
             return (Vec::new(), self.found_alone(now_ms));
@@ -419,13 +419,13 @@ impl ClusterConfig {
             }
         }
         if self.attempt.is_some() || self.paused_until.is_some_and(|until| now < until) {
-            return (Vec::new(), Heard::Nothing);
+            return (Vec::new(), ConfigOutcome::Nothing);
         }
         let Some(wish) = self.due_proposal(now, now_ms).or_else(|| self.group_proposal()) else {
-            return (Vec::new(), Heard::Nothing);
+            return (Vec::new(), ConfigOutcome::Nothing);
         };
         let Some(proposal) = Proposal::new(&mut self.acceptor, wish) else {
-            return (Vec::new(), Heard::Nothing);
+            return (Vec::new(), ConfigOutcome::Nothing);
         };
         self.attempt = Some(Attempt { proposal, began: now, asked: now });
         self.ask(now, now_ms, rng)
@@ -433,20 +433,20 @@ impl ClusterConfig {
 
     /// Returns the current attempt's requests for other nodes. The request for this node is answered
     /// immediately.
-    fn ask(&mut self, now: Instant, now_ms: u64, rng: &mut impl RngExt) -> (Vec<Request>, Heard) {
-        let Some(attempt) = &mut self.attempt else { return (Vec::new(), Heard::Nothing) };
+    fn ask(&mut self, now: Instant, now_ms: u64, rng: &mut impl RngExt) -> (Vec<Request>, ConfigOutcome) {
+        let Some(attempt) = &mut self.attempt else { return (Vec::new(), ConfigOutcome::Nothing) };
         attempt.asked = now;
         let requests = attempt.proposal.requests();
         let (own, mut others): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|request| request.to == self.me.incarnation);
-        let mut heard = Heard::Nothing;
+        let mut outcome = ConfigOutcome::Nothing;
         for request in own {
             let (reply, _) = self.answer(self.me.incarnation, &request, now_ms);
-            let (next, news) = self.hear(&request, reply, now, now_ms, rng);
+            let (next, news) = self.handle_reply(&request, reply, now, now_ms, rng);
             others.extend(next);
-            heard = news;
+            outcome = news;
         }
-        (others, heard)
+        (others, outcome)
     }
 
     fn fail(&mut self, now: Instant, rng: &mut impl RngExt) {
@@ -457,38 +457,38 @@ impl ClusterConfig {
         self.paused_until = Some(now + pause.mul_f64(rng.random_range(0.5..1.5)));
     }
 
-    fn learn(&mut self, configuration: &Configuration, now_ms: u64) -> Heard {
+    fn learn(&mut self, configuration: &Configuration, now_ms: u64) -> ConfigOutcome {
         match self.acceptor.learn(configuration) {
             Learned::News => self.adopted(now_ms),
-            Learned::Known => Heard::Nothing,
+            Learned::Known => ConfigOutcome::Nothing,
             Learned::Foreign => {
                 tracing::error!(
                     epoch = %configuration.epoch(),
                     "a peer has a different configuration for the same epoch"
                 );
-                Heard::Nothing
+                ConfigOutcome::Nothing
             }
         }
     }
 
     /// Updates the state after a new configuration has become the latest.
-    fn adopted(&mut self, now_ms: u64) -> Heard {
+    fn adopted(&mut self, now_ms: u64) -> ConfigOutcome {
         self.attempt = None;
         self.wished = None;
         self.paused_until = None;
         self.failures = 0;
         let before = self.history.latest().cloned();
-        let Some(known) = self.acceptor.agreed().cloned() else { return Heard::News };
+        let Some(known) = self.acceptor.agreed().cloned() else { return ConfigOutcome::News };
         self.follow_group(before.as_ref().filter(|before| before.precedes(&known)));
         if before.is_some_and(|before| (before.lineage(), before.epoch()) == (known.lineage(), known.epoch()))
         {
             // Only the record of the lock group has changed.
             self.history.amend(known);
-            return Heard::News;
+            return ConfigOutcome::News;
         }
         self.report_unclaimed_loss();
         self.note_own_name();
-        let Some(configuration) = self.acceptor.agreed() else { return Heard::News };
+        let Some(configuration) = self.acceptor.agreed() else { return ConfigOutcome::News };
         self.history.note(configuration, now_ms);
         self.progress.retain(configuration);
         let before = self.owners.replace(Arc::new(Owners::of(configuration)));
@@ -505,7 +505,7 @@ impl ClusterConfig {
         self.follow_suspension(before.and_then(Configuration::suspension));
         self.drained.clear();
         self.lease.forget_grants();
-        Heard::News
+        ConfigOutcome::News
     }
 
     fn record_absences(&mut self, alive: &BTreeSet<u64>, now: Instant) {

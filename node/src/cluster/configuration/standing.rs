@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::ended::End;
 use super::founding::Campaign;
 use super::lease::Lease;
-use super::{ClusterConfig, ConfigProgress, Declared, Heard, Peer};
+use super::{ClusterConfig, ConfigOutcome, ConfigProgress, Declared, Peer};
 use crate::cluster::placement::{Configuration, Quiet, RingEpoch, Share};
 
 /// The cluster state that two nodes exchange when they connect and whenever it changes.
@@ -70,37 +70,37 @@ impl ClusterConfig {
     }
 
     /// Handles the standing of a connected peer. `now_ms` is the wall clock time.
-    pub(crate) fn met(&mut self, standing: Standing, now_ms: u64) -> Heard {
+    pub(crate) fn met(&mut self, standing: Standing, now_ms: u64) -> ConfigOutcome {
         let Standing { share, configuration, knows_you, forgot_you, campaign, clock, .. } = standing;
         let Standing { caught_up, moved_on, departs, ended, announced, has_drained, declared, quiet, .. } =
             standing;
         if forgot_you && self.is_outdated_by(configuration.as_ref()) {
-            return Heard::Forgotten;
+            return ConfigOutcome::Forgotten;
         }
-        let heard = match &configuration {
+        let outcome = match &configuration {
             Some(configuration) => self.handle_peer_config(configuration, &share, knows_you, now_ms),
-            None => Heard::Nothing,
+            None => ConfigOutcome::Nothing,
         };
         // All other incarnations of the peer's name are dead.
         let named = self.known_nodes().filter(|member| member.node == share.node);
         let mut over: BTreeSet<u64> = named.map(|member| member.incarnation).collect();
         over.extend(self.peers.get(&share.node).map(|peer| peer.share.incarnation));
         over.remove(&share.incarnation);
-        if heard != Heard::Foreign {
+        if outcome != ConfigOutcome::Foreign {
             let present = self.present();
             let absent = self.known_nodes().map(|member| member.incarnation);
             over.extend(absent.filter(|member| ended.contains(member) && !present.contains(member)));
         }
         over.into_iter().for_each(|other| self.end(other, End::Replaced));
-        if heard == Heard::Foreign {
+        if outcome == ConfigOutcome::Foreign {
             // If the peer was a member here, it has joined another cluster and no longer votes in this one.
             self.end(share.incarnation, End::Replaced);
             self.peers.remove(&share.node);
-            return heard;
+            return outcome;
         }
         self.ended.lives(share.incarnation);
         if let Some(campaign) = campaign {
-            self.candidacy.heard(share.incarnation, campaign);
+            self.candidacy.handle_campaign(share.incarnation, campaign);
         }
         let known = configuration.as_ref().map(|known| (known.lineage(), known.epoch()));
         self.reported(share.incarnation, ConfigProgress { known, caught_up, moved_on }, clock);
@@ -113,7 +113,7 @@ impl ClusterConfig {
         }
         self.peers.insert(share.node.clone(), Peer { share, connected: true, may_elect, departs, declared });
         self.note_announced(announced);
-        heard
+        outcome
     }
 
     fn note_announced(&mut self, announced: BTreeMap<u64, Option<Duration>>) {
@@ -146,7 +146,7 @@ impl ClusterConfig {
         from: &Share,
         knows_me: bool,
         now_ms: u64,
-    ) -> Heard {
+    ) -> ConfigOutcome {
         let theirs = configuration.lineage();
         let known = self.configuration().map(Configuration::lineage);
         let Some(ours) = known.filter(|ours| *ours != theirs) else {
@@ -166,6 +166,6 @@ impl ClusterConfig {
             return self.adopted(now_ms);
         }
         let they_go_over = !theirs.alone || self.history.knows(&from.node);
-        if ours < theirs && they_go_over { Heard::Nothing } else { Heard::Foreign }
+        if ours < theirs && they_go_over { ConfigOutcome::Nothing } else { ConfigOutcome::Foreign }
     }
 }

@@ -92,7 +92,7 @@ impl ClusterConfig {
                 by.get(&incarnation).map(|progress| {
                     // Include the progress in the acknowledgement, because reports from a node that was not yet a
                     // member were ignored.
-                    self.stands(incarnation).max(self.said(*progress).unwrap_or_default())
+                    self.stands(incarnation).max(self.reported_standing(*progress).unwrap_or_default())
                 })
             }
         };
@@ -130,7 +130,7 @@ impl ClusterConfig {
                 holds.then(|| self.stands(incarnation))
             } else {
                 // A response from another cluster does not count.
-                by.get(&incarnation).and_then(|progress| self.said(*progress))
+                by.get(&incarnation).and_then(|progress| self.reported_standing(*progress))
             }
         };
         let epoch = owners.configuration().epoch();
@@ -191,7 +191,7 @@ impl ClusterConfig {
         intersect_every_quorum(former.clone().filter(|owner| is_done(owner)).count(), former.len())
     }
 
-    fn said(&self, progress: ConfigProgress) -> Option<Stands> {
+    fn reported_standing(&self, progress: ConfigProgress) -> Option<Stands> {
         let known = self.here(progress)?;
         Some(Stands { known: Some(known), caught_up: progress.caught_up, moved_on: progress.moved_on })
     }

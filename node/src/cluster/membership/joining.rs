@@ -17,13 +17,13 @@ const ATTEMPTS: u8 = 2;
 
 /// The progress of one join. Does no I/O: `now` is passed in.
 ///
-/// [`learn`](Self::learn) adds addresses to contact. [`heard`](Self::heard) and
+/// [`learn`](Self::learn) adds addresses to contact. [`mark_clock_read`](Self::mark_clock_read) and
 /// [`unreachable`](Self::unreachable) record the outcome for each, and [`filled`](Self::filled) completes the
 /// last step. Check [`is_done`](Self::is_done) after each call.
 #[derive(Debug)]
 pub(crate) struct Joining {
     peers: BTreeMap<SocketAddr, Contact>,
-    told: BTreeMap<SocketAddr, (Hlc, Stamp)>,
+    peer_clocks: BTreeMap<SocketAddr, (Hlc, Stamp)>,
     deadline: Instant,
     filled: bool,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Joining {
 enum Contact {
     /// No response yet. Holds the number of failed attempts.
     Pending(u8),
-    Heard,
+    ClockRead,
     Unreachable,
 }
 
@@ -40,7 +40,7 @@ impl Joining {
     /// Starts a join. After `patience`, the node serves with the data that it has and reports the timeout.
     pub(crate) fn new(seeds: impl IntoIterator<Item = SocketAddr>, now: Instant, patience: Duration) -> Self {
         let peers = seeds.into_iter().map(|seed| (seed, Contact::Pending(0))).collect();
-        Self { peers, told: BTreeMap::new(), deadline: now + patience, filled: false }
+        Self { peers, peer_clocks: BTreeMap::new(), deadline: now + patience, filled: false }
     }
 
     /// Adds the addresses of live members that a peer reported.
@@ -52,14 +52,14 @@ impl Joining {
 
     /// Records the clock and flush watermark of the peer at `addr`. They are applied only once all clocks are
     /// known, so that a wrong clock on the first peer to respond cannot mislead this node.
-    pub(crate) fn told(&mut self, addr: SocketAddr, clock: Hlc, flushed: Stamp) {
-        let told = self.told.entry(addr).or_insert((Hlc::ZERO, Stamp::ZERO));
-        *told = (told.0.max(clock), told.1.max(flushed));
+    pub(crate) fn record_peer_clock(&mut self, addr: SocketAddr, clock: Hlc, flushed: Stamp) {
+        let peer_clocks = self.peer_clocks.entry(addr).or_insert((Hlc::ZERO, Stamp::ZERO));
+        *peer_clocks = (peer_clocks.0.max(clock), peer_clocks.1.max(flushed));
     }
 
     /// Returns the clocks and flush watermarks recorded since the last call.
     pub(crate) fn take_peer_clocks(&mut self) -> Vec<(Hlc, Stamp)> {
-        std::mem::take(&mut self.told).into_values().collect()
+        std::mem::take(&mut self.peer_clocks).into_values().collect()
     }
 
     /// Records that the peer at `addr` connected on its own initiative. Its clock still has to be read.
@@ -78,8 +78,8 @@ impl Joining {
     }
 
     /// Records that the clock of the peer at `addr` was read.
-    pub(crate) fn heard(&mut self, addr: SocketAddr) {
-        self.peers.insert(addr, Contact::Heard);
+    pub(crate) fn mark_clock_read(&mut self, addr: SocketAddr) {
+        self.peers.insert(addr, Contact::ClockRead);
     }
 
     /// Records a failed attempt. After `ATTEMPTS` failures, the join stops waiting for `addr`.
@@ -110,7 +110,7 @@ impl Joining {
 
     /// Returns whether no peer's clock has been read.
     pub(crate) fn is_alone(&self) -> bool {
-        !self.peers.values().any(|contact| *contact == Contact::Heard)
+        !self.peers.values().any(|contact| *contact == Contact::ClockRead)
     }
 
     /// Returns whether the node may serve.
@@ -149,10 +149,10 @@ mod tests {
         let mut joining = Joining::new([addr(1)], now, Duration::from_secs(30));
         assert!(!joining.is_done(now));
         joining.learn([addr(2), addr(3)]);
-        joining.heard(addr(1));
+        joining.mark_clock_read(addr(1));
         joining.filled();
         assert!(!joining.is_done(now), "2 and 3 may hold later clocks");
-        joining.heard(addr(2));
+        joining.mark_clock_read(addr(2));
         joining.unreachable(addr(3));
         assert!(!joining.is_done(now), "one attempt may fail by chance");
         joining.unreachable(addr(3));
@@ -163,7 +163,7 @@ mod tests {
     async fn join_waits_for_sync_even_if_peer_becomes_unreachable() {
         let now = Instant::now();
         let mut joining = Joining::new([addr(1)], now, Duration::from_secs(30));
-        joining.heard(addr(1));
+        joining.mark_clock_read(addr(1));
         joining.unreachable(addr(1));
         assert!(!joining.is_alone());
         assert!(!joining.is_done(now));

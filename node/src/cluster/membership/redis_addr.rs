@@ -119,14 +119,14 @@ mod tests {
 
     #[test]
     fn valid_addresses_round_trip_and_invalid_ones_are_rejected() {
-        let said = |text: &str| text.parse::<RedisAddr>().expect("an address");
+        let parsed = |text: &str| text.parse::<RedisAddr>().expect("an address");
         let local = RedisAddr::listening("[::1]:6379".parse().expect("an address"), [10, 0, 0, 1].into());
         for addr in [
-            said("10.0.0.1:6379"),
-            said("[2001:db8::1]:1"),
-            said("cache-1.example:6379"),
-            said("127.0.0.1:7001"),
-            said(&format!("{}:1", "x".repeat(HOST_BYTES_LIMIT))),
+            parsed("10.0.0.1:6379"),
+            parsed("[2001:db8::1]:1"),
+            parsed("cache-1.example:6379"),
+            parsed("127.0.0.1:7001"),
+            parsed(&format!("{}:1", "x".repeat(HOST_BYTES_LIMIT))),
             local,
         ] {
             assert_eq!(RedisAddr::from_gossip(&addr.to_gossip()), Some(addr));

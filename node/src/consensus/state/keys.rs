@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{STATE_BYTES_LIMIT, State, quarantine};
-use crate::consensus::command::{Commit, Expiry, Leased, Outcome, Stamp, Write};
+use crate::consensus::command::{Commit, Expiry, LeaderStamp, Leased, Outcome, Write};
 
 /// The memory that a key takes besides its name and value.
 const KEY_BYTES: usize = 256;
@@ -37,7 +37,7 @@ impl State {
         self.keys.get(name).map_or_else(deleted, |key| key.version)
     }
 
-    pub(super) fn commit(&mut self, commit: &Commit, stamp: Stamp) -> Outcome {
+    pub(super) fn commit(&mut self, commit: &Commit, stamp: LeaderStamp) -> Outcome {
         if let Some(refusal) = quarantine(commit.quarantine_ms, stamp) {
             return refusal;
         }

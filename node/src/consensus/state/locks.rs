@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{EarlierGuards, STATE_BYTES_LIMIT, State, quarantine};
-use crate::consensus::command::{Acquire, ClaimId, Leased, Name, Outcome, Stamp};
+use crate::consensus::command::{Acquire, ClaimId, LeaderStamp, Leased, Name, Outcome};
 
 /// The memory that a claim takes besides its name and information.
 const CLAIM_BYTES: usize = 512;
@@ -99,7 +99,7 @@ fn claim_bytes(name: &Name, info: &[u8]) -> usize {
 }
 
 impl State {
-    pub(super) fn acquire(&mut self, id: ClaimId, request: &Acquire, stamp: Stamp) -> Outcome {
+    pub(super) fn acquire(&mut self, id: ClaimId, request: &Acquire, stamp: LeaderStamp) -> Outcome {
         if let Some(claim) = self.locks.claims.get(&id) {
             return claim.outcome();
         }
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// Returns the token with which a request holds its lock at once, or `None` if it has to wait.
-    fn admit(&mut self, owner: Owner, request: &Acquire, stamp: Stamp) -> Result<Option<u64>, Outcome> {
+    fn admit(&mut self, owner: Owner, request: &Acquire, stamp: LeaderStamp) -> Result<Option<u64>, Outcome> {
         if self.head.guards != EarlierGuards::Nowhere {
             quarantine(request.quarantine_ms, stamp).map_or(Ok(()), Err)?;
         }

@@ -15,7 +15,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Image;
-use super::command::{Applied, Batch, ClaimId, Command, Leased, Operation, Outcome, Stamp};
+use super::command::{Applied, Batch, ClaimId, Command, LeaderStamp, Leased, Operation, Outcome};
 use super::timers::Timers;
 use crate::cluster::placement::Origin;
 pub(crate) use comparison::{LeaseRange, Readings};
@@ -121,7 +121,7 @@ impl State {
         number
     }
 
-    fn apply_batch(&mut self, stamp: Stamp, batch: &Batch) -> Applied {
+    fn apply_batch(&mut self, stamp: LeaderStamp, batch: &Batch) -> Applied {
         // A voter that replays the log would otherwise count the quarantine from its own start.
         self.timers.set_quiet(stamp.quiet_ms.max(self.timers.quiet_ms(self.timers.now_ms)));
         match self.sessions.get(&batch.node).filter(|session| session.number == batch.session) {
@@ -231,7 +231,7 @@ impl State {
 }
 
 /// Returns the refusal of an operation that needs `quarantine_ms` without unknown leases, if it is too early.
-fn quarantine(quarantine_ms: u64, stamp: Stamp) -> Option<Outcome> {
+fn quarantine(quarantine_ms: u64, stamp: LeaderStamp) -> Option<Outcome> {
     let remaining_ms = quarantine_ms.saturating_sub(stamp.quiet_ms);
     (remaining_ms > 0).then_some(Outcome::Quarantine { remaining_ms })
 }

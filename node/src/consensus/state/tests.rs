@@ -8,7 +8,7 @@ const LEASE_MS: u64 = 1_000;
 struct Table {
     state: State,
     sequence: u64,
-    stamp: Stamp,
+    stamp: LeaderStamp,
     now_ms: u64,
 }
 
@@ -17,7 +17,7 @@ impl Table {
         let mut state = State::default();
         state.begin(origin);
         state.open(1, &"a".parse().unwrap(), 0);
-        Self { state, sequence: 0, stamp: Stamp::default(), now_ms: 0 }
+        Self { state, sequence: 0, stamp: LeaderStamp::default(), now_ms: 0 }
     }
 
     fn empty() -> Self {
@@ -166,7 +166,7 @@ fn quarantine_spares_locks_only_in_a_new_cluster_with_all_nodes() {
         (Origin::Lost(None), true, false),
     ] {
         let mut table = Table::new(origin);
-        table.stamp = Stamp { now_us: 0, quiet_ms: 100, has_all_nodes };
+        table.stamp = LeaderStamp { now_us: 0, quiet_ms: 100, has_all_nodes };
         let outcome = table.run(Operation::Acquire(1, Acquire { quarantine_ms: 500, ..request(1, "a") }));
         assert_eq!(outcome != refused, is_spared, "{origin:?}");
         assert_eq!(table.run(Operation::Commit(Commit { quarantine_ms: 500, ..Commit::default() })), refused);

@@ -246,8 +246,8 @@ mod tests {
         engines[1].set_plain(b"k", "new");
         carry(&there, &here);
         assert_eq!(engines[0].get(b"k"), Some("new".into()));
-        let (told, _) = here.store.invalidations().after(0, usize::MAX);
-        assert!(there.receive_invalidations(told));
+        let (recorded, _) = here.store.invalidations().after(0, usize::MAX);
+        assert!(there.receive_invalidations(recorded));
         [&here, &there].iter().for_each(|state| sweep(state));
         assert_eq!(engines.each_ref().map(|engine| engine.get(b"user:1")), [None, None]);
         assert_eq!(here.store.root_cell(), there.store.root_cell());
@@ -289,8 +289,8 @@ mod tests {
         engine.invalidate(tagged(b"t").expect("a tag"), false).await.expect("it serves");
         assert!(here.unswept.lock().is_some());
         sweep(&here);
-        let (told, _) = here.store.invalidations().after(0, usize::MAX);
-        assert!(here.receive_invalidations(told));
+        let (recorded, _) = here.store.invalidations().after(0, usize::MAX);
+        assert!(here.receive_invalidations(recorded));
         assert!(here.unswept.lock().is_none() && here.begin_sweep().is_none());
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Access, Engine};
 use crate::base::consistency::Consistency;
-use crate::caching::loads::{Known, LoadStart, Outcome, StaleUse, Turn};
+use crate::caching::loads::{Known, LoadDecision, LoadOutcome, LoadStart, StaleUse};
 use crate::caching::namespace::Counted;
 use crate::error::CacheError;
 use crate::replica::LATEST;
@@ -32,7 +32,7 @@ impl Engine {
 
     /// Registers a local caller that wants to load `key`. One caller requests the lease for all callers on
     /// this node.
-    pub(crate) fn register_load(&self, key: &Bytes) -> Turn {
+    pub(crate) fn register_load(&self, key: &Bytes) -> LoadDecision {
         // The latest known write is filled in later. The `LATEST` placeholder ensures that nothing is missed
         // until then.
         let begin = || Ok((LoadStart { after: LATEST, stamp: None }, ()));
@@ -40,9 +40,9 @@ impl Engine {
     }
 
     /// Ends the turn of the caller that acts for this node, and sends `outcome` to the waiting callers.
-    pub(crate) fn finish_load_turn(&self, number: u64, outcome: Outcome) {
+    pub(crate) fn finish_load_turn(&self, number: u64, outcome: LoadOutcome) {
         if let Some(ended) = self.inner.wanted.end(number, self.inner.incarnation, None) {
-            ended.tell(outcome);
+            ended.notify_waiters(outcome);
         }
     }
 

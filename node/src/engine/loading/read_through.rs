@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, join, join_all};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::caching::loads::{Lifetime, Outcome};
-use crate::engine::{Access, Engine, LoadTurn, Wanted, check_value};
+use crate::caching::loads::{Lifetime, LoadOutcome};
+use crate::engine::{Access, Engine, LoadAttempt, LoadTurn, check_value};
 use crate::error::CacheError;
 use crate::source::{AttachedSource, BATCH_LIMIT, SourceError, WriteMode, journal};
 
@@ -79,19 +79,19 @@ impl Engine {
         let load = |turn: Box<LoadTurn>| async move {
             let loaded = timeout(turn.time_left(), ask(source, key, &questions)).await;
             let outcome = match loaded.unwrap_or_else(|_| Err(source.timeout_error())) {
-                Ok(value) => value.map_or(Outcome::Nothing, Outcome::Value),
-                Err(error) if error.is_transient() => Outcome::Failed(error.to_string()),
+                Ok(value) => value.map_or(LoadOutcome::Nothing, LoadOutcome::Value),
+                Err(error) if error.is_transient() => LoadOutcome::Failed(error.to_string()),
                 // The error is specific to the key. A dropped turn does not count towards pausing the source.
                 Err(error) => {
                     self.count_load(key, false);
-                    return Outcome::Failed(error.to_string());
+                    return LoadOutcome::Failed(error.to_string());
                 }
             };
             turn.end(outcome, lifetime.into()).await.0
         };
         let outcome = match self.await_turn(key, found.is_some()).await {
-            Ok(Wanted::Loads(turn)) => load(turn).await,
-            Ok(Wanted::Ended(outcome)) => outcome,
+            Ok(LoadAttempt::Loads(turn)) => load(turn).await,
+            Ok(LoadAttempt::Ended(outcome)) => outcome,
             Err(CacheError::WrongType { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -114,14 +114,17 @@ impl Engine {
     }
 
     /// Waits for this reader's turn to load a key, or for the outcome of another reader's load. If the key
-    /// `is_cached`, the turn is for a refresh, and the outcome is [`Outcome::Lost`] if none is due.
-    pub(crate) async fn await_turn(&self, key: &Bytes, is_cached: bool) -> Result<Wanted, CacheError> {
+    /// `is_cached`, the turn is for a refresh, and the outcome is [`LoadOutcome::Lost`] if none is due.
+    pub(crate) async fn await_turn(&self, key: &Bytes, is_cached: bool) -> Result<LoadAttempt, CacheError> {
         if is_cached {
-            return Ok(self.turn_to_refresh(key).await.map_or(Wanted::Ended(Outcome::Lost), Wanted::Loads));
+            return Ok(self
+                .turn_to_refresh(key)
+                .await
+                .map_or(LoadAttempt::Ended(LoadOutcome::Lost), LoadAttempt::Loads));
         }
         loop {
             match self.turn_to_load(key).await? {
-                Wanted::Ended(Outcome::Lost) => {}
+                LoadAttempt::Ended(LoadOutcome::Lost) => {}
                 wanted => return Ok(wanted),
             }
         }
@@ -132,19 +135,19 @@ impl Engine {
         &self,
         key: &[u8],
         found: Option<Bytes>,
-        outcome: Outcome,
+        outcome: LoadOutcome,
     ) -> Result<Option<Bytes>, CacheError> {
         match outcome {
-            Outcome::Value(value) => Ok(Some(value)),
-            Outcome::Nothing => Ok(None),
+            LoadOutcome::Value(value) => Ok(Some(value)),
+            LoadOutcome::Nothing => Ok(None),
             // The cached value is still valid, so a later read can retry the refresh.
             _ if found.is_some() => Ok(found),
-            Outcome::Stale(value) => {
+            LoadOutcome::Stale(value) => {
                 self.count_stale(key);
                 Ok(Some(value))
             }
-            Outcome::Failed(reason) => Err(CacheError::LoadFailed { reason }),
-            Outcome::Lost => Err(CacheError::Unanswered),
+            LoadOutcome::Failed(reason) => Err(CacheError::LoadFailed { reason }),
+            LoadOutcome::Lost => Err(CacheError::Unanswered),
         }
     }
 }

@@ -8,10 +8,10 @@ use rumour_crdt::{Entry, Stamp};
 use tokio::time::{Instant, timeout_at};
 
 use crate::caching::loads::Lifetime;
-use crate::engine::write::Written;
+use crate::engine::write::WriteEffect;
 use crate::engine::{Access, Engine, PinGuard, check_value};
 use crate::error::CacheError;
-use crate::replica::outbox::Change;
+use crate::replica::outbox::OutboundChange;
 use crate::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
 
 /// Pending writes cannot be evicted, so together they may use only this fraction (1/n) of the memory limit.
@@ -208,7 +208,7 @@ impl Engine {
                 });
             }
         });
-        self.finish_write(key, Written::Change(Some(Change::Whole)), changing);
+        self.finish_write(key, WriteEffect::Change(Some(OutboundChange::Whole)), changing);
     }
 
     /// Writes a key's journal entry, unless the journal has a later one.
@@ -220,7 +220,7 @@ impl Engine {
             Some(present) => _ = present.merge(entry),
             None => *present = Some(entry.clone()),
         });
-        self.finish_write(&key, Written::Silent(Some(Change::Whole)), changing);
+        self.finish_write(&key, WriteEffect::Silent(Some(OutboundChange::Whole)), changing);
     }
 
     /// Notifies the owners that the source has applied the write in `entry`, and that no other write changes

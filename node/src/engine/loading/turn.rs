@@ -10,31 +10,33 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::caching::loads::{Keep, Kept, Known, Lifetime, Outcome, RENEW_INTERVAL, Turn, WatchGuard};
+use crate::caching::loads::{
+    Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, RENEW_INTERVAL, WatchGuard,
+};
 use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_value};
 use crate::error::CacheError;
-use crate::services::loading::{Asked, Grant, LoadingService};
+use crate::services::loading::{Asked, LoadGrant, LoadingService};
 
 /// The result of a request to load a key.
 #[derive(Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum LoadAttempt {
     /// It is this caller's turn.
     Loads(Box<LoadTurn>),
-    /// The value is cached, or another caller has loaded it. On [`Outcome::Lost`], try again.
-    Ended(Outcome),
+    /// The value is cached, or another caller has loaded it. On [`LoadOutcome::Lost`], try again.
+    Ended(LoadOutcome),
 }
 
 /// A guard for a load lease that a member granted. The lease is returned if the guard is dropped before the
 /// load ends.
 struct LeaseGuard {
     loading: Arc<LoadingService>,
-    grant: Option<Grant>,
+    grant: Option<LoadGrant>,
 }
 
 impl LeaseGuard {
     /// Reports the outcome of the load to the granting member, and waits for its reply unless it becomes suspect.
     /// The report is delivered even if this future is dropped.
-    async fn end(mut self, outcome: Outcome, keep: Keep) -> Kept {
+    async fn end(mut self, outcome: LoadOutcome, keep: Keep) -> Kept {
         let Some(grant) = self.grant.take() else { return Kept::No };
         let delivery = tokio::spawn(self.loading.clone().end(grant, outcome, keep));
         tokio::select! {
@@ -46,7 +48,7 @@ impl LeaseGuard {
     }
 
     /// Returns the lease with an outcome that is not cached, without waiting for the granting member.
-    fn release(&mut self, outcome: Outcome) {
+    fn release(&mut self, outcome: LoadOutcome) {
         if let Some(grant) = self.grant.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -57,7 +59,7 @@ impl LeaseGuard {
 
 impl Drop for LeaseGuard {
     fn drop(&mut self) {
-        self.release(Outcome::Lost);
+        self.release(LoadOutcome::Lost);
     }
 }
 
@@ -87,7 +89,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`CacheError::NotLoading`], or any error of a read.
-    pub(crate) async fn turn_to_load(&self, key: &Bytes) -> Result<Wanted, CacheError> {
+    pub(crate) async fn turn_to_load(&self, key: &Bytes) -> Result<LoadAttempt, CacheError> {
         self.turn_to_replace(key, None).await
     }
 
@@ -96,24 +98,24 @@ impl Engine {
         &self,
         key: &Bytes,
         outdated: Option<&Bytes>,
-    ) -> Result<Wanted, CacheError> {
+    ) -> Result<LoadAttempt, CacheError> {
         let within = self.load_within(key)?;
         if key.len() > KEY_BYTES_LIMIT {
             return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });
         }
         let number = match self.register_load(key) {
-            Turn::Loads(number) => Some(number),
-            Turn::Full | Turn::Later(_) => None,
-            Turn::Ended(outcome) => return Ok(Wanted::Ended(outcome)),
-            Turn::Waits(mut outcome) => {
+            LoadDecision::Loads(number) => Some(number),
+            LoadDecision::Full | LoadDecision::Later(_) => None,
+            LoadDecision::Ended(outcome) => return Ok(LoadAttempt::Ended(outcome)),
+            LoadDecision::Waits(mut outcome) => {
                 let stale = self.stale(key);
                 // The caller that acts for all waiters may vanish without notice, so check again
                 // periodically.
                 let patience = stale.as_ref().map_or(RENEW_INTERVAL, |(_, patience)| *patience);
                 let ended = timeout(patience, outcome.wait_for(Option::is_some)).await;
                 let ended = ended.ok().and_then(Result::ok).and_then(|ended| ended.clone());
-                let older = || stale.map_or(Outcome::Lost, |(value, _)| Outcome::Stale(value));
-                return Ok(Wanted::Ended(self.taken(key, ended.unwrap_or_else(older))));
+                let older = || stale.map_or(LoadOutcome::Lost, |(value, _)| LoadOutcome::Stale(value));
+                return Ok(LoadAttempt::Ended(self.taken(key, ended.unwrap_or_else(older))));
             }
         };
         let mut turn = LoadTurn::new(self, key, within, number);
@@ -128,33 +130,33 @@ impl Engine {
             Some((Kind::String, Some(value))) if Some(&value) == outdated => {
                 match self.request_lease(key, Known { refreshes: true, ..known }).await? {
                     // Another member is loading the key, and only an ordinary request waits for its result.
-                    Err(Outcome::Lost) => self.request_lease(key, known).await?,
+                    Err(LoadOutcome::Lost) => self.request_lease(key, known).await?,
                     asked => asked,
                 }
             }
-            Some((Kind::String, value)) => Err(Outcome::Value(value.unwrap_or_default())),
+            Some((Kind::String, value)) => Err(LoadOutcome::Value(value.unwrap_or_default())),
             Some(_) => return Err(CacheError::WrongType { wanted: Kind::String }),
             None => self.request_lease(key, known).await?,
         };
         match asked {
             Err(outcome) => {
-                turn.tell(outcome.clone());
-                Ok(Wanted::Ended(self.taken(key, outcome)))
+                turn.notify_waiters(outcome.clone());
+                Ok(LoadAttempt::Ended(self.taken(key, outcome)))
             }
             Ok(lease) => {
                 turn.lease = lease;
                 turn.until = Instant::now() + within;
                 turn.renew();
-                Ok(Wanted::Loads(Box::new(turn)))
+                Ok(LoadAttempt::Loads(Box::new(turn)))
             }
         }
     }
 
     /// Adapts a shared outcome to this reader. If several owners must agree, a stale value becomes
-    /// `Outcome::Lost`, so that the reader tries again.
-    fn taken(&self, key: &[u8], outcome: Outcome) -> Outcome {
-        let is_refused = matches!(outcome, Outcome::Stale(_)) && !self.accepts_stale(key);
-        if is_refused { Outcome::Lost } else { outcome }
+    /// `LoadOutcome::Lost`, so that the reader tries again.
+    fn taken(&self, key: &[u8], outcome: LoadOutcome) -> LoadOutcome {
+        let is_refused = matches!(outcome, LoadOutcome::Stale(_)) && !self.accepts_stale(key);
+        if is_refused { LoadOutcome::Lost } else { outcome }
     }
 
     /// Returns a turn to refresh a key, if its value is close to expiry and no other caller is refreshing it.
@@ -163,7 +165,7 @@ impl Engine {
             return None;
         }
         let within = self.load_within(key).ok()?;
-        let Turn::Loads(number) = self.register_load(key) else { return None };
+        let LoadDecision::Loads(number) = self.register_load(key) else { return None };
         let mut turn = LoadTurn::new(self, key, within, Some(number));
         let known = Known { refreshes: true, ..self.latest_known_write(&turn.key, Some(number)) };
         turn.lease = Some(self.request_lease(&turn.key, known).await.ok()?.ok()??);
@@ -177,7 +179,7 @@ impl Engine {
         &self,
         key: &Bytes,
         known: Known,
-    ) -> Result<Result<Option<LeaseGuard>, Outcome>, CacheError> {
+    ) -> Result<Result<Option<LeaseGuard>, LoadOutcome>, CacheError> {
         let asker = Arc::new(());
         let loading = self.services().loading.clone();
         let key = key.clone();
@@ -238,15 +240,15 @@ impl LoadTurn {
 
     /// Publishes the outcome of the load. Returns the outcome for this caller, and whether it was cached. An
     /// oversized value becomes a failure for all callers, because it could not be sent to other nodes.
-    pub(crate) async fn end(mut self, outcome: Outcome, keep: Keep) -> (Outcome, bool) {
+    pub(crate) async fn end(mut self, outcome: LoadOutcome, keep: Keep) -> (LoadOutcome, bool) {
         let outcome = match &outcome {
-            Outcome::Value(value) => match check_value(value.len()) {
+            LoadOutcome::Value(value) => match check_value(value.len()) {
                 Ok(()) => outcome,
-                Err(error) => Outcome::Failed(error.to_string()),
+                Err(error) => LoadOutcome::Failed(error.to_string()),
             },
             _ => outcome,
         };
-        self.engine.count_load(&self.key, !matches!(outcome, Outcome::Failed(_)));
+        self.engine.count_load(&self.key, !matches!(outcome, LoadOutcome::Failed(_)));
         let tags = keep.basis.tags.clone();
         let kept = match self.lease.take() {
             Some(lease) => lease.end(outcome.clone(), keep).await,
@@ -258,29 +260,30 @@ impl LoadTurn {
         let invalidations = self.engine.inner.store.invalidations();
         let is_hidden =
             !tags.is_empty() && invalidations.hides_incoming(&self.key, self.stamp, &tags).is_some();
-        let told = match kept {
-            Kept::Yes | Kept::No if is_hidden => Outcome::Lost,
-            Kept::Invalidated => Outcome::Lost,
-            Kept::Stale(value) => Outcome::Stale(value),
+        let shared_outcome = match kept {
+            Kept::Yes | Kept::No if is_hidden => LoadOutcome::Lost,
+            Kept::Invalidated => LoadOutcome::Lost,
+            Kept::Stale(value) => LoadOutcome::Stale(value),
             Kept::Yes | Kept::No => outcome.clone(),
         };
-        self.tell(told.clone());
-        let stands_in = matches!(told, Outcome::Stale(_)) && self.engine.accepts_stale(&self.key);
-        (if stands_in { told } else { outcome }, is_kept)
+        self.notify_waiters(shared_outcome.clone());
+        let stands_in =
+            matches!(shared_outcome, LoadOutcome::Stale(_)) && self.engine.accepts_stale(&self.key);
+        (if stands_in { shared_outcome } else { outcome }, is_kept)
     }
 
     /// Ends a load whose value cannot be stored. It does not count as a failure of the source.
     pub(crate) fn end_unstorable(mut self, problem: &CacheError) {
         self.engine.count_load(&self.key, true);
-        let outcome = Outcome::unstorable(problem);
+        let outcome = LoadOutcome::unstorable(problem);
         if let Some(lease) = &mut self.lease {
             lease.release(outcome.clone());
         }
-        self.tell(outcome);
+        self.notify_waiters(outcome);
     }
 
     /// Sends the outcome to the other callers on this node.
-    fn tell(&mut self, outcome: Outcome) {
+    fn notify_waiters(&mut self, outcome: LoadOutcome) {
         if let Some(number) = self.number.take() {
             self.engine.finish_load_turn(number, outcome);
         }
@@ -308,7 +311,7 @@ impl LoadTurn {
 impl Drop for LoadTurn {
     fn drop(&mut self) {
         self.renewal.iter().for_each(JoinHandle::abort);
-        self.tell(Outcome::Lost);
+        self.notify_waiters(LoadOutcome::Lost);
     }
 }
 

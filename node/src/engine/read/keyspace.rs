@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::error::CacheError;
 #[cfg(feature = "redis")]
 use crate::services::reads::ExportPage;
-use crate::services::reads::{Listed, ScanScope};
+use crate::services::reads::{ListedPage, ScanScope};
 use crate::store::{CURSORS_END, KeySelection};
 
 impl Engine {
@@ -33,7 +33,7 @@ impl Engine {
         database: u8,
         cursor: u64,
         count: usize,
-    ) -> Result<Listed<Kind>, CacheError> {
+    ) -> Result<ListedPage<Kind>, CacheError> {
         let selection = KeySelection { database, cursors: cursor..CURSORS_END, pattern: None, count };
         let (next, keys) = self.list_keys(selection, ScanScope::Cluster).await?;
         Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
@@ -44,14 +44,14 @@ impl Engine {
         &self,
         selection: KeySelection,
         scope: ScanScope,
-    ) -> Result<Listed, CacheError> {
+    ) -> Result<ListedPage, CacheError> {
         self.check_serving()?;
         self.services().reads.list(selection, scope).await
     }
 
     /// Like [`list_keys`](Self::list_keys), for this node's memory.
     #[cfg(feature = "redis")]
-    pub(crate) fn list_keys_in_memory(&self, selection: &KeySelection) -> Listed {
+    pub(crate) fn list_keys_in_memory(&self, selection: &KeySelection) -> ListedPage {
         let (next, keys) = self.inner.store.list_memory(selection, self.now_ms());
         (if next < selection.cursors.end { next } else { 0 }, keys)
     }

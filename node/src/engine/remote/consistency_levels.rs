@@ -11,8 +11,8 @@ use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, PinGuard};
 use crate::error::CacheError;
-use crate::replica::outbox::{AckTracker, Change};
-use crate::services::reads::{Key, Keys, QuorumRead, Wanted};
+use crate::replica::outbox::{AckTracker, OutboundChange};
+use crate::services::reads::{QuorumRead, ReadKey, ReadKeys, Wanted};
 
 /// The consistency levels that a handle or a connection requests. `None` uses the level of the key's
 /// [namespace](crate::Namespace).
@@ -74,11 +74,11 @@ impl Engine {
     /// Returns the consistency level of a read or write of `key` with this handle.
     #[must_use]
     pub fn level(&self, key: &[u8], access: Access) -> Consistency {
-        let said = match access {
+        let requested = match access {
             Access::Read => self.levels.read,
             Access::Write => self.levels.write,
         };
-        said.unwrap_or_else(|| {
+        requested.unwrap_or_else(|| {
             let (read, write) = self.inner.namespaces.now().consistency(key);
             match access {
                 Access::Read => read,
@@ -173,7 +173,7 @@ impl Engine {
         intent: Intent,
         level: Consistency,
     ) -> Result<PinGuard, Shortfalls> {
-        let keys = Key::copy_all(&self.inner.store, keys);
+        let keys = ReadKey::copy_all(&self.inner.store, keys);
         if keys.is_empty() {
             return Ok(PinGuard::none());
         }
@@ -191,7 +191,7 @@ impl Engine {
 
     async fn read_quorum(
         &self,
-        keys: &Keys,
+        keys: &ReadKeys,
         level: Consistency,
         intent: Intent,
     ) -> Result<QuorumRead, Shortfalls> {
@@ -211,7 +211,7 @@ impl Engine {
 
     async fn prepare_pinned(
         &self,
-        located: &Keys,
+        located: &ReadKeys,
         intent: Intent,
         level: Consistency,
     ) -> Result<PinGuard, Shortfalls> {
@@ -314,7 +314,7 @@ impl Engine {
             keys.iter().zip(join_all(keys.iter().map(|key| reads.share(key, level))).await)
         {
             if !is_shared {
-                self.replicate(key, Some(Change::Whole));
+                self.replicate(key, Some(OutboundChange::Whole));
             }
         }
     }

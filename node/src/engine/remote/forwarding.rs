@@ -9,7 +9,7 @@ use rumour_crdt::Hlc;
 use crate::base::consistency::Consistency;
 use crate::base::traces::Tracer;
 use crate::engine::{Access, Engine, Intent, PinGuard};
-use crate::services::forwarding::{ForwardedCommands, Query, UPDATE_WAIT_LIMIT};
+use crate::services::forwarding::{ForwardedCommands, ForwardedQuery, UPDATE_WAIT_LIMIT};
 use crate::services::reads::Wanted;
 
 impl Engine {
@@ -106,7 +106,7 @@ impl Engine {
     /// those.
     pub(crate) async fn fetch_or_query(
         &self,
-        queries: &[&Query],
+        queries: &[&ForwardedQuery],
         intent: Intent,
         resp3: bool,
     ) -> (PinGuard, Vec<Option<Bytes>>) {

@@ -13,7 +13,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
 use crate::replica::Replica;
 use crate::replica::outbox::{AckTracker, Behind};
-use crate::services::routing::Holders;
+use crate::services::routing::AwaitHolders;
 
 /// The interval for rechecking a member that was missing more than its queued changes.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -87,7 +87,7 @@ impl Engine {
         const PATIENCE_LIMIT: Duration = Duration::from_secs(1);
         loop {
             let patience = deadline.map_or(PATIENCE_LIMIT, |at| PATIENCE_LIMIT.min(at - Instant::now()));
-            let request = Holders {
+            let request = AwaitHolders {
                 members: u32::try_from(members).unwrap_or(u32::MAX),
                 patience_ms: patience.as_millis() as u16,
                 slots: self.written_slots().unwrap_or_else(SlotSet::none),
@@ -100,7 +100,10 @@ impl Engine {
     }
 
     /// Counts the members that hold the writes of this node, for a peer whose client has sent `WAIT`.
-    pub(crate) async fn count_holders(self, Holders { members, patience_ms, slots }: Holders) -> u32 {
+    pub(crate) async fn count_holders(
+        self,
+        AwaitHolders { members, patience_ms, slots }: AwaitHolders,
+    ) -> u32 {
         let engine = Self { written: Some(Arc::new(Some(slots).into())), ..self };
         engine.wait_for(members as usize, Some(Duration::from_millis(patience_ms.into()))).await as u32
     }
@@ -124,7 +127,7 @@ impl Engine {
         let deadline = patience.map(|patience| Instant::now() + patience);
         let mut others = Others::of(&self.inner);
         loop {
-            let told = others.news.clone();
+            let notifier = others.news.clone();
             let changed = self.inner.progress_changed.notified();
             tokio::pin!(changed);
             // Register before checking, so that no notification is missed.
@@ -137,7 +140,7 @@ impl Engine {
             let news = async {
                 tokio::select! {
                     biased;
-                    () = told.notified() => {}
+                    () = notifier.notified() => {}
                     () = changed => {}
                 }
             };
@@ -197,7 +200,7 @@ impl<'a> Others<'a> {
             if is_known || *incarnation == self.engine.incarnation {
                 continue;
             }
-            let tracker = Arc::new(AckTracker::telling(&self.news));
+            let tracker = Arc::new(AckTracker::notifying(&self.news));
             tracker.add(AckTracker::EVERYTHING);
             let lacks = match self.engine.fanout.await_all(node, &tracker) {
                 Behind::Nothing => MissingChanges::Nothing,

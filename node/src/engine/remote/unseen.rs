@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine};
-use crate::services::reads::Key;
+use crate::services::reads::ReadKey;
 
 /// A key that is absent here, or lacks some of these hash fields.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Engine {
             };
             let missing = Vec::from_iter(unseen.iter().filter(|one| is_missing(one)).map(|one| &one.key[..]));
             if !missing.is_empty() {
-                let keys = Key::copy_all(store, &missing);
+                let keys = ReadKey::copy_all(store, &missing);
                 self.services().reads.fetch_unseen(&keys, deadline, || !unseen.iter().any(is_missing)).await;
             }
         })

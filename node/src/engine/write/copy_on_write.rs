@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use rumour_crdt::Entry;
 
-use super::Written;
+use super::WriteEffect;
 use crate::engine::{Engine, View, Writer};
 use crate::error::CacheError;
 use crate::progress::{LongWrite, Transfer};
-use crate::replica::outbox::Change;
+use crate::replica::outbox::OutboundChange;
 use crate::store::Held;
 
 /// The maximum number of attempts to make a change on a copy while other writers modify the key.
@@ -21,7 +21,7 @@ const FEW: usize = 1_000;
 pub(crate) struct Built {
     before: Option<Entry>,
     after: Option<Entry>,
-    change: Option<Change>,
+    change: Option<OutboundChange>,
     /// The change has its stamps, but reaches the peers only once it is committed.
     pending: (Transfer, LongWrite),
 }
@@ -128,7 +128,7 @@ impl Engine {
             is_same && is_above
         });
         if is_current {
-            self.finish_write(key, Written::Change(change), changing);
+            self.finish_write(key, WriteEffect::Change(change), changing);
             self.inner.keep_until_logged(Box::new(pending));
         }
         is_current

@@ -7,15 +7,15 @@ use rumour_crdt::WriteRecord;
 use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::replica::ChangeCause;
-use crate::replica::outbox::{AckTracker, Change, Priority};
+use crate::replica::outbox::{AckTracker, OutboundChange, Priority};
 use crate::store::Changing;
 
 /// The effect of a write on its key.
-pub(in crate::engine) enum Written<'a> {
+pub(in crate::engine) enum WriteEffect<'a> {
     /// The change is not encoded yet. `None` means that nothing has changed.
-    Change(Option<Change>),
-    /// Like `Change`, but it matters only to the other owners.
-    Silent(Option<Change>),
+    Change(Option<OutboundChange>),
+    /// Like `OutboundChange`, but it matters only to the other owners.
+    Silent(Option<OutboundChange>),
     /// The key was changed in place.
     Record { slot: u16, record: WriteRecord<'a> },
     /// The key is foreign, and only the owners' logs will have its value.
@@ -27,20 +27,25 @@ impl Engine {
     /// `changing` must have been held since before the write got its stamp, and no shard may be locked.
     // Most callers pass one variant, so inlining removes the other arms.
     #[inline(always)]
-    pub(in crate::engine) fn finish_write(&self, key: &[u8], written: Written<'_>, changing: Changing<'_>) {
+    pub(in crate::engine) fn finish_write(
+        &self,
+        key: &[u8],
+        written: WriteEffect<'_>,
+        changing: Changing<'_>,
+    ) {
         let notify = || self.inner.on_change(key, ChangeCause::Write { listener: self.listener });
         match written {
-            Written::Change(None) => self.replicate(key, None),
-            Written::Silent(change) => self.replicate(key, change),
-            Written::Change(change) => {
+            WriteEffect::Change(None) => self.replicate(key, None),
+            WriteEffect::Silent(change) => self.replicate(key, change),
+            WriteEffect::Change(change) => {
                 notify();
                 self.replicate(key, change);
             }
-            Written::Record { slot, record } => {
+            WriteEffect::Record { slot, record } => {
                 notify();
                 self.replicate_record(key, slot, record);
             }
-            Written::Unstored { slot, record, routing } => {
+            WriteEffect::Unstored { slot, record, routing } => {
                 // A client that is notified can find the value only in the logs.
                 self.inner.log_unstored(key, slot, record, routing);
                 notify();
@@ -53,7 +58,7 @@ impl Engine {
     }
 
     /// Queues a change for the other owners without recording it as a client-visible write.
-    pub(in crate::engine) fn replicate(&self, key: &[u8], change: Option<Change>) {
+    pub(in crate::engine) fn replicate(&self, key: &[u8], change: Option<OutboundChange>) {
         let tracker = self.tracker_for(key);
         if change.is_some() {
             self.note_cascade(key, tracker);
@@ -61,7 +66,7 @@ impl Engine {
         // A write that changes nothing here may still be missing on other owners. They must hold the state
         // before the write counts as done.
         let is_doubted = || tracker.is_some_and(|tracker| tracker.take_diverged(key));
-        if let Some(change) = change.or_else(|| is_doubted().then_some(Change::Whole)) {
+        if let Some(change) = change.or_else(|| is_doubted().then_some(OutboundChange::Whole)) {
             self.inner.log_change(
                 key,
                 &change,

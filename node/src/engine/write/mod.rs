@@ -18,7 +18,7 @@ use rumour_crdt::{Entry, UNCOMPRESSED_BYTES};
 use super::{Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Writer, check_value};
 use crate::error::CacheError;
 use crate::replica::outbox::Replaced;
-pub(super) use finish::Written;
+pub(super) use finish::WriteEffect;
 
 impl Engine {
     /// Extends the sliding expiry of a key that was read, if it is due for that.
@@ -128,7 +128,7 @@ impl Engine {
         }
         // The delete of an absent key matters only to the other owners, unless loads or derived values depend on it.
         let is_silent = stays_absent && !lacks && !rules.loads && !rules.cascades;
-        let written = if is_silent { Written::Silent(change) } else { Written::Change(change) };
+        let written = if is_silent { WriteEffect::Silent(change) } else { WriteEffect::Change(change) };
         self.finish_write(key, written, changing);
     }
 

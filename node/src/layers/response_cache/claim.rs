@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::stored::{Marker, UNSHARED};
-use crate::caching::loads::{Keep, Lifetime, Outcome};
+use crate::caching::loads::{Keep, Lifetime, LoadOutcome};
 use crate::engine::{Engine, LoadTurn, SoloLoad};
 use crate::store::invalidations::Basis;
 
@@ -76,7 +76,7 @@ impl Claim {
         }
     }
 
-    fn end_turn(&mut self, value: Bytes, keep: Keep) -> Option<JoinHandle<(Outcome, bool)>> {
-        self.turn.take().map(|turn| tokio::spawn(turn.end(Outcome::Value(value), keep)))
+    fn end_turn(&mut self, value: Bytes, keep: Keep) -> Option<JoinHandle<(LoadOutcome, bool)>> {
+        self.turn.take().map(|turn| tokio::spawn(turn.end(LoadOutcome::Value(value), keep)))
     }
 }

@@ -22,7 +22,7 @@ const BODY_WAIT: Duration = Duration::from_millis(250);
 const PARTS_AHEAD: usize = 64;
 
 /// A response that is to be stored, and lacks only its body.
-pub(super) struct Draft {
+pub(super) struct PendingResponse {
     pub(super) claim: Claim,
     /// The encoded status and headers.
     pub(super) head: Vec<u8>,
@@ -33,7 +33,7 @@ pub(super) struct Draft {
 }
 
 /// Returns a body that yields the same as `body`. It is stored if it ends in time and within `bytes_limit`.
-pub(super) async fn record(mut draft: Draft, body: Body, bytes_limit: usize) -> Body {
+pub(super) async fn record(mut draft: PendingResponse, body: Body, bytes_limit: usize) -> Body {
     let exact_bytes = body.size_hint().exact();
     let least_bytes = body.size_hint().lower();
     if least_bytes.max(draft.declared_bytes.unwrap_or(0)) > bytes_limit as u64 {
@@ -76,7 +76,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    async fn run(mut self, mut draft: Draft, rest: oneshot::Sender<Body>) {
+    async fn run(mut self, mut draft: PendingResponse, rest: oneshot::Sender<Body>) {
         let deadline = draft.claim.deadline();
         let end = match timeout_at(deadline.min(Instant::now() + BODY_WAIT), self.read()).await {
             Ok(end) => end,
@@ -116,7 +116,7 @@ impl Recorder {
     }
 
     /// Ends the claim, and hands what is left of the body to the client.
-    async fn finish(self, end: End, mut draft: Draft, rest: oneshot::Sender<Body>) {
+    async fn finish(self, end: End, mut draft: PendingResponse, rest: oneshot::Sender<Body>) {
         // The receiver is gone if the client has left.
         match end {
             End::Complete => {
@@ -144,7 +144,7 @@ impl Recorder {
     }
 
     /// Stores the copy, and returns its body.
-    async fn store(self, Draft { claim, basis, until_ms, .. }: Draft) -> Bytes {
+    async fn store(self, PendingResponse { claim, basis, until_ms, .. }: PendingResponse) -> Bytes {
         // Spare capacity would not count towards the memory limit.
         let response = Bytes::from(self.copy.into_boxed_slice());
         claim.store(response.clone(), basis, until_ms).await;

@@ -18,18 +18,29 @@ pub(crate) struct Doubt {
 }
 
 /// An owner's copy of a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Copy {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct OwnerCopy {
     pub(crate) owner: ActorId,
     /// The owner's clock before it read the copy.
     pub(crate) read: Hlc,
     pub(crate) version: u64,
 }
 
+/// Trace logs show this type as `Copy`.
+impl std::fmt::Debug for OwnerCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Copy")
+            .field("owner", &self.owner)
+            .field("read", &self.read)
+            .field("version", &self.version)
+            .finish()
+    }
+}
+
 /// The owners' answers about one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Evidence {
-    pub(crate) copies: Vec<Copy>,
+pub(crate) struct RecallAnswers {
+    pub(crate) copies: Vec<OwnerCopy>,
     /// The doubts reported by the owners that lack the key.
     pub(crate) doubts: Vec<Doubt>,
     pub(crate) answered: Vec<ActorId>,
@@ -37,9 +48,9 @@ pub(crate) struct Evidence {
     pub(crate) until: Hlc,
 }
 
-/// The conclusion drawn from the [`Evidence`].
+/// The conclusion drawn from the [`RecallAnswers`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RecallVerdict {
     /// The store holds a copy that contains all evicted writes.
     Held,
     /// No owner that answered holds the key.
@@ -53,7 +64,7 @@ pub(crate) enum Verdict {
     Overdue,
 }
 
-impl Verdict {
+impl RecallVerdict {
     /// Returns whether there are copies that may be stale.
     pub(crate) fn is_stale(self) -> bool {
         matches!(self, Self::Stale | Self::Overdue)
@@ -66,7 +77,7 @@ impl Doubt {
     }
 
     /// Whether the merge of these copies, which has this epoch, contains or replaces the write.
-    pub(crate) fn is_resolved(&self, epoch: Hlc, copies: &[Copy]) -> bool {
+    pub(crate) fn is_resolved(&self, epoch: Hlc, copies: &[OwnerCopy]) -> bool {
         copies.iter().any(|copy| {
             !self.write.may_be_missing_from(epoch, copy.version)
                 || !self.lacking.contains(&copy.owner) && copy.read > self.settled
@@ -89,7 +100,7 @@ mod tests {
             (10, other, 20, 1, false),
             (10, other, 21, 1, true),
         ] {
-            let copy = Copy { owner, read: at(read), version };
+            let copy = OwnerCopy { owner, read: at(read), version };
             assert_eq!(doubt.is_resolved(at(epoch), &[copy]), is_resolved, "{copy:?} of epoch {epoch}");
         }
     }

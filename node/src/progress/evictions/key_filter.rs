@@ -22,7 +22,7 @@ pub(crate) struct EvictedWrite {
 
 /// Keys by their hashes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyFilter {
+pub(crate) struct KeyHashFilter {
     exact: BTreeMap<u64, EvictedWrite>,
     /// Empty until the exact set has overflowed.
     bits: Vec<u8>,
@@ -44,7 +44,7 @@ impl EvictedWrite {
     }
 }
 
-impl KeyFilter {
+impl KeyHashFilter {
     pub(crate) fn insert(&mut self, hash: u64, write: EvictedWrite) {
         if self.bits.is_empty() {
             let known = self.exact.entry(hash).or_insert(write);
@@ -105,8 +105,8 @@ mod tests {
         xxh3_64(&key.to_le_bytes())
     }
 
-    fn filter_of(keys: std::ops::Range<u64>) -> KeyFilter {
-        let mut filter = KeyFilter::default();
+    fn filter_of(keys: std::ops::Range<u64>) -> KeyHashFilter {
+        let mut filter = KeyHashFilter::default();
         keys.for_each(|key| filter.insert(hash(key), EvictedWrite { time: Hlc::from_bits(key), version: 7 }));
         filter
     }

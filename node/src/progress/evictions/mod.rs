@@ -16,7 +16,7 @@ use super::Progress;
 use super::evidence::OwnerKnowledge;
 use crate::cluster::slot_set::SlotSet;
 use debts::{Debt, Handover};
-use doubt::{Copy, Doubt};
+use doubt::{Doubt, OwnerCopy};
 use recent::{RecentEvictions, Review};
 
 /// Which owners may lack a write that this node has evicted?
@@ -36,9 +36,9 @@ impl Progress {
     }
 
     /// Returns whether confirmations have failed before, and every copy is on an owner that awaits a purge or a repair.
-    pub(crate) fn needs_sync_to_resolve(&self, doubt: &Doubt, copies: &[Copy]) -> bool {
+    pub(crate) fn needs_sync_to_resolve(&self, doubt: &Doubt, copies: &[OwnerCopy]) -> bool {
         let OwnerKnowledge { confirmations, debts } = &*self.owners.lock();
-        let awaits_sync = |copy: &Copy| {
+        let awaits_sync = |copy: &OwnerCopy| {
             (doubt.lacking.contains(&copy.owner) || copy.read == Hlc::ZERO)
                 && (debts.owes(copy.owner) || confirmations.needs_repair(copy.owner))
         };

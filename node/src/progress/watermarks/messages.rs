@@ -19,11 +19,11 @@ pub(crate) struct OwnerTable {
 }
 
 impl OwnerTable {
-    /// Removes the rows and times that the sender of `heard` already knows.
-    pub(crate) fn leave_out(&mut self, heard: &Self) {
-        let rows: BTreeMap<ActorId, Hlc> = heard.rows.iter().map(|row| (row.actor, row.at)).collect();
+    /// Removes the rows and times that the sender of `received` already knows.
+    pub(crate) fn leave_out(&mut self, received: &Self) {
+        let rows: BTreeMap<ActorId, Hlc> = received.rows.iter().map(|row| (row.actor, row.at)).collect();
         self.rows.retain(|row| rows.get(&row.actor).is_none_or(|at| *at < row.at));
-        let held: BTreeMap<ActorId, Hlc> = heard.held.iter().copied().collect();
+        let held: BTreeMap<ActorId, Hlc> = received.held.iter().copied().collect();
         self.held.retain(|(actor, until)| held.get(actor).is_none_or(|known| known < until));
     }
 }

@@ -61,7 +61,7 @@ pub(crate) struct Watermarks {
     ended: BTreeMap<ActorId, Hlc>,
     alone: bool,
     /// When this node last sent its table to a peer.
-    told: Option<Instant>,
+    table_sent_at: Option<Instant>,
     /// Whether nodes hold different slots, so that a peer's progress with a third node does not apply to this
     /// node.
     pairs: bool,
@@ -86,7 +86,7 @@ impl Watermarks {
             present: BTreeMap::new(),
             ended: BTreeMap::new(),
             alone: true,
-            told: None,
+            table_sent_at: None,
             pairs: false,
             vouches: true,
             own: DelayedWatermark::new(publish_delay),
@@ -167,13 +167,14 @@ impl Watermarks {
 
     /// Returns whether it is time to send this node's table to a peer again.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
-        self.told.is_none_or(|told| now.saturating_duration_since(told) >= PUBLISH_INTERVAL)
+        self.table_sent_at
+            .is_none_or(|table_sent_at| now.saturating_duration_since(table_sent_at) >= PUBLISH_INTERVAL)
     }
 
     /// Returns the table to send to a peer. `now` and `clock` are local times.
     pub(crate) fn publish_table(&mut self, now: Instant, clock: Hlc) -> OwnerTable {
         self.advance(now, clock);
-        self.told = Some(now);
+        self.table_sent_at = Some(now);
         let own = OwnerRow {
             node: self.node.clone(),
             actor: self.me,
@@ -202,15 +203,15 @@ impl Watermarks {
     }
 
     /// Merges a peer's table. Returns the owners in it that have ended, to be reported back to the peer.
-    pub(crate) fn merge_table(&mut self, told: &OwnerTable, clock: Hlc) -> Vec<ActorId> {
-        for actor in told.ended.iter().take(OWNERS_LIMIT) {
+    pub(crate) fn merge_table(&mut self, table_sent_at: &OwnerTable, clock: Hlc) -> Vec<ActorId> {
+        for actor in table_sent_at.ended.iter().take(OWNERS_LIMIT) {
             // A reachable incarnation cannot have ended.
             if *actor != self.me && !self.is_owner_reachable(*actor) {
                 self.retire(*actor, clock);
             }
         }
         let mut ended = Vec::new();
-        for row in told.rows.iter().take(OWNERS_LIMIT) {
+        for row in table_sent_at.rows.iter().take(OWNERS_LIMIT) {
             if row.actor == self.me {
                 continue;
             }
@@ -253,8 +254,8 @@ impl Watermarks {
     /// owner's progress with other incarnations at the start of the session.
     pub(crate) fn completed(&mut self, owner: ActorId, until: Hlc, held: &[(ActorId, Hlc)]) {
         let held = if self.pairs { &[] } else { held };
-        let told = held.iter().take(HELD_LIMIT).copied();
-        for (actor, until) in std::iter::once((owner, until)).chain(told) {
+        let table_sent_at = held.iter().take(HELD_LIMIT).copied();
+        for (actor, until) in std::iter::once((owner, until)).chain(table_sent_at) {
             if actor == self.me || until == Hlc::ZERO {
                 continue;
             }

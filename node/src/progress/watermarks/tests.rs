@@ -39,15 +39,15 @@ impl Nodes {
     /// Simulates a successful sync session.
     fn sync(&mut self, a: usize, b: usize) {
         let (now, clock) = (self.now, self.clock());
-        let (told_a, told_b) = (self.all[a].publish_table(now, clock), self.all[b].publish_table(now, clock));
-        let ended_a = self.all[b].merge_table(&told_a, clock);
-        let ended_b = self.all[a].merge_table(&told_b, clock);
+        let (sent_a, sent_b) = (self.all[a].publish_table(now, clock), self.all[b].publish_table(now, clock));
+        let ended_a = self.all[b].merge_table(&sent_a, clock);
+        let ended_b = self.all[a].merge_table(&sent_b, clock);
         for (node, ended) in [(a, ended_a), (b, ended_b)] {
             self.all[node].merge_table(&OwnerTable { ended, ..OwnerTable::default() }, clock);
         }
         let (me_a, me_b) = (self.all[a].me, self.all[b].me);
-        self.all[a].completed(me_b, clock, &told_b.held);
-        self.all[b].completed(me_a, clock, &told_a.held);
+        self.all[a].completed(me_b, clock, &sent_b.held);
+        self.all[b].completed(me_a, clock, &sent_a.held);
     }
 
     /// Syncs every pair, with enough rounds and pauses for each node to learn the progress of all others.
@@ -160,16 +160,16 @@ fn watermark_computed_without_an_owner_is_ignored() {
     }
     nodes.sync_all(&[0, 1]);
     let (now, clock) = (nodes.now, nodes.clock());
-    let told = nodes.all[1].publish_table(now, clock);
-    nodes.all[2].merge_table(&told, clock);
+    let sent = nodes.all[1].publish_table(now, clock);
+    nodes.all[2].merge_table(&sent, clock);
     nodes.all[2].completed(actor(0), clock, &[(actor(1), clock)]);
     nodes.pass(PUBLISH_DELAY);
     assert_eq!(nodes.agreed(2), Hlc::ZERO);
     // Once they learn of node 2, it holds back their watermarks.
     let before = nodes.agreed(0);
     let (now, clock) = (nodes.now, nodes.clock());
-    let told = nodes.all[2].publish_table(now, clock);
-    nodes.all[0].merge_table(&told, clock);
+    let sent = nodes.all[2].publish_table(now, clock);
+    nodes.all[0].merge_table(&sent, clock);
     nodes.sync_all(&[0, 1]);
     assert_eq!(nodes.agreed(0), before);
     assert_eq!(nodes.all[1].watermark(clock), Hlc::ZERO, "it was told of n2 and holds nothing of it");
@@ -223,15 +223,15 @@ fn peer_cannot_retire_connected_owners_or_exhaust_memory() {
         owners: 0,
     };
     let many = 3 * OWNERS_LIMIT as u64;
-    let told = OwnerTable {
+    let sent = OwnerTable {
         rows: (0..many).map(row).collect(),
         held: (0..many).map(|number| (ActorId::new(1000 + number), Hlc::MAX)).collect(),
         ended: (0..many).map(|number| ActorId::new(9000 + number)).chain([actor(0), actor(1)]).collect(),
     };
     let one = &mut nodes.all[0];
     for _ in 0..3 {
-        one.merge_table(&told, clock);
-        one.completed(actor(1), clock, &told.held);
+        one.merge_table(&sent, clock);
+        one.completed(actor(1), clock, &sent.held);
     }
     assert!(one.owners.len() <= OWNERS_LIMIT && one.ended.len() <= OWNERS_LIMIT);
     assert!(one.held.len() <= HELD_LIMIT);
@@ -308,8 +308,9 @@ fn table_is_due_regularly_and_leaves_out_what_its_receiver_knows() {
     nodes.pass(Duration::from_secs(1));
     nodes.sync(1, 2);
     let (now, clock) = (nodes.now, nodes.clock());
-    let (heard, mut table) = (nodes.all[0].publish_table(now, clock), nodes.all[1].publish_table(now, clock));
-    table.leave_out(&heard);
+    let (received, mut table) =
+        (nodes.all[0].publish_table(now, clock), nodes.all[1].publish_table(now, clock));
+    table.leave_out(&received);
     assert_eq!(Vec::from_iter(table.rows.iter().map(|row| row.actor)), [1, 2].map(actor));
     assert_eq!(Vec::from_iter(table.held.iter().map(|(actor, _)| *actor)), [0, 2].map(actor));
     table.leave_out(&table.clone());

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use crate::engine::Query;
+use crate::engine::ForwardedQuery;
 use crate::redis::command::{Command, Keys, Routing, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, Protocol, Reply};
@@ -63,7 +63,7 @@ pub(super) fn encode(args: Args<'_>, out: &mut BytesMut) {
 
 /// Returns the query to send to an owner if the key turns out to be large, or `None` if the request is not a
 /// single-key read. The queries of a batch share the allocation of `buffer`.
-pub(super) fn query_for_owner(args: Args<'_>, buffer: &mut BytesMut) -> Option<Query> {
+pub(super) fn query_for_owner(args: Args<'_>, buffer: &mut BytesMut) -> Option<ForwardedQuery> {
     let (_, key) = forwardable(COMMANDS.find(args.at(0))?, args).filter(|(it, _)| !it.has(flag::WRITE))?;
     if buffer.capacity() < QUERY_BYTES {
         buffer.reserve(16 * QUERY_BYTES);
@@ -71,5 +71,5 @@ pub(super) fn query_for_owner(args: Args<'_>, buffer: &mut BytesMut) -> Option<Q
     buffer.extend_from_slice(key);
     let key = buffer.split().freeze();
     encode(args, buffer);
-    Some(Query { key, command: buffer.split().freeze() })
+    Some(ForwardedQuery { key, command: buffer.split().freeze() })
 }

@@ -12,7 +12,7 @@ use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use super::unseen_keys::{Request, unseen_by, unseen_in};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Engine, Intent, Query, Unseen};
+use crate::engine::{Access, Engine, ForwardedQuery, Intent, Unseen};
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, Keys, flag};
 use crate::redis::command_table::COMMANDS;
@@ -54,7 +54,7 @@ pub(crate) struct PendingRequest {
     keys: PackedKeys,
     /// For this request and each follower, the query that an owner can answer instead of sending a large key,
     /// if any. It ends with the last query. The key of a query is not in `keys`.
-    queries: Vec<Option<Query>>,
+    queries: Vec<Option<ForwardedQuery>>,
     /// The spare room for further queries.
     buffer: BytesMut,
     intent: Intent,
@@ -226,7 +226,7 @@ impl PendingRequest {
     }
 
     /// Adds the query of the last request, or else its keys.
-    fn add(&mut self, query: Option<Query>, keys: &[&[u8]]) {
+    fn add(&mut self, query: Option<ForwardedQuery>, keys: &[&[u8]]) {
         if query.is_none() {
             return self.keys.add(keys);
         }
@@ -236,7 +236,7 @@ impl PendingRequest {
 
     /// Returns the query that an owner may answer instead of sending the key. Above level `One` there is
     /// none, because the owners' values must be merged here.
-    fn query_of(&mut self, args: Args<'_>, engine: &Engine) -> Option<Query> {
+    fn query_of(&mut self, args: Args<'_>, engine: &Engine) -> Option<ForwardedQuery> {
         let may_ask = self.level == Consistency::One && !engine.serves_all();
         may_ask.then(|| query_for_owner(args, &mut self.buffer)).flatten()
     }
@@ -245,7 +245,7 @@ impl PendingRequest {
     pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
         self.fetches += 1;
         let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
-        let queries: Vec<&Query> = self.queries.iter().flatten().collect();
+        let queries: Vec<&ForwardedQuery> = self.queries.iter().flatten().collect();
         if self.level > Consistency::One && self.fetched.followers > 0 {
             let level = self.level;
             let prepared = engine.prepare_available(keys, self.intent, level).await;

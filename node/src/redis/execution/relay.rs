@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use super::executor::Executor;
 use super::route_choice::runs_at_receiver;
-use crate::engine::Answer;
+use crate::engine::ForwardedAnswer;
 use crate::redis::command::{Command, category, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::arguments::database_index;
@@ -18,17 +18,17 @@ impl Executor {
         &mut self,
         command: &'static Command,
         args: Args<'_>,
-        answer: Answer<'_>,
+        answer: ForwardedAnswer<'_>,
         output: &mut BytesMut,
     ) {
         self.session.last_command = command.name;
         self.session.last_executed = command.name;
         self.stats.begin(&self.session.engine, command, args);
         let error = Reply::new(output, self.session.protocol).complete(|out| match answer {
-            Answer::Reply { reply, is_hit, .. } => {
+            ForwardedAnswer::Reply { reply, is_hit, .. } => {
                 self.relay_reply(reply, is_hit, command.key_args(args).next(), out)
             }
-            Answer::Lost => Err(CommandError::OwnerLost),
+            ForwardedAnswer::Lost => Err(CommandError::OwnerLost),
         });
         self.finish(command, args, error.is_some());
         self.stats.error(error.as_deref());

@@ -22,7 +22,7 @@ use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, Proto
 use crate::redis::scripting::{Flags, Host, Script};
 use crate::redis::session::Session;
 use crate::services::libraries::{Callee, Function};
-use crate::services::scripts::Origin;
+use crate::services::scripts::ScriptOrigin;
 
 /// What executes the commands of a script.
 pub(super) trait Target {
@@ -64,7 +64,7 @@ impl Program {
         let script = if command.has(flag::BY_SHA) {
             cached(session, args.at(1))?
         } else {
-            compiled(session, args.at(1), Origin::Evaluated)?
+            compiled(session, args.at(1), ScriptOrigin::Evaluated)?
         };
         let flags = Flags::of(&script.source).map_err(CommandError::Answered)?;
         Ok((Self::Script(script), flags, keys))

@@ -12,13 +12,13 @@ pub(super) const PRELUDE_CHUNK: &str = "=prelude";
 const OUT_OF_MEMORY: &str = "not enough memory";
 
 /// The innermost place in the script on the current call stack.
-pub(super) struct Position {
+pub(super) struct ScriptLocation {
     pub(super) line: usize,
     /// Whether the script passed the failing function directly to `pcall`.
     is_protected: bool,
 }
 
-impl Position {
+impl ScriptLocation {
     pub(super) fn current(lua: &Lua) -> Option<Self> {
         /// Library functions call each other only to a small depth.
         const LEVELS_LIMIT: usize = 16;
@@ -40,8 +40,8 @@ pub(super) fn normalize(lua: &Lua, error: Value, budget: &Budget) -> mlua::Resul
     if is_out_of_memory(&error) {
         return Err(budget.exceed(Limit::Memory(budget.memory_bytes_limit())));
     }
-    let place = || match Position::current(lua) {
-        Some(Position { line, is_protected: false }) => format!("user_script:{line}: "),
+    let place = || match ScriptLocation::current(lua) {
+        Some(ScriptLocation { line, is_protected: false }) => format!("user_script:{line}: "),
         _ => String::new(),
     };
     let text = match &error {

@@ -48,14 +48,15 @@ pub(super) fn write(
         return Err(text.to_string_lossy());
     }
     let client_protocol = reply.protocol();
-    let mut writer = Writer { reply: reply.nested(), client_protocol, script_protocol, names, bytes: 0 };
+    let mut writer =
+        ResultWriter { reply: reply.nested(), client_protocol, script_protocol, names, bytes: 0 };
     writer.value(value, 0).and_then(|()| writer.count(0)).map_err(|error| {
         writer.reply.restart();
         format!("ERR {}", message_of(&error))
     })
 }
 
-struct Writer<'a> {
+struct ResultWriter<'a> {
     reply: Reply<'a>,
     client_protocol: Protocol,
     script_protocol: Protocol,
@@ -63,7 +64,7 @@ struct Writer<'a> {
     bytes: usize,
 }
 
-impl Writer<'_> {
+impl ResultWriter<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
         // Stop if the previous value has made the reply too long.
         self.count(0)?;

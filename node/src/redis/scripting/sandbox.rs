@@ -6,7 +6,7 @@ use mlua::chunk::Compiler;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 
 use super::budget::Budget;
-use super::errors::{self, PRELUDE_CHUNK, Position};
+use super::errors::{self, PRELUDE_CHUNK, ScriptLocation};
 use super::libraries;
 use super::script::sha1_hex;
 
@@ -91,7 +91,8 @@ fn natives(lua: &Lua, budget: &Arc<Budget>) -> mlua::Result<Table> {
     let shared = Arc::clone(budget);
     natives
         .set("normalize", lua.create_function(move |lua, error| errors::normalize(lua, error, &shared))?)?;
-    natives.set("line", lua.create_function(|lua, ()| Ok(Position::current(lua).map(|it| it.line)))?)?;
+    natives
+        .set("line", lua.create_function(|lua, ()| Ok(ScriptLocation::current(lua).map(|it| it.line)))?)?;
     let shared = Arc::clone(budget);
     natives.set("admit_search", lua.create_function(move |_, work| shared.admit_search(work))?)?;
     let shared = Arc::clone(budget);

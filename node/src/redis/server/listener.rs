@@ -321,7 +321,7 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::engine_at;
-    use crate::services::pubsub::{Audience, Message, Topic};
+    use crate::services::pubsub::{Audience, PublishedMessage, Topic};
 
     #[tokio::test(start_paused = true)]
     async fn changed_buffer_limit_applies_to_present_subscribers_of_the_sentinel_port() {
@@ -330,7 +330,8 @@ mod tests {
         let (subscribers, mut chores) = (&server.sentinel.subscribers, pin!(maintain(&server)));
         let mut never_reads = subscribers.add(Arc::default(), |_| {});
         never_reads.subscribe(Topic::Channel, b"+sdown");
-        let message = Message { audience: Audience::Channel, channel: "+sdown".into(), payload: "x".into() };
+        let message =
+            PublishedMessage { audience: Audience::Channel, channel: "+sdown".into(), payload: "x".into() };
         let message = Arc::new(message);
         for (limit, disconnected) in [("pubsub 1kb 0 0", 0), ("pubsub 100 0 0", 1)] {
             limit.parse::<OutputBufferLimit>().unwrap().apply_to(&server.engine);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::cluster::membership::{Member, MemberState, RedisAddr};
 use crate::engine::Engine;
 use crate::redis::config::MasterName;
-use crate::services::pubsub::{Audience, Message, Subscribers};
+use crate::services::pubsub::{Audience, PublishedMessage, Subscribers};
 use crate::services::routing::PrimaryView;
 
 /// How long a query waits for a failover to end. After that, its client had better ask another node.
@@ -97,8 +97,11 @@ impl Sentinel {
     }
 
     fn publish(&self, channel: &'static str, payload: String) {
-        let message =
-            Message { audience: Audience::Channel, channel: channel.into(), payload: payload.into() };
+        let message = PublishedMessage {
+            audience: Audience::Channel,
+            channel: channel.into(),
+            payload: payload.into(),
+        };
         self.subscribers.deliver(&Arc::new(message));
     }
 

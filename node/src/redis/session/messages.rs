@@ -7,7 +7,9 @@ use bytes::BytesMut;
 
 use super::Session;
 use crate::redis::protocol::{Protocol, Reply};
-use crate::services::pubsub::{Audience, Delivery, Loss, Message, Receipt, Subscriber, Topic};
+use crate::services::pubsub::{
+    Audience, Loss, PublishReceipt, PublishedMessage, Subscriber, SubscriberDelivery, Topic,
+};
 
 /// The size of the messages after which they are sent before more are taken.
 pub(super) const PUSHED_BYTES_LIMIT: usize = 256 * 1024;
@@ -27,8 +29,8 @@ enum Dependence {
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     /// The messages of the current transaction or script, which must not overtake its later writes.
-    buffered: Vec<(Message, Dependence)>,
-    submitted: Vec<(Receipt, Dependence)>,
+    buffered: Vec<(PublishedMessage, Dependence)>,
+    submitted: Vec<(PublishReceipt, Dependence)>,
 }
 
 impl Outgoing {
@@ -69,7 +71,7 @@ impl Outgoing {
 impl Session {
     /// Publishes a message, and replies with the number of its receivers. A script learns only of those at
     /// this node, because it cannot wait.
-    pub(crate) fn publish_message(&mut self, message: Message, reply: &mut Reply<'_>) {
+    pub(crate) fn publish_message(&mut self, message: PublishedMessage, reply: &mut Reply<'_>) {
         let pubsub = self.server.engine.pubsub();
         let start = reply.position();
         if self.in_transaction {
@@ -79,13 +81,13 @@ impl Session {
             return;
         }
         match pubsub.submit(message) {
-            Receipt::Delivered(receivers) => reply.count(receivers),
+            PublishReceipt::Delivered(receivers) => reply.count(receivers),
             receipt => self.outgoing.submitted.push((receipt, Dependence::Counts(start..start))),
         }
     }
 
     /// Buffers a keyspace notification.
-    pub(crate) fn notify(&mut self, message: Message) {
+    pub(crate) fn notify(&mut self, message: PublishedMessage) {
         self.outgoing.buffered.push((message, Dependence::None));
     }
 
@@ -98,7 +100,7 @@ impl Session {
         }
         for (message, dependence) in buffered.drain(..) {
             match (pubsub.submit(message), dependence) {
-                (Receipt::Delivered(_), _) => {}
+                (PublishReceipt::Delivered(_), _) => {}
                 (_, Dependence::None) if !self.is_routed && !pubsub.is_congested() => {}
                 awaited => submitted.push(awaited),
             }
@@ -175,7 +177,7 @@ impl Session {
     /// Writes the messages that wait for this client, until they exceed `bytes_limit`.
     pub(crate) fn write_messages(&self, reply: &mut Reply<'_>, bytes_limit: usize) {
         let Some(subscriber) = &self.subscriber else { return };
-        subscriber.take(bytes_limit, |Delivery { pattern, message }| {
+        subscriber.take(bytes_limit, |SubscriberDelivery { pattern, message }| {
             reply.push(3 + usize::from(pattern.is_some()));
             match (pattern, message.audience) {
                 (Some(pattern), _) => {

@@ -29,7 +29,7 @@ use crate::base::standstill::Standstill;
 use crate::base::timeouts::Timeouts;
 use crate::consensus::client::Moment;
 use crate::error::CacheError;
-pub(crate) use skew::Reading;
+pub(crate) use skew::SkewSample;
 use skew::{Judgement, Skew};
 
 /// One incarnation's source of stamps. Shared by every task of the node.
@@ -282,7 +282,7 @@ impl NodeClock {
     }
 
     /// Records a reading of a peer's clock. Returns whether it was usable.
-    pub(crate) fn read(&self, peer: &PeerInfo, reading: Reading) -> bool {
+    pub(crate) fn read(&self, peer: &PeerInfo, reading: SkewSample) -> bool {
         self.skew.lock().read(&peer.node, peer.incarnation, reading)
     }
 

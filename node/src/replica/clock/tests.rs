@@ -48,10 +48,10 @@ fn peer(name: &str) -> PeerInfo {
 }
 
 /// Records readings from two peers with correct clocks.
-fn hear_peers(wall: &Wall, clock: &NodeClock) {
+fn read_peer_clocks(wall: &Wall, clock: &NodeClock) {
     for name in ["a", "b"] {
         let now_ms = clock.steady_ms();
-        let reading = Reading { sent_ms: now_ms, received_ms: now_ms, wall_ms: wall.right_ms() };
+        let reading = SkewSample { sent_ms: now_ms, received_ms: now_ms, wall_ms: wall.right_ms() };
         assert!(clock.read(&peer(name), reading));
     }
 }
@@ -59,7 +59,7 @@ fn hear_peers(wall: &Wall, clock: &NodeClock) {
 #[tokio::test(start_paused = true)]
 async fn forward_jump_affects_neither_stamps_nor_expiry() {
     let (wall, clock) = clock(0);
-    hear_peers(&wall, &clock);
+    read_peer_clocks(&wall, &clock);
     assert_eq!(clock.settle(), []);
     let before = clock.mint(None);
     wall.error_ms.store(HOUR_MS, Ordering::Relaxed);
@@ -85,7 +85,7 @@ async fn forward_jump_affects_neither_stamps_nor_expiry() {
 #[tokio::test(start_paused = true)]
 async fn stamps_and_expiry_stop_at_the_end_of_a_lease() {
     let (wall, clock) = clock(0);
-    hear_peers(&wall, &clock);
+    read_peer_clocks(&wall, &clock);
     assert_eq!(clock.settle(), []);
     clock.hold_at(Some(clock.steady_ms() + 2_000));
     advance(Duration::from_secs(20)).await;
@@ -101,7 +101,7 @@ async fn node_far_behind_still_follows_its_peers() {
     let theirs = Hlc::from_parts(BEGIN_MS, 7);
     assert_eq!(clock.due_ms(), 0, "nothing expires by a clock that was not compared");
     assert!(clock.observe(theirs).is_err());
-    hear_peers(&wall, &clock);
+    read_peer_clocks(&wall, &clock);
     assert_eq!(clock.settle(), [ClockChange { node: None, fault_ms: Some(-HOUR_MS) }]);
     assert!(clock.observe(theirs).is_ok());
     assert!(clock.check().is_err());
@@ -115,7 +115,7 @@ async fn future_stamps_block_writes_until_time_catches_up() {
     clock.settle();
     let ahead = clock.mint(None);
     assert_eq!(ahead.time.millis(), BEGIN_MS + 10_000, "alone it cannot know");
-    hear_peers(&wall, &clock);
+    read_peer_clocks(&wall, &clock);
     wall.error_ms.store(0, Ordering::Relaxed);
     clock.judge();
     assert_eq!(clock.check(), Err(CacheError::StampsAhead { ahead_ms: 10_000, limit_ms: 500 }));
@@ -128,7 +128,7 @@ async fn future_stamps_block_writes_until_time_catches_up() {
 #[tokio::test(start_paused = true)]
 async fn stamps_are_current_right_after_a_suspend() {
     let (wall, clock) = clock(0);
-    hear_peers(&wall, &clock);
+    read_peer_clocks(&wall, &clock);
     assert_eq!(clock.settle(), []);
     assert!(!clock.is_in_doubt());
     let before = clock.mint(None);
@@ -198,10 +198,10 @@ proptest! {
             let (wall, clock) = clock(0);
             clock.settle();
             let mut last = clock.mint(None);
-            for (error_ms, pass_ms, heard) in jumps {
+            for (error_ms, pass_ms, reads_peers) in jumps {
                 wall.error_ms.store(error_ms, Ordering::Relaxed);
-                if heard {
-                    hear_peers(&wall, &clock);
+                if reads_peers {
+                    read_peer_clocks(&wall, &clock);
                 }
                 advance(Duration::from_millis(pass_ms)).await;
                 clock.judge();

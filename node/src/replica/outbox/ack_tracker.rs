@@ -78,7 +78,7 @@ impl AckTracker {
     pub(crate) const EVERYTHING: u16 = u16::MAX;
 
     /// Creates a tracker that signals acknowledgements on `news`, which other trackers may share.
-    pub(crate) fn telling(news: &Arc<Notify>) -> Self {
+    pub(crate) fn notifying(news: &Arc<Notify>) -> Self {
         Self { news: news.clone(), ..Self::default() }
     }
 

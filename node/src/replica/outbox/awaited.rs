@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ack_tracker::AckTracker;
-use super::peer::Answer;
+use super::peer::FrameAnswer;
 use crate::cluster::configuration::ConfigProgress;
 
 /// Abandoned waiters are searched for only among more than this many.
@@ -107,7 +107,7 @@ impl Awaited {
     }
 
     /// Handles the answer to a frame, and returns the waiters whose changes lie before the offset `delivered`.
-    pub(super) fn acknowledge(&mut self, answer: &Answer<'_>, delivered: u64) -> Vec<Waiter> {
+    pub(super) fn acknowledge(&mut self, answer: &FrameAnswer<'_>, delivered: u64) -> Vec<Waiter> {
         if !answer.is_complete {
             // It is not always known which change the peer lacks.
             self.waiters.retain(|waiter| waiter.offsets.start >= answer.end);
@@ -141,7 +141,7 @@ mod tests {
     fn answer(awaited: &mut Awaited, end: u64, overtaken: &[u16]) {
         let (wanted, progress) = (&BTreeSet::new(), ConfigProgress::default());
         let overtaken = &BTreeSet::from_iter(overtaken.iter().copied());
-        let answer = Answer { end, is_complete: true, refused: &[], wanted, overtaken, progress };
+        let answer = FrameAnswer { end, is_complete: true, refused: &[], wanted, overtaken, progress };
         awaited.acknowledge(&answer, end).into_iter().for_each(|waiter| waiter.notify(PEER, progress));
     }
 

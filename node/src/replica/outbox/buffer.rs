@@ -10,7 +10,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, WriteRecord};
 use super::ack_tracker::AckTracker;
 use super::log::{Pending, Shared};
 use super::peer::Priority;
-use super::record::{DELTA, FOREIGN, Form, Record, UNSTORED};
+use super::record::{DELTA, FOREIGN, LogRecord, PayloadForm, UNSTORED};
 
 /// The maximum size of an entry that is copied into the logs.
 pub(crate) const INLINE_BYTES_LIMIT: usize = 4096;
@@ -19,14 +19,14 @@ const IDLE_BYTES: usize = 256 * 1024;
 
 /// A local change of a key that this node must send to the other owners.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Change {
+pub(crate) enum OutboundChange {
     /// The whole entry, which is read from the store.
     Whole,
     /// The key's header with only some contributions to its counter or collection.
     Delta(Arc<Entry>),
 }
 
-impl Change {
+impl OutboundChange {
     /// Creates a change from the contributions of one operation.
     pub(crate) fn contributed(entry: Entry) -> Self {
         Self::Delta(Arc::new(entry))
@@ -35,12 +35,12 @@ impl Change {
 
 /// A change in one of the forms in which writers have it.
 #[derive(Clone, Copy)]
-pub(crate) enum Payload<'a> {
+pub(crate) enum ChangePayload<'a> {
     Record(WriteRecord<'a>),
     /// A whole foreign key that is not in the store, with the [routing](super::Fanout::routing_for_unstored) that
     /// allowed that.
     Unstored(WriteRecord<'a>, u64),
-    Change(&'a Change),
+    Change(&'a OutboundChange),
 }
 
 /// The key of a change, and how it must be delivered.
@@ -101,24 +101,26 @@ impl Buffer {
 
     /// Encodes a change that `writer` has made.
     #[inline]
-    pub(crate) fn push(&mut self, write: KeyWrite<'_>, payload: Payload<'_>, writer: ActorId) {
+    pub(crate) fn push(&mut self, write: KeyWrite<'_>, payload: ChangePayload<'_>, writer: ActorId) {
         let key = write.key;
         let flags = if write.is_foreign { FOREIGN } else { 0 };
         let encoded = match payload {
-            Payload::Record(record) => {
-                let tag = Form::Write as u8 | flags | if record.is_delta() { DELTA } else { 0 };
-                self.encode(Record { tag, key, payload: record.as_bytes() }, record.newest().time)
+            ChangePayload::Record(record) => {
+                let tag = PayloadForm::Write as u8 | flags | if record.is_delta() { DELTA } else { 0 };
+                self.encode(LogRecord { tag, key, payload: record.as_bytes() }, record.newest().time)
             }
-            Payload::Unstored(record, routing) => {
-                let tag = Form::Write as u8 | FOREIGN | UNSTORED;
+            ChangePayload::Unstored(record, routing) => {
+                let tag = PayloadForm::Write as u8 | FOREIGN | UNSTORED;
                 let time = record.newest().time;
                 self.unstored = Some((self.unstored.map_or(routing, |(first, _)| first), time));
-                self.encode(Record { tag, key, payload: record.as_bytes() }, time)
+                self.encode(LogRecord { tag, key, payload: record.as_bytes() }, time)
             }
-            Payload::Change(Change::Delta(delta)) => self.encode_entry(key, flags | DELTA, delta, writer),
-            Payload::Change(Change::Whole) => {
+            ChangePayload::Change(OutboundChange::Delta(delta)) => {
+                self.encode_entry(key, flags | DELTA, delta, writer)
+            }
+            ChangePayload::Change(OutboundChange::Whole) => {
                 self.has_keys = true;
-                self.encode(Record { tag: Form::Key as u8 | flags, key, payload: &[] }, Hlc::MAX)
+                self.encode(LogRecord { tag: PayloadForm::Key as u8 | flags, key, payload: &[] }, Hlc::MAX)
             }
         };
         let tracker = write.tracker.map(|tracker| {
@@ -141,7 +143,7 @@ impl Buffer {
 
     /// Adds an attachment for the owners of `slots`. It must be the last record.
     pub(crate) fn attach(&mut self, slots: &[u16], attachment: &[u8]) {
-        let Encoded { bytes, time, .. } = self.encode(Record::attachment(attachment), Hlc::MAX);
+        let Encoded { bytes, time, .. } = self.encode(LogRecord::attachment(attachment), Hlc::MAX);
         self.items.extend(slots.iter().map(|slot| Item {
             encoded: Encoded { bytes: bytes.clone(), time, shared: None },
             slot: *slot,
@@ -154,7 +156,7 @@ impl Buffer {
     }
 
     #[inline]
-    fn encode(&mut self, record: Record<'_>, time: Hlc) -> Encoded {
+    fn encode(&mut self, record: LogRecord<'_>, time: Hlc) -> Encoded {
         let start = self.bytes.len();
         record.put(&mut self.bytes);
         Encoded { bytes: start..self.bytes.len(), time, shared: None }
@@ -164,12 +166,12 @@ impl Buffer {
         let heap_bytes = entry.heap_bytes();
         let mut payload = std::mem::take(&mut self.scratch);
         let inline = if heap_bytes <= INLINE_BYTES_LIMIT {
-            Record::of_entry(key, entry, writer, &mut payload)
+            LogRecord::of_entry(key, entry, writer, &mut payload)
         } else {
             None
         };
-        let record = inline.unwrap_or(Record { tag: Form::Shared as u8, key, payload: &[] });
-        let mut encoded = self.encode(Record { tag: record.tag | flags, ..record }, entry.newest().time);
+        let record = inline.unwrap_or(LogRecord { tag: PayloadForm::Shared as u8, key, payload: &[] });
+        let mut encoded = self.encode(LogRecord { tag: record.tag | flags, ..record }, entry.newest().time);
         if inline.is_none() {
             self.shared_bytes += heap_bytes;
             encoded.shared = Some(Shared { entry: entry.clone(), heap_bytes });
@@ -192,7 +194,7 @@ impl Buffer {
         let mut key = Vec::new();
         for index in 0..self.items.len() {
             let record = self.pending(&self.items[index]).record();
-            if record.form() != Form::Key {
+            if record.form() != PayloadForm::Key {
                 continue;
             }
             let flags = record.tag & FOREIGN;
@@ -227,7 +229,7 @@ impl Buffer {
         self.unstored.is_some()
     }
 
-    pub(crate) fn unstored_records(&self) -> impl Iterator<Item = Record<'_>> {
+    pub(crate) fn unstored_records(&self) -> impl Iterator<Item = LogRecord<'_>> {
         self.items.iter().map(|item| self.pending(item).record()).filter(|record| record.is_unstored())
     }
 
@@ -270,12 +272,12 @@ mod tests {
         for is_unit in [false, true] {
             let mut buffer = Buffer::default();
             for key in ["small", "large", "absent", "small"] {
-                buffer.push(write_of(key.as_bytes()), Payload::Change(&Change::Whole), WRITER);
+                buffer.push(write_of(key.as_bytes()), ChangePayload::Change(&OutboundChange::Whole), WRITER);
             }
             buffer.resolve_keys(is_unit, WRITER, &read);
             let records = [0, 1, 2, 3].map(|index| buffer.pending(&buffer.items[index]).record());
             assert_eq!(records.map(|record| record.form().is_inline()), [true, false, false, !is_unit]);
-            assert_eq!((records[1].form(), records[2].form()), (Form::Shared, Form::Key));
+            assert_eq!((records[1].form(), records[2].form()), (PayloadForm::Shared, PayloadForm::Key));
             assert!(records.iter().all(|record| record.tag & FOREIGN != 0 && !record.is_delta()));
             assert_eq!(buffer.items[3].is_repeat, is_unit);
             assert!((2 * INLINE_BYTES_LIMIT..3 * INLINE_BYTES_LIMIT).contains(&buffer.bytes()));
@@ -289,10 +291,10 @@ mod tests {
         let (entry, mut bytes, mut buffer) = (value(1), Vec::new(), Buffer::default());
         assert!(WriteRecord::encode(&entry, WRITER, &mut bytes));
         let record = WriteRecord::parse(&bytes, WRITER).unwrap();
-        buffer.push(write_of(b"stored"), Payload::Record(record), WRITER);
+        buffer.push(write_of(b"stored"), ChangePayload::Record(record), WRITER);
         assert!(!buffer.has_unstored());
         for routing in [5, 6] {
-            buffer.push(write_of(b"unstored"), Payload::Unstored(record, routing), WRITER);
+            buffer.push(write_of(b"unstored"), ChangePayload::Unstored(record, routing), WRITER);
         }
         assert!(buffer.has_unstored());
         assert_eq!((buffer.unstored, buffer.unstored_records().count()), (Some((5, entry.newest().time)), 2));

@@ -6,7 +6,7 @@ use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::log::{Log, Segment};
-use super::record::Form;
+use super::record::PayloadForm;
 
 /// An empty table with a larger capacity is freed.
 const IDLE_CAPACITY: usize = 4096;
@@ -61,7 +61,7 @@ impl KeyIndex {
     }
 }
 
-/// For each key that is logged [by key](Form::Key), its last such record.
+/// For each key that is logged [by key](PayloadForm::Key), its last such record.
 #[derive(Default)]
 pub(super) struct WholeKeys(HashTable<Place>);
 
@@ -91,7 +91,7 @@ impl WholeKeys {
         if !segment.summary.has_references {
             return;
         }
-        for (offset, record) in segment.records().filter(|(_, record)| record.form() == Form::Key) {
+        for (offset, record) in segment.records().filter(|(_, record)| record.form() == PayloadForm::Key) {
             remove(&mut self.0, (xxh3_64(record.key), offset));
         }
         if self.0.is_empty() && self.0.capacity() > IDLE_CAPACITY {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc};
 use smallvec::SmallVec;
 
-use super::record::{ATTACHMENT, FOLLOWS, FOREIGN, Form, Record, Records, UNSTORED};
+use super::record::{ATTACHMENT, FOLLOWS, FOREIGN, LogRecord, PayloadForm, Records, UNSTORED};
 
 /// A segment ends with the unit that reaches this size or this number of records.
 const SEGMENT_BYTES: usize = 192 * 1024;
@@ -25,7 +25,7 @@ pub(super) struct Pending<'a> {
     pub(super) shared: Option<&'a Shared>,
 }
 
-/// The entry of a record of the form [`Form::Shared`].
+/// The entry of a record of the form [`PayloadForm::Shared`].
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
     pub(super) entry: Arc<Entry>,
@@ -47,9 +47,9 @@ pub(crate) struct Summary {
     pub(crate) records: usize,
     /// No write in the segment is earlier. Records by key have no time.
     pub(crate) oldest: Hlc,
-    /// Whether a record may not be [inline](Form::is_inline).
+    /// Whether a record may not be [inline](PayloadForm::is_inline).
     pub(crate) has_references: bool,
-    /// Whether a record [may release](Record::may_release) a foreign copy.
+    /// Whether a record [may release](LogRecord::may_release) a foreign copy.
     pub(crate) may_release: bool,
     /// The large entries, by the offsets of their records.
     shared: Vec<(u64, Shared)>,
@@ -68,15 +68,15 @@ pub(super) struct Log {
     records: usize,
     unsent_records: usize,
     shared_bytes: usize,
-    /// The end of the last [unstored](Record::is_unstored) record, and the offset before which all have been stored.
+    /// The end of the last [unstored](LogRecord::is_unstored) record, and the offset before which all have been stored.
     unstored_end: u64,
     stored_until: u64,
 }
 
 impl<'a> Pending<'a> {
     #[inline]
-    pub(super) fn form(&self) -> Form {
-        Form::of(self.bytes[0])
+    pub(super) fn form(&self) -> PayloadForm {
+        PayloadForm::of(self.bytes[0])
     }
 
     #[inline]
@@ -89,8 +89,8 @@ impl<'a> Pending<'a> {
         self.bytes[0] & UNSTORED != 0
     }
 
-    pub(super) fn record(&self) -> Record<'a> {
-        Record::take(&mut { self.bytes }).unwrap_or_else(|| unreachable!("this node has encoded it"))
+    pub(super) fn record(&self) -> LogRecord<'a> {
+        LogRecord::take(&mut { self.bytes }).unwrap_or_else(|| unreachable!("this node has encoded it"))
     }
 
     /// Returns the memory that the record takes in a log.
@@ -124,7 +124,7 @@ impl Segment {
         self.bytes.slice_ref(key)
     }
 
-    /// Returns the entry of the record at `offset`, if that has the form [`Form::Shared`].
+    /// Returns the entry of the record at `offset`, if that has the form [`PayloadForm::Shared`].
     pub(crate) fn shared(&self, offset: u64) -> Option<&Arc<Entry>> {
         let shared = &self.summary.shared;
         shared.binary_search_by_key(&offset, |(at, _)| *at).ok().map(|index| &shared[index].1.entry)
@@ -196,7 +196,7 @@ impl Log {
         summary.oldest = summary.oldest.min(pending.time);
         summary.has_references |= !pending.form().is_inline();
         summary.may_release |=
-            pending.bytes[0] & (FOREIGN | UNSTORED) == FOREIGN || pending.form() == Form::Key;
+            pending.bytes[0] & (FOREIGN | UNSTORED) == FOREIGN || pending.form() == PayloadForm::Key;
         if let Some(shared) = pending.shared {
             self.shared_bytes += shared.heap_bytes;
             summary.shared.push((offset, shared.clone()));
@@ -295,7 +295,7 @@ impl Log {
     }
 
     /// Returns the changes from `offset` on.
-    pub(super) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
+    pub(super) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, LogRecord<'_>)> {
         let segments = self.segments.range(self.segment_at(offset)..);
         let parts = segments.map(|segment| (segment.start, &segment.bytes[..]));
         parts.chain([(self.tail_start(), &self.tail[..])]).flat_map(move |(start, bytes)| {

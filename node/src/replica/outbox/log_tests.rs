@@ -6,16 +6,16 @@ use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::key_index::{KeyIndex, WholeKeys};
 use super::log::{FULL_RECORDS, Log, Pending, Segment, Shared};
-use super::record::{ATTACHMENT, FOREIGN, Form, Record, Records, UNSTORED};
+use super::record::{ATTACHMENT, FOREIGN, LogRecord, PayloadForm, Records, UNSTORED};
 
-const WRITE: u8 = Form::Write as u8;
-const BY_KEY: u8 = Form::Key as u8;
+const WRITE: u8 = PayloadForm::Write as u8;
+const BY_KEY: u8 = PayloadForm::Key as u8;
 /// The size of a record with a key of one byte and no payload.
 const RECORD_BYTES: u64 = 4;
 
 fn append_with(log: &mut Log, tag: u8, key: &[u8], shared: Option<&Shared>, follows: bool) -> u64 {
     let mut bytes = Vec::new();
-    Record { tag, key, payload: &[] }.put(&mut bytes);
+    LogRecord { tag, key, payload: &[] }.put(&mut bytes);
     let pending = Pending { bytes: &bytes, time: Hlc::from_bits(log.end()), shared };
     assert_eq!(pending.weight(), bytes.len() + shared.map_or(0, |shared| shared.heap_bytes));
     log.append(pending, follows)
@@ -30,7 +30,7 @@ fn take(log: &mut Log) -> Segment {
 }
 
 /// Concatenates the keys of the records.
-fn keys<'a>(records: impl Iterator<Item = (u64, Record<'a>)>) -> Vec<u8> {
+fn keys<'a>(records: impl Iterator<Item = (u64, LogRecord<'a>)>) -> Vec<u8> {
     records.flat_map(|(_, record)| record.key).copied().collect()
 }
 
@@ -39,9 +39,9 @@ fn counts_follow_the_records_through_a_cut_frame_and_a_broken_link() {
     let large = Shared { entry: Arc::new(Entry::tombstone(Stamp::ZERO, None)), heap_bytes: 1_000 };
     let counts = |log: &Log| (log.records(), log.unsent_records(), log.bytes());
     let mut log = Log::default();
-    append_with(&mut log, Form::Shared as u8, b"a", Some(&large), false);
+    append_with(&mut log, PayloadForm::Shared as u8, b"a", Some(&large), false);
     append(&mut log, ATTACHMENT, b"-");
-    let cut = append_with(&mut log, Form::Shared as u8, b"b", Some(&large), false);
+    let cut = append_with(&mut log, PayloadForm::Shared as u8, b"b", Some(&large), false);
     append(&mut log, WRITE, b"c");
     assert_eq!((cut, counts(&log)), (2 * RECORD_BYTES, (3, 3, 2_016)));
     assert_eq!(keys(take(&mut log).records()), b"a-bc");

@@ -1,7 +1,7 @@
 //! Outgoing replication. Each local write is encoded once, and stays in a log for every other owner until that owner
 //! acknowledges it.
 //!
-//! A thread collects its [records](Record) in a [`Buffer`]. [`Fanout`] appends them to the outboxes that `routing`
+//! A thread collects its [records](LogRecord) in a [`Buffer`]. [`Fanout`] appends them to the outboxes that `routing`
 //! selects. An [`Outbox`] has one peer's log, and decides what to send or resend next. An [`AckTracker`] reports to a
 //! writer which peers have acknowledged its change.
 
@@ -19,8 +19,10 @@ mod record;
 mod routing;
 
 pub(crate) use ack_tracker::{AckTracker, Replaced};
-pub(crate) use buffer::{Buffer, Change, INLINE_BYTES_LIMIT, KeyWrite, Payload};
+pub(crate) use buffer::{Buffer, ChangePayload, INLINE_BYTES_LIMIT, KeyWrite, OutboundChange};
 pub(crate) use fanout::{Fanout, PeerQueue};
 pub(crate) use log::Segment;
-pub(crate) use peer::{Answer, Behind, FrameEnd, FrameStart, HandoffStatus, Next, Priority, Taken, Window};
-pub(crate) use record::{Form, Record, Records};
+pub(crate) use peer::{
+    Behind, FrameAnswer, FrameEnd, FrameStart, HandoffStatus, LinkStep, Priority, SendWindow, Taken,
+};
+pub(crate) use record::{LogRecord, PayloadForm, Records};

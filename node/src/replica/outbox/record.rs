@@ -3,7 +3,7 @@
 use rumour_crdt::{ActorId, Entry, EntryRef, WriteRecord};
 use rumour_transport::codec::{self, CodecError};
 
-/// The bits of a tag that hold the [`Form`].
+/// The bits of a tag that hold the [`PayloadForm`].
 const FORM: u8 = 0b11;
 /// The record belongs to the same unit as the one before it.
 pub(super) const FOLLOWS: u8 = 1 << 2;
@@ -18,7 +18,7 @@ pub(super) const UNSTORED: u8 = 1 << 6;
 
 /// The content of a record's payload. The two forms without a payload are never sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum PayloadForm {
     /// A [`WriteRecord`] of the log's writer.
     Write = 0,
     /// An encoded [`Entry`].
@@ -29,7 +29,7 @@ pub(crate) enum Form {
     Shared = 3,
 }
 
-impl Form {
+impl PayloadForm {
     #[inline]
     pub(super) fn of(tag: u8) -> Self {
         [Self::Write, Self::Entry, Self::Key, Self::Shared][usize::from(tag & FORM)]
@@ -44,16 +44,16 @@ impl Form {
 
 /// One change of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Record<'a> {
+pub(crate) struct LogRecord<'a> {
     pub(super) tag: u8,
     pub(crate) key: &'a [u8],
     pub(crate) payload: &'a [u8],
 }
 
-impl<'a> Record<'a> {
+impl<'a> LogRecord<'a> {
     /// Returns the record that stands for the whole state of `key`.
     pub(super) fn by_key(key: &'a [u8]) -> Self {
-        Self { tag: Form::Key as u8, key, payload: &[] }
+        Self { tag: PayloadForm::Key as u8, key, payload: &[] }
     }
 
     pub(super) fn attachment(payload: &'a [u8]) -> Self {
@@ -69,11 +69,11 @@ impl<'a> Record<'a> {
     ) -> Option<Self> {
         payload.clear();
         if WriteRecord::encode(entry, writer, payload) {
-            return Some(Self { tag: Form::Write as u8, key, payload });
+            return Some(Self { tag: PayloadForm::Write as u8, key, payload });
         }
         payload.clear();
         codec::encode_onto(payload, entry).ok()?;
-        Some(Self { tag: Form::Entry as u8, key, payload })
+        Some(Self { tag: PayloadForm::Entry as u8, key, payload })
     }
 
     /// Removes the first record from `bytes`. Returns `None` if they do not begin with a complete one.
@@ -100,8 +100,8 @@ impl<'a> Record<'a> {
     }
 
     #[inline]
-    pub(crate) fn form(self) -> Form {
-        Form::of(self.tag)
+    pub(crate) fn form(self) -> PayloadForm {
+        PayloadForm::of(self.tag)
     }
 
     /// Returns whether the record belongs to the same unit as the one before it.
@@ -126,10 +126,10 @@ impl<'a> Record<'a> {
     /// Returns whether a foreign copy of the key may be dropped once the owners have this record. That does not hold
     /// for a write to an owned key, which is only a part of what this node has to hand over.
     pub(crate) fn may_release(self) -> bool {
-        self.tag & FOREIGN != 0 || self.form() == Form::Key
+        self.tag & FOREIGN != 0 || self.form() == PayloadForm::Key
     }
 
-    /// Parses the payload of a record of the form [`Form::Write`].
+    /// Parses the payload of a record of the form [`PayloadForm::Write`].
     #[inline]
     pub(crate) fn to_write(self, writer: ActorId) -> Result<WriteRecord<'a>, CodecError> {
         WriteRecord::parse(self.payload, writer).map_err(|error| CodecError::Decode(error.to_string()))
@@ -138,8 +138,8 @@ impl<'a> Record<'a> {
     /// Decodes the payload.
     pub(crate) fn to_entry(self, writer: ActorId) -> Result<Entry, CodecError> {
         match self.form() {
-            Form::Write => Ok(self.to_write(writer)?.to_entry()),
-            Form::Entry => {
+            PayloadForm::Write => Ok(self.to_write(writer)?.to_entry()),
+            PayloadForm::Entry => {
                 let mut rest = self.payload;
                 let entry: EntryRef<'_> = codec::decode_next(&mut rest)?;
                 if !rest.is_empty() {
@@ -147,7 +147,7 @@ impl<'a> Record<'a> {
                 }
                 Entry::try_from(entry).map_err(|error| CodecError::Decode(error.to_string()))
             }
-            Form::Key | Form::Shared => Err(CodecError::Decode("a record has no entry".into())),
+            PayloadForm::Key | PayloadForm::Shared => Err(CodecError::Decode("a record has no entry".into())),
         }
     }
 }
@@ -185,7 +185,7 @@ impl<'a> Records<'a> {
     }
 
     /// Leaves out the attachments.
-    pub(crate) fn changes(self) -> impl Iterator<Item = (u64, Record<'a>)> {
+    pub(crate) fn changes(self) -> impl Iterator<Item = (u64, LogRecord<'a>)> {
         self.filter(|(_, record)| !record.is_attachment())
     }
 
@@ -196,13 +196,13 @@ impl<'a> Records<'a> {
 }
 
 impl<'a> Iterator for Records<'a> {
-    type Item = (u64, Record<'a>);
+    type Item = (u64, LogRecord<'a>);
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let offset = self.offset;
         let before = self.bytes.len();
-        let record = Record::take(&mut self.bytes)?;
+        let record = LogRecord::take(&mut self.bytes)?;
         self.offset += (before - self.bytes.len()) as u64;
         Some((offset, record))
     }
@@ -216,18 +216,18 @@ mod tests {
     fn records_of_any_length_round_trip_and_truncated_ones_are_refused() {
         for length in [0, 1, 127, 128, 16_383, 16_384] {
             let (part, mut bytes) = (vec![0xff; length], Vec::new());
-            let record = Record { tag: Form::Entry as u8 | FOLLOWS, key: &part, payload: &part };
+            let record = LogRecord { tag: PayloadForm::Entry as u8 | FOLLOWS, key: &part, payload: &part };
             record.put(&mut bytes);
             let second = 7 + bytes.len() as u64;
-            Record::by_key(b"k").put(&mut bytes);
+            LogRecord::by_key(b"k").put(&mut bytes);
             assert_eq!(
                 Vec::from_iter(Records::new(7, &bytes)),
-                [(7, record), (second, Record::by_key(b"k"))]
+                [(7, record), (second, LogRecord::by_key(b"k"))]
             );
             let mut truncated = Records::new(7, &bytes[..bytes.len() - 1]);
             assert_eq!(truncated.by_ref().count(), 1);
             assert!(truncated.finish().is_err());
         }
-        assert_eq!(Record::take(&mut &[0xff; 32][..]), None);
+        assert_eq!(LogRecord::take(&mut &[0xff; 32][..]), None);
     }
 }

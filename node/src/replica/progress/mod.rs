@@ -29,14 +29,14 @@ use tokio::time::Instant;
 use super::Replica;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::evidence::{Coverage, DirectAccess, Marks};
+use crate::progress::evidence::{DirectAccess, Marks, WriterCoverage};
 use crate::progress::{CollectedKey, Layer, Progress};
 use crate::store::{Dead, Evictable, Pressure};
 use floor::{Absences, Floor};
 use former_slots::FormerSlots;
 pub(crate) use owners::{Filling, NEW_OWNER_GRACE};
-use reports::Report;
-pub(crate) use round::{Members, Round};
+use reports::WriterReport;
+pub(crate) use round::{Members, ProgressRound};
 pub(crate) use share_sweep::ShareSweep;
 pub(crate) use streams::LoggedTime;
 
@@ -63,7 +63,7 @@ pub(crate) struct Removals {
 #[derive(Default)]
 struct State {
     marks: Marks,
-    coverage: Coverage,
+    coverage: WriterCoverage,
     /// See [`Replica::data_holders`].
     members: Option<Vec<ActorId>>,
     /// Whether a sweep of spent shares waits for the members.
@@ -75,7 +75,7 @@ struct State {
     former: Option<FormerSlots>,
     /// The local time of the latest round in which this node had seeds, but knew neither a cluster nor a member.
     unjoined_at: Hlc,
-    reports: BTreeMap<ActorId, Report>,
+    reports: BTreeMap<ActorId, WriterReport>,
     /// The copied slots in this node's latest report, and those in the reports of the awaited members.
     own_copied: Option<SlotSet>,
     copied: Option<SlotSet>,

@@ -22,7 +22,7 @@ const FOLLOW_UP_AFTER: Duration = Duration::from_secs(2);
 
 /// What this node knows from a writer's latest report.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct WriterReport {
     pub(super) settled: Mark,
     pub(super) delivered: Mark,
     pub(super) released: Hlc,
@@ -36,7 +36,7 @@ pub(super) struct Report {
     arrived: Hlc,
 }
 
-impl Report {
+impl WriterReport {
     /// Returns the writer's runs, if they have this version.
     pub(super) fn runs_at(&self, version: u64) -> Option<&SlotRuns> {
         (self.runs.0 == version).then_some(&self.runs.1)
@@ -71,11 +71,11 @@ impl Replica {
         let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
         let assigned = self.progress().owners().confirmations.assigned_at();
         let latest = self.clock.latest();
-        let has_followed_up = |report: &Report, changed: Hlc| {
+        let has_followed_up = |report: &WriterReport, changed: Hlc| {
             let follow_up = later(changed, FOLLOW_UP_AFTER);
             latest < follow_up || follow_up <= report.arrived
         };
-        let is_current = |report: &Report| {
+        let is_current = |report: &WriterReport| {
             report.knows == left_behind
                 && report.changes == changes
                 && has_followed_up(report, state.coverage.changed)
@@ -179,7 +179,7 @@ impl Replica {
         }
         let report = reports.entry(writer).or_default();
         let runs = answer.runs.unwrap_or_else(|| std::mem::take(&mut report.runs));
-        *report = Report {
+        *report = WriterReport {
             settled: answer.settled,
             delivered: answer.delivered,
             released: answer.released,

@@ -16,7 +16,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::progress::evidence::DirectAccess;
 use crate::progress::later;
 use crate::replica::Replica;
-use crate::store::{Collected, Pressure, Rule};
+use crate::store::{Collected, CollectionRule, Pressure};
 
 /// Maximum number of records examined per call, which bounds the time that other tasks are blocked to about 1.5 ms.
 const COLLECT_LIMIT: usize = 5_000;
@@ -41,8 +41,8 @@ pub(crate) struct Members {
 
 /// The decisions of a round.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Round {
-    rule: Rule,
+pub(crate) struct ProgressRound {
+    rule: CollectionRule,
     known_at: Hlc,
     /// Whether this node needs the writers' reports.
     pub(crate) is_waiting: bool,
@@ -96,7 +96,12 @@ impl State {
 
 impl Replica {
     /// Starts a round, and retires the invalidations that may go. The confirmations must be up to date.
-    pub(crate) fn begin_round(&self, members: &Members, tombstones_limit: usize, now: Instant) -> Round {
+    pub(crate) fn begin_round(
+        &self,
+        members: &Members,
+        tombstones_limit: usize,
+        now: Instant,
+    ) -> ProgressRound {
         let state = &mut *self.removals.state.lock();
         let (owners, accept_loss_after) = self.track_absences(state, members);
         let agreed = self.cover(state, &owners, now);
@@ -137,8 +142,8 @@ impl Replica {
         }
 
         let until = state.removable_until(floor, urgency.tombstones_lack_room());
-        Round {
-            rule: Rule { complete: state.complete, until, lacks_members, forces },
+        ProgressRound {
+            rule: CollectionRule { complete: state.complete, until, lacks_members, forces },
             known_at: ripe.known_at,
             is_waiting,
             needs_repairs: is_waiting || state.peer_waited.is_some_and(|at| now - at < PEER_WAIT),
@@ -342,8 +347,9 @@ impl Replica {
         let own = state.marks.settled().at;
         let confirmations = &self.progress().owners().confirmations;
         let of_member = |member: &ActorId| {
-            let knows =
-                |report: &&super::Report| state.unawaited.iter().all(|left| report.knows.contains(left));
+            let knows = |report: &&super::WriterReport| {
+                state.unawaited.iter().all(|left| report.knows.contains(left))
+            };
             let Some(report) = state.reports.get(member).filter(knows) else { return (Hlc::ZERO, Hlc::ZERO) };
             let floor = confirmations.delivered_until(*member).min(confirmations.received_until(*member));
             (floor.min(report.delivered.at).min(report.released), report.settled.at)
@@ -374,7 +380,7 @@ impl Replica {
     }
 
     /// Removes some of the records that a round lets go. Call it again while the result is not complete.
-    pub(crate) fn continue_round(&self, round: &Round) -> Collected {
+    pub(crate) fn continue_round(&self, round: &ProgressRound) -> Collected {
         let enough =
             if round.pressure == Pressure::Overfull { Consistency::One } else { Consistency::Quorum };
         let collected = self.collect_by(round.rule, round.known_at, enough);
@@ -388,14 +394,14 @@ impl Replica {
     pub(crate) fn collect(&self, now: Instant) {
         let agreed = self.advance_watermarks(now);
         self.collect_by(
-            Rule { complete: agreed, until: agreed, lacks_members: false, forces: false },
+            CollectionRule { complete: agreed, until: agreed, lacks_members: false, forces: false },
             Hlc::ZERO,
             Consistency::Quorum,
         );
     }
 
     /// A dead foreign copy that an absent owner lacks goes only if `enough` owners have it.
-    fn collect_by(&self, rule: Rule, known_at: Hlc, enough: Consistency) -> Collected {
+    fn collect_by(&self, rule: CollectionRule, known_at: Hlc, enough: Consistency) -> Collected {
         debug_assert!(rule.complete <= rule.until, "records that every member has may always go");
         self.progress().watermarks().collecting(rule.until);
         let limit = self.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
@@ -426,7 +432,7 @@ impl Replica {
     /// Removes all dead records as if the other members had been left behind. Returns their number.
     pub(crate) fn remove_dead_without_members(&self) -> u64 {
         self.cover(&mut self.removals.state.lock(), &[], Instant::now());
-        let rule = Rule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: true };
+        let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: true };
         self.collect_by(rule, Hlc::ZERO, Consistency::One).forced
     }
 }

@@ -58,7 +58,7 @@ pub(crate) struct ChangeDetector {
 /// A rebalance in progress.
 #[derive(Debug, Clone, Copy)]
 struct Rebalancing {
-    told: Instant,
+    reported_at: Instant,
     /// The count of received entries when the rebalance began.
     received: u64,
 }
@@ -115,11 +115,11 @@ impl ChangeDetector {
             return None;
         }
         let received = reading.received;
-        let rebalancing = self.rebalancing.get_or_insert(Rebalancing { told: now, received });
-        if now.saturating_duration_since(rebalancing.told) < PROGRESS_INTERVAL {
+        let rebalancing = self.rebalancing.get_or_insert(Rebalancing { reported_at: now, received });
+        if now.saturating_duration_since(rebalancing.reported_at) < PROGRESS_INTERVAL {
             return None;
         }
-        rebalancing.told = now;
+        rebalancing.reported_at = now;
         let received = received.saturating_sub(rebalancing.received);
         Some(Event::Rebalancing { to_fill, to_hand_over, received })
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
 use crate::cluster::agreement::Request;
-use crate::cluster::configuration::{Heard, MoveOn, Standing};
+use crate::cluster::configuration::{ConfigOutcome, MoveOn, Standing};
 use crate::cluster::membership::MemberState;
 use crate::error::NodeError;
 use crate::peers::{PeerError, Rpc};
@@ -58,11 +58,11 @@ impl Runtime {
             };
             let now = Instant::now();
             let now_ms = self.replica.clock.wall_ms();
-            let (requests, heard) = {
+            let (requests, outcome) = {
                 let mut rng = self.peers.rng.lock();
                 self.replica.cluster.lock().tick(&alive, now, now_ms, &mut *rng)
             };
-            self.handle_configuration(heard);
+            self.handle_configuration(outcome);
             self.propose(requests);
             self.campaign();
             self.catch_up();
@@ -87,7 +87,7 @@ impl Runtime {
     }
 
     /// Sends this node's standing to a peer and processes the peer's standing from the reply.
-    pub(super) async fn meet(self: &Arc<Self>, peer: &Peer) -> Result<Heard, PeerError> {
+    pub(super) async fn meet(self: &Arc<Self>, peer: &Peer) -> Result<ConfigOutcome, PeerError> {
         let standing = self.standing(peer.node(), peer.info().incarnation);
         self.stands(peer, standing.send(peer, REQUEST_TIMEOUT).await?)
     }
@@ -100,7 +100,11 @@ impl Runtime {
     }
 
     /// Handles a peer's standing, received in a request or in a reply.
-    pub(super) fn stands(self: &Arc<Self>, peer: &Peer, standing: Standing) -> Result<Heard, PeerError> {
+    pub(super) fn stands(
+        self: &Arc<Self>,
+        peer: &Peer,
+        standing: Standing,
+    ) -> Result<ConfigOutcome, PeerError> {
         let info = peer.info();
         if (&standing.share.node, standing.share.incarnation) != (&info.node, info.incarnation) {
             return Err(PeerError::Protocol("the standing names a node other than its sender"));
@@ -116,21 +120,21 @@ impl Runtime {
         } else {
             standing
         };
-        let heard = self.replica.cluster.lock().met(standing, self.replica.clock.wall_ms());
-        match heard {
-            Heard::Forgotten => self.fail(&NodeError::Forgotten { by: info.node.clone() }),
-            Heard::Foreign => {}
-            Heard::News | Heard::Nothing => {
+        let outcome = self.replica.cluster.lock().met(standing, self.replica.clock.wall_ms());
+        match outcome {
+            ConfigOutcome::Forgotten => self.fail(&NodeError::Forgotten { by: info.node.clone() }),
+            ConfigOutcome::Foreign => {}
+            ConfigOutcome::News | ConfigOutcome::Nothing => {
                 let events = self.peers.view.lock().readmit(info, Instant::now());
                 self.view_changed(events);
             }
         }
         self.replica.apply_configuration(false);
         self.replica.progress_changed.notify_waiters();
-        self.handle_configuration(heard);
+        self.handle_configuration(outcome);
         self.update_locks();
         self.renew_lease();
-        Ok(heard)
+        Ok(outcome)
     }
 
     /// Rejects a node of another cluster: it is sent no data and is not listed as a member. The connection
@@ -249,8 +253,8 @@ impl Runtime {
         }
     }
 
-    pub(super) fn handle_configuration(self: &Arc<Self>, heard: Heard) {
-        if heard != Heard::News {
+    pub(super) fn handle_configuration(self: &Arc<Self>, outcome: ConfigOutcome) {
+        if outcome != ConfigOutcome::News {
             return;
         }
         self.replica.apply_configuration(false);
@@ -291,7 +295,7 @@ impl Runtime {
         let runtime = self.clone();
         self.peers.spawn(async move {
             // A lost standing is resent soon.
-            if matches!(runtime.meet(&peer).await, Ok(Heard::Foreign)) {
+            if matches!(runtime.meet(&peer).await, Ok(ConfigOutcome::Foreign)) {
                 runtime.turn_away(&peer);
             }
         });
@@ -307,11 +311,11 @@ impl Runtime {
                 let Ok(reply) = reply else { return };
                 let now = Instant::now();
                 let now_ms = runtime.replica.clock.wall_ms();
-                let (next, heard) = {
+                let (next, outcome) = {
                     let mut rng = runtime.peers.rng.lock();
-                    runtime.replica.cluster.lock().hear(&request, reply, now, now_ms, &mut *rng)
+                    runtime.replica.cluster.lock().handle_reply(&request, reply, now, now_ms, &mut *rng)
                 };
-                runtime.handle_configuration(heard);
+                runtime.handle_configuration(outcome);
                 runtime.propose(next);
             });
         }
@@ -332,9 +336,9 @@ impl Runtime {
             self.peers.spawn(async move {
                 let Ok(yes) = candidacy.send(&peer, REQUEST_TIMEOUT).await else { return };
                 let now_ms = runtime.replica.clock.wall_ms();
-                let heard =
+                let outcome =
                     runtime.replica.cluster.lock().consented(candidacy, elector.incarnation, yes, now_ms);
-                runtime.handle_configuration(heard);
+                runtime.handle_configuration(outcome);
             });
         }
     }

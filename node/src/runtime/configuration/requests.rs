@@ -40,8 +40,8 @@ impl Rpc for Request {
 impl Serve<Request> for Runtime {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, request: Request) -> Result<Reply, RequestRefused> {
         let now_ms = self.replica.clock.wall_ms();
-        let (reply, heard) = self.replica.cluster.lock().answer(from.incarnation, &request, now_ms);
-        self.handle_configuration(heard);
+        let (reply, outcome) = self.replica.cluster.lock().answer(from.incarnation, &request, now_ms);
+        self.handle_configuration(outcome);
         Ok(reply)
     }
 }

@@ -285,9 +285,14 @@ impl Leader<'_> {
         if manifest.is_shared {
             self.runtime.store_manifest(manifest).await?;
         }
-        let told = self.parties.iter().map(|party| self.ask(party, Step::Commit(Box::new(manifest.clone()))));
+        let commits =
+            self.parties.iter().map(|party| self.ask(party, Step::Commit(Box::new(manifest.clone()))));
         // Without shared storage every party must store the manifest, so that any majority of them can find
         // it.
-        join_all(told).await.into_iter().filter(|_| !manifest.is_shared).try_for_each(|reply| reply.map(drop))
+        join_all(commits)
+            .await
+            .into_iter()
+            .filter(|_| !manifest.is_shared)
+            .try_for_each(|reply| reply.map(drop))
     }
 }

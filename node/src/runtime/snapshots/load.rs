@@ -255,9 +255,9 @@ impl Runtime {
             status.latest = Some(snapshot);
             status.progress = None;
         }
-        let heard =
+        let outcome =
             self.replica.cluster.lock().found_with_config(&configuration, self.replica.clock.wall_ms());
-        self.handle_configuration(heard);
+        self.handle_configuration(outcome);
         self.decide(snapshots);
     }
 }

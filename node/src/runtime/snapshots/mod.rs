@@ -49,7 +49,7 @@ pub(super) struct Snapshots {
     latest_regular_round: Mutex<Option<(Instant, Instant)>>,
     /// When a member was last stopped while some slot had no live owner.
     slots_lost: Mutex<Option<Instant>>,
-    round: Mutex<Option<round::Round>>,
+    round: Mutex<Option<round::SnapshotRound>>,
     /// Held while this node leads a round. Each caller that waits for one has a clone.
     leading: Arc<tokio::sync::Mutex<()>>,
     /// Held while an operator restores a snapshot.

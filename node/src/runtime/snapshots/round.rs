@@ -18,12 +18,12 @@ use crate::snapshot::{Manifest, SnapshotError, SnapshotId};
 const SILENCE_LIMIT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 
 /// The round that this node takes part in.
-pub(super) struct Round {
+pub(super) struct SnapshotRound {
     /// The snapshot's ID. Its number is zero until the leader assigns one.
     id: SnapshotId,
     leader: u64,
     joined: Instant,
-    heard: Instant,
+    last_request_at: Instant,
     prepared: Option<PortionWriter>,
     writing: Option<Job>,
     /// Keeps tombstones during the round. Parts are written at different times, so later parts need
@@ -89,11 +89,11 @@ impl Runtime {
         if snapshots.restoring.available_permits() == 0 {
             return Err(SnapshotError::Unavailable(format!("{} is restoring a snapshot", self.me.node)));
         }
-        *present = Some(Round {
+        *present = Some(SnapshotRound {
             id: SnapshotId { number: 0, round },
             leader,
             joined: now,
-            heard: now,
+            last_request_at: now,
             prepared: None,
             writing: None,
             _tombstones: self.replica.progress().begin_transfer(now),
@@ -106,9 +106,9 @@ impl Runtime {
         let Ok(snapshots) = self.snapshots() else { return };
         let goes_on = || {
             let present = snapshots.round.lock();
-            present
-                .as_ref()
-                .is_some_and(|present| present.id.round == round && present.heard.elapsed() < SILENCE_LIMIT)
+            present.as_ref().is_some_and(|present| {
+                present.id.round == round && present.last_request_at.elapsed() < SILENCE_LIMIT
+            })
         };
         while goes_on() && self.parties().iter().any(|party| party.incarnation == leader) {
             sleep(POLL).await;
@@ -116,11 +116,11 @@ impl Runtime {
         self.leave_round(round);
     }
 
-    fn in_round<R>(&self, round: u64, step: impl FnOnce(&mut Round) -> R) -> Outcome<R> {
+    fn in_round<R>(&self, round: u64, step: impl FnOnce(&mut SnapshotRound) -> R) -> Outcome<R> {
         let mut present = self.snapshots()?.round.lock();
         let present =
             present.as_mut().filter(|present| present.id.round == round).ok_or_else(|| self.left_round())?;
-        present.heard = Instant::now();
+        present.last_request_at = Instant::now();
         Ok(step(present))
     }
 

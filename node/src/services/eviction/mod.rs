@@ -23,9 +23,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports reads to another owner, which replies with the positions of the keys that it wants.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Hints(Vec<Hint>);
+pub(crate) struct ReadHints(Vec<Hint>);
 
-impl Rpc for Hints {
+impl Rpc for ReadHints {
     const KIND: u8 = 28;
     const SINCE: u16 = VERSION_4;
     type Reply = Vec<Position>;
@@ -79,7 +79,7 @@ impl EvictionService {
             let service = Arc::clone(self);
             let peer = peer.clone();
             self.jobs.spawn(&self.peers, EvictionJob::SendHints(actor_of(&peer)), async move {
-                let hints = Hints(owned);
+                let hints = ReadHints(owned);
                 let lacking = hints.send(&peer, REQUEST_TIMEOUT).await.unwrap_or_default();
                 let lacking = lacking.into_iter().take(hints.0.len());
                 for key in lacking.filter_map(|at| service.replica.store.hinted_key(at)) {
@@ -90,11 +90,11 @@ impl EvictionService {
     }
 }
 
-impl Serve<Hints> for EvictionService {
+impl Serve<ReadHints> for EvictionService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,
-        Hints(hints): Hints,
+        ReadHints(hints): ReadHints,
     ) -> Result<Vec<Position>, RequestRefused> {
         Ok(self.replica.store.apply_hints(hints, self.replica.clock.now_ms()))
     }

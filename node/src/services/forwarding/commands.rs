@@ -8,7 +8,7 @@ use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 
 use super::queue::{BatchResult, Patience, SharedResult};
-use super::turns::Turn;
+use super::turns::ForwardingTurn;
 
 /// A larger buffer is freed after use.
 const BUFFER_BYTES_KEPT: usize = 4096;
@@ -20,7 +20,7 @@ pub(crate) struct ForwardedCommands {
     pub(super) commands: Vec<Command>,
     pub(super) parts: Vec<Part>,
     /// Holds back other clients' replies about the same slots until the commands are [cleared](Self::clear).
-    pub(super) turn: Option<Turn>,
+    pub(super) turn: Option<ForwardingTurn>,
 }
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Part {
 
 /// The answer to a forwarded command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answer<'a> {
+pub(crate) enum ForwardedAnswer<'a> {
     /// The owner with this incarnation has executed the command. `is_hit` says whether the key existed.
     Reply { reply: &'a [u8], is_hit: bool, owner: u64 },
     /// The owner did not reply, so the command must not be executed again.
@@ -92,19 +92,19 @@ impl ForwardedCommands {
 
     /// Returns the answer to a command, or `None` if the command had no effect and this node must execute it. That
     /// then holds for the later commands on its key too, if any of them is an update.
-    pub(crate) fn answer(&self, index: usize) -> Option<Answer<'_>> {
+    pub(crate) fn answer(&self, index: usize) -> Option<ForwardedAnswer<'_>> {
         let command = self.commands.get(index)?;
         let part = &self.parts[command.part?];
         match part.result.as_ref()?.get()? {
             BatchResult::Answered { replies, places, .. } => {
                 let (place, is_hit) = places[command.index].clone()?;
-                Some(Answer::Reply { reply: &replies[place], is_hit, owner: part.incarnation })
+                Some(ForwardedAnswer::Reply { reply: &replies[place], is_hit, owner: part.incarnation })
             }
             BatchResult::NotExecuted => None,
             // A repeated read could show an update that follows it.
             BatchResult::Lost => {
                 let is_in_doubt = |other: &Command| other.is_update && other.slot == command.slot;
-                self.commands[index..].iter().any(is_in_doubt).then_some(Answer::Lost)
+                self.commands[index..].iter().any(is_in_doubt).then_some(ForwardedAnswer::Lost)
             }
         }
     }
@@ -117,7 +117,8 @@ impl ForwardedCommands {
 
     /// Returns the number of executed commands whose key existed.
     pub(crate) fn hits(&self) -> u64 {
-        let is_hit = |index: &usize| matches!(self.answer(*index), Some(Answer::Reply { is_hit: true, .. }));
+        let is_hit =
+            |index: &usize| matches!(self.answer(*index), Some(ForwardedAnswer::Reply { is_hit: true, .. }));
         (0..self.commands.len()).filter(is_hit).count() as u64
     }
 

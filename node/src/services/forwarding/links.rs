@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::queue::{Health, OwnerQueue};
-use super::turns::Turns;
+use super::turns::ForwardingTurns;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot::SLOTS;
 
@@ -72,7 +72,7 @@ pub(super) struct Links {
     pub(super) updates: u64,
     /// The value of `updates` up to which the owners have replicated them.
     pub(super) spread: u64,
-    pub(super) turns: Turns,
+    pub(super) turns: ForwardingTurns,
 }
 
 impl Links {

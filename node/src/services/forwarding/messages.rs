@@ -81,9 +81,9 @@ impl Rpc for HasMerged {
 
 /// Asks an owner that has executed updates to reply once the connected members have its writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Spread;
+pub(crate) struct AwaitReplication;
 
-impl Rpc for Spread {
+impl Rpc for AwaitReplication {
     const KIND: u8 = 71;
     const SINCE: u16 = VERSION_4;
     type Reply = ();
@@ -94,14 +94,14 @@ impl Rpc for Spread {
 pub(crate) struct ForwardReply {
     pub(crate) clock: Hlc,
     /// The outcome of each command. `None` means that the sender must execute it in another way.
-    pub(crate) outcomes: Vec<Option<Outcome>>,
+    pub(crate) outcomes: Vec<Option<ForwardedOutcome>>,
     /// The RESP-encoded replies, one after the other.
     pub(crate) replies: Bytes,
 }
 
 /// The outcome of a forwarded command that the owner has executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outcome {
+pub(crate) struct ForwardedOutcome {
     pub(crate) reply_bytes: u32,
     /// Whether the key exists.
     pub(crate) is_hit: bool,

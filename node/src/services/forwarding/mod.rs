@@ -24,18 +24,18 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::commands::Part;
 use self::links::{Affinity, Links};
 use self::queue::{Health, Patience};
-use self::sender::Sender;
-use self::turns::{EarlierTurns, Turn};
+use self::sender::LinkSender;
+use self::turns::{EarlierTurns, ForwardingTurn};
 use super::invalidation::InvalidationService;
 use super::reads::ReadService;
 use crate::peers::{PeerError, Peers, Rpc};
 use crate::replica::Replica;
 
 #[cfg(feature = "redis")]
-pub(crate) use self::{messages::Outcome, query::Query, queue::COMMANDS_LIMIT};
-pub(crate) use commands::{Answer, ForwardedCommands};
+pub(crate) use self::{messages::ForwardedOutcome, query::ForwardedQuery, queue::COMMANDS_LIMIT};
+pub(crate) use commands::{ForwardedAnswer, ForwardedCommands};
 pub(crate) use messages::{
-    Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest, Spread,
+    AwaitReplication, Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest,
 };
 
 /// How long an owner may take to reply, and an update to reach the other owners, besides three round trips.
@@ -228,9 +228,9 @@ impl ForwardingService {
         let earlier = takes_turn.then(|| links.turns.on(slots.clone()));
         let number = takes_turn.then(|| links.turns.begin(slots, now + patience));
         drop(links);
-        *turn = number.map(|number| Turn { service: self.clone(), number });
+        *turn = number.map(|number| ForwardingTurn { service: self.clone(), number });
         for (peer, wake) in new_senders {
-            self.peers.spawn(Sender { service: self.clone(), peer, wake }.run());
+            self.peers.spawn(LinkSender { service: self.clone(), peer, wake }.run());
         }
         let mut paces = self.reads.paces.lock();
         parts.iter().for_each(|_| paces.asks());
@@ -261,7 +261,7 @@ impl ForwardingService {
         let mut links = self.links.lock();
         for (at, command) in forwarded.commands.iter().enumerate().filter(|(_, command)| command.is_update) {
             match (forwarded.answer(at), command.part) {
-                (Some(Answer::Lost), _) => self.replica.counters.unconfirmed.add(1),
+                (Some(ForwardedAnswer::Lost), _) => self.replica.counters.unconfirmed.add(1),
                 (Some(_), Some(part)) => {
                     links.set_affinity(command.slot, affinity_for(&forwarded.parts[part], now));
                 }
@@ -301,7 +301,7 @@ impl ForwardingService {
                 links.updates,
             )
         };
-        join_all(owners.iter().map(|(peer, lag)| Spread.send(peer, SPREAD_TIMEOUT + *lag))).await;
+        join_all(owners.iter().map(|(peer, lag)| AwaitReplication.send(peer, SPREAD_TIMEOUT + *lag))).await;
         self.links.lock().spread = updates;
     }
 

@@ -20,7 +20,7 @@ type Answered = (NodeId, Vec<Bytes>, Option<Vec<Option<Bytes>>>);
 
 /// A command that only reads one key.
 #[derive(Debug, Clone)]
-pub(crate) struct Query {
+pub(crate) struct ForwardedQuery {
     pub(crate) key: Bytes,
     /// The command as a Redis client sends it.
     pub(crate) command: Bytes,
@@ -31,7 +31,7 @@ impl ForwardingService {
     /// query that no owner answered.
     pub(crate) fn forward_large<'a>(
         &'a self,
-        queries: Vec<Query>,
+        queries: Vec<ForwardedQuery>,
         resp3: bool,
     ) -> BoxFuture<'a, Vec<Option<Bytes>>> {
         Box::pin(async move {

@@ -102,7 +102,7 @@ impl SharedResult {
 
 /// Commands that share a request. Dropping the batch gives it a result, so no client waits for ever.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct CommandBatch {
     pub(super) resp3: bool,
     pub(super) commands: BytesMut,
     pub(super) count: usize,
@@ -113,7 +113,7 @@ pub(super) struct Batch {
     pub(super) result: Arc<SharedResult>,
 }
 
-impl Batch {
+impl CommandBatch {
     /// Appends a command, and returns its index.
     pub(super) fn push(&mut self, command: &[u8], is_update: bool) -> usize {
         self.commands.extend_from_slice(command);
@@ -130,7 +130,7 @@ impl Batch {
     }
 }
 
-impl Drop for Batch {
+impl Drop for CommandBatch {
     fn drop(&mut self) {
         self.resolve(if self.is_sent { BatchResult::Lost } else { BatchResult::NotExecuted });
     }
@@ -140,7 +140,7 @@ impl Drop for Batch {
 #[derive(Debug, Default)]
 pub(super) struct OwnerQueue {
     pub(super) patience: Patience,
-    waiting: Vec<Batch>,
+    waiting: Vec<CommandBatch>,
     /// When each unanswered batch was taken for sending, oldest first.
     in_flight: Vec<Instant>,
     answered_at: Option<Instant>,
@@ -150,15 +150,15 @@ pub(super) struct OwnerQueue {
 
 impl OwnerQueue {
     /// Returns a batch with room for `commands` more commands. Its count is zero if it is new.
-    pub(super) fn open(&mut self, resp3: bool, commands: usize, now: Instant) -> &mut Batch {
-        let has_room = |batch: &Batch| {
+    pub(super) fn open(&mut self, resp3: bool, commands: usize, now: Instant) -> &mut CommandBatch {
+        let has_room = |batch: &CommandBatch| {
             batch.resp3 == resp3
                 && batch.count + commands <= COMMANDS_LIMIT
                 && batch.commands.len() < BATCH_BYTES_LIMIT
         };
         let index = self.waiting.iter().position(has_room).unwrap_or(self.waiting.len());
         if index == self.waiting.len() {
-            self.waiting.push(Batch {
+            self.waiting.push(CommandBatch {
                 resp3,
                 commands: BytesMut::with_capacity(1000),
                 count: 0,
@@ -208,7 +208,7 @@ impl OwnerQueue {
 
     /// Returns the batches to send now. Report the end of each with [`handle_end`](Self::handle_end). Those that
     /// wait for a silent owner are given back to their clients.
-    pub(super) fn poll_batches(&mut self, now: Instant) -> Vec<Batch> {
+    pub(super) fn poll_batches(&mut self, now: Instant) -> Vec<CommandBatch> {
         if self.health(now) == Health::Silent {
             self.waiting.clear();
         }
@@ -248,7 +248,7 @@ impl OwnerQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::forwarding::messages::Outcome;
+    use crate::services::forwarding::messages::ForwardedOutcome;
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -262,7 +262,7 @@ mod tests {
         batch.result.clone()
     }
 
-    fn counts(batches: &[Batch]) -> Vec<usize> {
+    fn counts(batches: &[CommandBatch]) -> Vec<usize> {
         batches.iter().map(|batch| batch.count).collect()
     }
 
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn reply_is_split_only_if_its_lengths_add_up() {
         let split = |lengths: &[Option<u32>], commands| {
-            let outcome = |reply_bytes| Outcome { reply_bytes, is_hit: true };
+            let outcome = |reply_bytes| ForwardedOutcome { reply_bytes, is_hit: true };
             let outcomes = lengths.iter().map(|length| length.map(outcome)).collect();
             BatchResult::of(
                 ForwardReply { clock: Hlc::ZERO, outcomes, replies: "abc".into() },

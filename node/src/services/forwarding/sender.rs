@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::links::Link;
-use super::queue::{Batch, BatchResult, OwnerQueue};
+use super::queue::{BatchResult, CommandBatch, OwnerQueue};
 use super::{Forward, ForwardUpdates, ForwardingService};
 use crate::peers::{PeerError, Probe, Rpc};
 use crate::services::reads::{ANSWER_TIMEOUT, gather};
@@ -20,13 +20,13 @@ use crate::services::reads::{ANSWER_TIMEOUT, gather};
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The sending side of a link. Dropping it removes the link, which gives the unsent batches back to their clients.
-pub(super) struct Sender {
+pub(super) struct LinkSender {
     pub(super) service: Arc<ForwardingService>,
     pub(super) peer: Peer,
     pub(super) wake: Arc<Notify>,
 }
 
-impl Sender {
+impl LinkSender {
     fn serves(&self, link: &Link) -> bool {
         link.sender.as_ref().is_some_and(|wake| Arc::ptr_eq(wake, &self.wake))
     }
@@ -61,7 +61,7 @@ impl Sender {
     }
 
     /// Sends a batch and resolves it. After a failure, keeps the owner suspended until it answers a probe.
-    async fn deliver(&self, mut batch: Batch, probe: Option<Duration>, taken_at: Instant) {
+    async fn deliver(&self, mut batch: CommandBatch, probe: Option<Duration>, taken_at: Instant) {
         let result = self.exchange(&mut batch, probe).await;
         let owner = self.peer.node();
         let now = Instant::now();
@@ -88,7 +88,11 @@ impl Sender {
     }
 
     /// If `probe` is set, the owner must answer a probe within that time before it is sent updates.
-    async fn exchange(&self, batch: &mut Batch, probe: Option<Duration>) -> Result<BatchResult, PeerError> {
+    async fn exchange(
+        &self,
+        batch: &mut CommandBatch,
+        probe: Option<Duration>,
+    ) -> Result<BatchResult, PeerError> {
         let replica = &self.service.replica;
         let peer = &self.peer;
         if let Some(patience) = probe.filter(|_| batch.has_updates) {
@@ -114,7 +118,7 @@ impl Sender {
     }
 }
 
-impl Drop for Sender {
+impl Drop for LinkSender {
     fn drop(&mut self) {
         self.service.links.lock().all.retain(|link| !self.serves(link));
     }

@@ -17,7 +17,7 @@ use crate::cluster::slot::{SLOTS, slot_of};
 
 /// The turns that have not ended.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct ForwardingTurns {
     /// The number of each slot's latest turn. Empty until the first.
     latest: Vec<u64>,
     open: BTreeMap<u64, Open>,
@@ -37,12 +37,12 @@ struct Open {
 pub(super) struct EarlierTurns(Vec<(CancellationToken, Instant)>);
 
 /// A turn, which ends when it is dropped.
-pub(super) struct Turn {
+pub(super) struct ForwardingTurn {
     pub(super) service: Arc<ForwardingService>,
     pub(super) number: u64,
 }
 
-impl Turns {
+impl ForwardingTurns {
     /// Returns the latest turns on these slots.
     pub(super) fn on(&mut self, slots: impl Iterator<Item = u16>) -> EarlierTurns {
         let Some(oldest) = self.open.keys().next().copied() else { return EarlierTurns::default() };
@@ -81,13 +81,13 @@ impl EarlierTurns {
     }
 }
 
-impl Drop for Turn {
+impl Drop for ForwardingTurn {
     fn drop(&mut self) {
         self.service.links.lock().turns.end(self.number);
     }
 }
 
-impl fmt::Debug for Turn {
+impl fmt::Debug for ForwardingTurn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Turn").field(&self.number).finish()
     }
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_wait_for_the_turns_on_their_slots_until_the_deadline() {
-        let (mut turns, deadline) = (Turns::default(), Instant::now() + Duration::from_secs(1));
+        let (mut turns, deadline) = (ForwardingTurns::default(), Instant::now() + Duration::from_secs(1));
         let first = turns.begin([1, 2].into_iter(), deadline);
         turns.begin([3].into_iter(), deadline);
         assert!(turns.on([0, 4].into_iter()).wait().now_or_never().is_some());

@@ -37,7 +37,7 @@ const RESEND_DELAY: Duration = Duration::from_secs(1);
 
 /// For each incarnation, the number of the last invalidation that it acknowledged and its configuration
 /// progress at that time.
-type Told = BTreeMap<u64, (u64, ConfigProgress)>;
+type AcknowledgedByPeer = BTreeMap<u64, (u64, ConfigProgress)>;
 
 /// Invalidations, in the order in which the sender recorded them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub(crate) struct Invalidated {
 
 /// The response to [`Invalidated`]. The receiver now hides the invalidated values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Heard {
+pub(crate) struct InvalidationAck {
     pub(crate) clock: Hlc,
     /// The receiver's configuration progress after applying the invalidations.
     pub(crate) progress: ConfigProgress,
@@ -63,23 +63,23 @@ pub(crate) struct Heard {
 impl Rpc for Invalidated {
     const KIND: u8 = 14;
     const SINCE: u16 = VERSION_4;
-    type Reply = Heard;
+    type Reply = InvalidationAck;
 }
 
 /// Sends this node's invalidations to its peers, and receives theirs.
 pub(crate) struct InvalidationService {
     peers: Arc<Peers>,
     replica: Arc<Replica>,
-    told: Mutex<Told>,
+    acknowledged: Mutex<AcknowledgedByPeer>,
     /// Notified when a peer has acknowledged more invalidations.
-    told_changed: Notify,
+    acknowledged_changed: Notify,
 }
 
 impl InvalidationService {
     pub(super) fn new(peers: &Arc<Peers>) -> Self {
         let replica = peers.replica.clone();
         let peers = peers.clone();
-        Self { peers, replica, told: Mutex::default(), told_changed: Notify::new() }
+        Self { peers, replica, acknowledged: Mutex::default(), acknowledged_changed: Notify::new() }
     }
 
     /// Sends the invalidations to the sender of a request, before it is given entries that they may hide.
@@ -101,7 +101,9 @@ impl InvalidationService {
             let invalidated = self.replica.invalidated.notified();
             let wake_at = schedule.advance(self.replica.store.invalidations().backlog(), Instant::now());
             let peers = self.peers.connected();
-            self.told.lock().retain(|told, _| peers.iter().any(|peer| peer.info().incarnation == *told));
+            self.acknowledged
+                .lock()
+                .retain(|acknowledged, _| peers.iter().any(|peer| peer.info().incarnation == *acknowledged));
             for peer in peers {
                 let is_due = self.lacks(&peer, schedule.due()) && self.peers.is_met(peer.node());
                 if is_due && busy.insert(peer.info().incarnation) {
@@ -157,7 +159,7 @@ impl InvalidationService {
         self.replica.invalidated.notify_waiters();
         loop {
             // The future receives notifications from the moment it is created.
-            let acked = self.told_changed.notified();
+            let acked = self.acknowledged_changed.notified();
             let is_done = self.peers.met().iter().all(|peer| !self.lacks(peer, last));
             if is_done || timeout_at(deadline, acked).await.is_err() {
                 return;
@@ -177,7 +179,7 @@ impl InvalidationService {
 
     /// Returns the number of the last invalidation that a peer has acknowledged.
     pub(crate) fn acked_by(&self, peer: &Peer) -> u64 {
-        self.told.lock().get(&peer.info().incarnation).map_or(0, |(number, _)| *number)
+        self.acknowledged.lock().get(&peer.info().incarnation).map_or(0, |(number, _)| *number)
     }
 
     /// Sends a peer every invalidation that this node had at the call. Waiting for later ones too might never end.
@@ -187,39 +189,39 @@ impl InvalidationService {
         }
         let incarnation = peer.info().incarnation;
         let last = self.replica.store.invalidations().last();
-        let is_new = !self.told.lock().contains_key(&incarnation);
+        let is_new = !self.acknowledged.lock().contains_key(&incarnation);
         let mut floors = if is_new { self.replica.store.invalidations().floors() } else { Vec::new() };
         while self.lacks(peer, last) || !floors.is_empty() {
             let from = self.acked_by(peer);
             let limit =
                 self.replica.store.fault_points().limit(Limit::Invalidations, INVALIDATIONS_PER_REQUEST);
             let (invalidations, number) = self.replica.store.invalidations().after(from, limit);
-            let heard = self.tell(peer, invalidations, std::mem::take(&mut floors)).await?;
-            if !heard.complete {
+            let ack = self.send_invalidations(peer, invalidations, std::mem::take(&mut floors)).await?;
+            if !ack.complete {
                 // The peer's clock or another node's is wrong. The invalidations are resent later, and
                 // callers do not wait for that.
                 return Ok(());
             }
-            let mut told = self.told.lock();
-            let known = told.entry(incarnation).or_default();
-            *known = (known.0.max(number), heard.progress);
-            drop(told);
-            self.told_changed.notify_waiters();
+            let mut acknowledged = self.acknowledged.lock();
+            let known = acknowledged.entry(incarnation).or_default();
+            *known = (known.0.max(number), ack.progress);
+            drop(acknowledged);
+            self.acknowledged_changed.notify_waiters();
         }
         Ok(())
     }
 
-    async fn tell(
+    async fn send_invalidations(
         &self,
         peer: &Peer,
         invalidations: Vec<Invalidation>,
         floors: Vec<Invalidation>,
-    ) -> Result<Heard, PeerError> {
+    ) -> Result<InvalidationAck, PeerError> {
         let request = Invalidated { clock: self.replica.clock.send_time(), invalidations, floors };
-        let heard = request.send(peer, ANSWER_TIMEOUT).await?;
-        self.replica.follow(heard.clock, Stamp::ZERO);
-        self.replica.reported(peer.info().incarnation, heard.progress, heard.clock);
-        Ok(heard)
+        let ack = request.send(peer, ANSWER_TIMEOUT).await?;
+        self.replica.follow(ack.clock, Stamp::ZERO);
+        self.replica.reported(peer.info().incarnation, ack.progress, ack.clock);
+        Ok(ack)
     }
 
     /// Advances this node's clock past the clocks of as many owners of each slot as `level` requires.
@@ -237,17 +239,19 @@ impl InvalidationService {
             let peers = self.peers.connected();
             let peers = peers.iter().filter(|peer| self.peers.is_met(peer.node()));
             let mut asking: FuturesUnordered<_> = peers
-                .map(async |peer| (peer.info().incarnation, self.tell(peer, Vec::new(), Vec::new()).await))
+                .map(async |peer| {
+                    (peer.info().incarnation, self.send_invalidations(peer, Vec::new(), Vec::new()).await)
+                })
                 .collect();
-            let mut heard = BTreeMap::new();
+            let mut ack = BTreeMap::new();
             loop {
-                let tally = self.tally_slots(level, &heard);
+                let tally = self.tally_slots(level, &ack);
                 if tally.is_reached() {
                     return Ok(());
                 }
                 match timeout_at(deadline, asking.next()).await {
                     Ok(Some((incarnation, answer))) => {
-                        heard.extend(answer.ok().map(|answer| (incarnation, answer.progress)));
+                        ack.extend(answer.ok().map(|answer| (incarnation, answer.progress)));
                     }
                     Ok(None) | Err(_) => {
                         self.replica.counters.no_quorum.add(1);
@@ -270,11 +274,11 @@ impl InvalidationService {
             self.replica.store.invalidations().mark_awaited(number);
             self.replica.invalidated.notify_waiters();
             loop {
-                let told = self.told_changed.notified();
+                let acknowledged = self.acknowledged_changed.notified();
                 let progress = self.replica.progress_changed.notified();
-                tokio::pin!(told, progress);
+                tokio::pin!(acknowledged, progress);
                 // Register before checking the tally, so that no notification is missed.
-                told.as_mut().enable();
+                acknowledged.as_mut().enable();
                 progress.as_mut().enable();
                 let by = self.holders_of(number);
                 let tally = self.tally_slots(level, &by);
@@ -284,7 +288,7 @@ impl InvalidationService {
                 let news = async {
                     tokio::select! {
                         biased;
-                        () = told => {}
+                        () = acknowledged => {}
                         () = progress => {}
                     }
                 };
@@ -298,9 +302,9 @@ impl InvalidationService {
 
     /// Returns the incarnations that have acknowledged the invalidations up to `number`.
     fn holders_of(&self, number: u64) -> BTreeMap<u64, ConfigProgress> {
-        let told = self.told.lock();
-        let heard = told.iter().filter(|(_, (heard, _))| *heard >= number);
-        heard.map(|(incarnation, (_, progress))| (*incarnation, *progress)).collect()
+        let acknowledged = self.acknowledged.lock();
+        let ack = acknowledged.iter().filter(|(_, (ack, _))| *ack >= number);
+        ack.map(|(incarnation, (_, progress))| (*incarnation, *progress)).collect()
     }
 
     /// Returns whether these incarnations and the members that are not down may reach `level` in every slot.
@@ -320,11 +324,15 @@ impl InvalidationService {
 }
 
 impl Serve<Invalidated> for InvalidationService {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, told: Invalidated) -> Result<Heard, RequestRefused> {
-        self.replica.follow(told.clock, Stamp::ZERO);
-        self.replica.store.invalidations().note_floors(told.floors, self.replica.clock.send_time());
-        let complete = self.replica.receive_invalidations(told.invalidations);
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        acknowledged: Invalidated,
+    ) -> Result<InvalidationAck, RequestRefused> {
+        self.replica.follow(acknowledged.clock, Stamp::ZERO);
+        self.replica.store.invalidations().note_floors(acknowledged.floors, self.replica.clock.send_time());
+        let complete = self.replica.receive_invalidations(acknowledged.invalidations);
         let progress = self.replica.cluster.lock().progress();
-        Ok(Heard { clock: self.replica.clock.send_time(), progress, complete })
+        Ok(InvalidationAck { clock: self.replica.clock.send_time(), progress, complete })
     }
 }

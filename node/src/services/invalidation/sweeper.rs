@@ -14,7 +14,7 @@ use crate::base::worker;
 use crate::caching::stale_values::SWEEP_BATCH;
 use crate::caching::tracked_keys::Cause;
 use crate::replica::Replica;
-use crate::store::invalidations::{KeyFilter, Scope, SweepPace, SweepWork, Throttle};
+use crate::store::invalidations::{Scope, ScopeFilter, SweepPace, SweepWork, Throttle};
 
 /// Number of records tested before yielding.
 const RECORDS_PER_STEP: u64 = 1_000;
@@ -67,7 +67,7 @@ impl Sweeper {
 
         let mut next = invalidations.has_unswept_keys().then_some(0);
         let records = next.map_or(0, |_| store.len() + store.tombstones()) as u64;
-        let filter = KeyFilter::new(&invalidations.unswept_keys_after(0).0);
+        let filter = ScopeFilter::new(&invalidations.unswept_keys_after(0).0);
         while next.is_some() {
             let mut work = SweepWork::default();
             while let Some(from) = next.filter(|_| work.looked < RECORDS_PER_STEP) {

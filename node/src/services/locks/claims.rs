@@ -20,7 +20,7 @@ const LEASE_MIN: Duration = Duration::from_millis(100);
 
 /// A caller's request for a lock.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedLock {
     pub(crate) name: Name,
     pub(crate) owner: u64,
     pub(crate) is_shared: bool,
@@ -30,12 +30,12 @@ pub(crate) struct Wanted {
 }
 
 /// A request that the group may know. Dropping it withdraws the request or releases the lock.
-pub(crate) struct Claim {
+pub(crate) struct LockClaim {
     service: Arc<LockService>,
     number: u64,
 }
 
-impl Claim {
+impl LockClaim {
     fn standing(&self) -> Standing {
         let LockService { peers, client, submitted, .. } = &*self.service;
         if peers.stop.is_cancelled() {
@@ -89,7 +89,7 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for LockClaim {
     fn drop(&mut self) {
         if self.service.client.lock().release(self.number).is_some() {
             self.service.submitted.notify_one();
@@ -104,7 +104,7 @@ impl LockService {
     }
 
     /// Waits for a lock. Returns the claim that holds it, and its fencing token.
-    pub(crate) async fn acquire(self: &Arc<Self>, wanted: Wanted) -> Result<(Claim, u64), LockError> {
+    pub(crate) async fn acquire(self: &Arc<Self>, wanted: WantedLock) -> Result<(LockClaim, u64), LockError> {
         let began = Instant::now();
         let wait = wanted.wait;
         let request = self.validate(wanted)?;
@@ -145,7 +145,7 @@ impl LockService {
 
     fn validate(
         &self,
-        Wanted { name, owner, is_shared, lease, info, .. }: Wanted,
+        WantedLock { name, owner, is_shared, lease, info, .. }: WantedLock,
     ) -> Result<Acquire, LockError> {
         LockError::check_size("the name", name.key.len(), NAME_BYTES_LIMIT)?;
         LockError::check_size("the candidate's information", info.len(), INFO_BYTES_LIMIT)?;
@@ -166,11 +166,11 @@ impl LockService {
         request: Acquire,
         waits_until: Instant,
         tries_until: Instant,
-    ) -> Result<Option<(Claim, u64)>, LockError> {
+    ) -> Result<Option<(LockClaim, u64)>, LockError> {
         let deadline = self.ensure_group(tries_until.min(Instant::now() + PATIENCE)).await?;
         let request = Acquire { may_wait: Instant::now() < waits_until, ..request };
         let (number, outcome) = self.submit(|number| Operation::Acquire(number, request))?;
-        let claim = Claim { service: self.clone(), number };
+        let claim = LockClaim { service: self.clone(), number };
         let deadline = match self.outcome(number, outcome, deadline).await? {
             Outcome::Held(_) => tries_until.max(deadline),
             Outcome::Waiting => waits_until,

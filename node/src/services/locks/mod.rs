@@ -32,11 +32,11 @@ use crate::consensus::attendance::Attendance;
 use crate::consensus::client::Client;
 use crate::peers::{PeerError, Peers, Rpc};
 use crate::report::events::Event;
-pub(crate) use claims::{Claim, Wanted};
+pub(crate) use claims::{LockClaim, WantedLock};
 pub(crate) use messages::GroupRequest;
 use messages::{Ask, Reply};
 pub(crate) use raft::RaftRequest;
-use raft::{Failure, Progress};
+use raft::{CommitProgress, Failure};
 pub(crate) use requests::PATIENCE;
 use seat::Seat;
 
@@ -55,7 +55,7 @@ pub(crate) struct LockService {
     /// Notified when this node has a new amendment to propose.
     pub(crate) amended: Notify,
     has_tasks: AtomicBool,
-    progress: Arc<Progress>,
+    progress: Arc<CommitProgress>,
 
     client: Mutex<Client>,
     /// Notified when the client has a new operation to send.
@@ -93,7 +93,7 @@ impl LockService {
             record: watch::Sender::default(),
             amended: Notify::new(),
             has_tasks: AtomicBool::new(false),
-            progress: Arc::new(Progress::new()),
+            progress: Arc::new(CommitProgress::new()),
             client: Mutex::default(),
             submitted: Notify::new(),
             queued: Notify::new(),

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::messages::{Ask, GroupRequest, Probed, Reply};
 use super::raft::{Failure, RaftRequest, Response, Voter};
 use super::{LockService, PATIENCE};
-use crate::consensus::command::{Batch, Command, Query, Stamp};
+use crate::consensus::command::{Batch, Command, LeaderStamp, Query};
 use crate::peers::{Serve, unavailable};
 
 /// How long a request for grants stays open.
@@ -118,7 +118,7 @@ impl LockService {
 
     async fn propose(&self, leader: &Voter, batch: Batch) -> Option<Reply> {
         let quiet_ms = leader.machine(|machine, now_ms| Some(machine.state()?.quiet_ms(now_ms)))?;
-        let stamp = Stamp { now_us: self.now_us(), quiet_ms, has_all_nodes: self.has_all_nodes() };
+        let stamp = LeaderStamp { now_us: self.now_us(), quiet_ms, has_all_nodes: self.has_all_nodes() };
         Some(write(leader, Command::Batch(stamp, batch)).await)
     }
 

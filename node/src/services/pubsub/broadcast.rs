@@ -10,9 +10,9 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::log::{Batch, Published};
-use super::senders::Progress;
-use super::{Audience, Message, PubSubService};
+use super::log::{MessageBatch, Published};
+use super::senders::ReceiveProgress;
+use super::{Audience, PubSubService, PublishedMessage};
 use crate::peers::{Rpc, Serve, VERSION_4};
 
 /// How long a peer may take to acknowledge, besides three round trips, before it counts as lagging.
@@ -33,7 +33,7 @@ pub(crate) struct Broadcast {
     first: u64,
     /// How long ago the message before the first was published, at least.
     previous_age_ms: u64,
-    messages: Vec<Message>,
+    messages: Vec<PublishedMessage>,
 }
 
 impl Rpc for Broadcast {
@@ -44,7 +44,7 @@ impl Rpc for Broadcast {
 
 /// How far the sender has received the messages of nodes that are no longer connected to it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Received(Vec<Progress>);
+pub(crate) struct Received(Vec<ReceiveProgress>);
 
 impl Rpc for Received {
     const KIND: u8 = 46;
@@ -54,7 +54,7 @@ impl Rpc for Received {
 
 /// A receipt for a submitted message.
 #[derive(Debug)]
-pub(crate) enum Receipt {
+pub(crate) enum PublishReceipt {
     /// The node has no peers, and this many subscribers have the message.
     Delivered(usize),
     Queued {
@@ -65,15 +65,15 @@ pub(crate) enum Receipt {
 
 impl PubSubService {
     /// Publishes a message after all earlier ones of this node, once the peers have this node's writes so far.
-    pub(crate) fn submit(self: &Arc<Self>, message: Message) -> Receipt {
+    pub(crate) fn submit(self: &Arc<Self>, message: PublishedMessage) -> PublishReceipt {
         let message = Arc::new(message);
         let mut log = self.log.lock();
         if !self.peers.replica.fanout.has_peers() && log.is_idle() {
             log.skip(Instant::now());
             // The lock keeps all subscribers to one order.
-            return Receipt::Delivered(self.deliver(&message));
+            return PublishReceipt::Delivered(self.deliver(&message));
         }
-        let receipt = Receipt::Queued { number: log.end(), published: log.append(message) };
+        let receipt = PublishReceipt::Queued { number: log.end(), published: log.append(message) };
         drop(log);
         self.start();
         self.peers.replica.signals.arrived.notify_one();
@@ -81,10 +81,10 @@ impl PubSubService {
     }
 
     /// Waits until the peers that do not lag have a message, and returns the number of its receivers.
-    pub(crate) async fn settle(&self, receipt: &Receipt) -> usize {
+    pub(crate) async fn settle(&self, receipt: &PublishReceipt) -> usize {
         match receipt {
-            Receipt::Delivered(receivers) => *receivers,
-            Receipt::Queued { number, published } => {
+            PublishReceipt::Delivered(receivers) => *receivers,
+            PublishReceipt::Queued { number, published } => {
                 self.await_complete(number + 1).await;
                 published.receivers.load(Relaxed)
             }
@@ -113,7 +113,7 @@ impl PubSubService {
     /// Disconnects the subscribers of all nodes, because a failed primary may not have sent a message.
     #[cfg(feature = "redis")]
     pub(crate) async fn announce_loss(self: &Arc<Self>) {
-        let receipt = self.submit(Message {
+        let receipt = self.submit(PublishedMessage {
             audience: Audience::Loss,
             channel: Default::default(),
             payload: Default::default(),
@@ -193,11 +193,11 @@ impl PubSubService {
         self.progress.send_replace(());
     }
 
-    async fn send(&self, peer: &Peer, Batch { first, previous_at, messages }: Batch) {
+    async fn send(&self, peer: &Peer, MessageBatch { first, previous_at, messages }: MessageBatch) {
         let request = Broadcast {
             first,
             previous_age_ms: previous_at.map_or(0, |at| at.elapsed().as_millis() as u64),
-            messages: messages.iter().map(|published| Message::clone(&published.message)).collect(),
+            messages: messages.iter().map(|published| PublishedMessage::clone(&published.message)).collect(),
         };
         match request.send(peer, SEND_TIMEOUT).await {
             Ok(counts) => {
@@ -239,7 +239,7 @@ impl PubSubService {
     }
 
     /// Passes a message to its audience at this node, and returns the number of subscribers among it.
-    fn deliver(&self, message: &Arc<Message>) -> usize {
+    fn deliver(&self, message: &Arc<PublishedMessage>) -> usize {
         match message.audience {
             Audience::Nobody => 0,
             Audience::Expiry(id) if !self.delivered.lock().insert(id, Instant::now()) => 0,

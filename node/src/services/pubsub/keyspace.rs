@@ -10,7 +10,7 @@ use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
-use super::{Audience, Message, PubSubService};
+use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::database::{DATABASES, database_of, name_of};
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::peers::{Rpc, Serve, VERSION_4};
@@ -23,7 +23,7 @@ pub(crate) fn notifications<'a>(
     class: char,
     event: &'a str,
     key: &'a [u8],
-) -> impl Iterator<Item = Message> {
+) -> impl Iterator<Item = PublishedMessage> {
     let database = database_of(key);
     let name = name_of(key);
     let forms = [('K', "keyspace", name, event.as_bytes()), ('E', "keyevent", event.as_bytes(), name)];
@@ -31,7 +31,11 @@ pub(crate) fn notifications<'a>(
     forms.into_iter().filter(move |(form, ..)| is_wanted && setting.has(*form)).map(
         move |(_, kind, end, payload)| {
             let channel = [format!("__{kind}@{database}__:").as_bytes(), end].concat().into();
-            Message { audience: Audience::Channel, channel, payload: Bytes::copy_from_slice(payload) }
+            PublishedMessage {
+                audience: Audience::Channel,
+                channel,
+                payload: Bytes::copy_from_slice(payload),
+            }
         },
     )
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicUsize;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::Message;
+use super::PublishedMessage;
 
 /// The size of the complete messages that are kept for peers that lag.
 const LAG_BYTES_LIMIT: usize = 32 * 1024 * 1024;
@@ -20,7 +20,7 @@ const BATCH_BYTES_LIMIT: usize = 1024 * 1024;
 /// A message, with the number of subscribers that have received it so far.
 #[derive(Debug)]
 pub(crate) struct Published {
-    pub(super) message: Arc<Message>,
+    pub(super) message: Arc<PublishedMessage>,
     pub(super) receivers: AtomicUsize,
 }
 
@@ -35,7 +35,7 @@ struct Cursor {
 }
 
 /// Consecutive messages for one peer.
-pub(super) struct Batch {
+pub(super) struct MessageBatch {
     pub(super) first: u64,
     /// When the message before the first was last known to be in flight.
     pub(super) previous_at: Option<Instant>,
@@ -72,7 +72,7 @@ impl Log {
         self.open_bytes
     }
 
-    pub(super) fn append(&mut self, message: Arc<Message>) -> Arc<Published> {
+    pub(super) fn append(&mut self, message: Arc<PublishedMessage>) -> Arc<Published> {
         self.open_bytes += message.bytes();
         let published = Arc::new(Published { message, receivers: AtomicUsize::new(0) });
         self.messages.push_back(published.clone());
@@ -134,7 +134,7 @@ impl Log {
     }
 
     /// Returns what a peer must be sent next. A batch may be empty, to reveal the messages that it has missed.
-    pub(super) fn next_batch(&self, peer: &NodeId, connected_at: Instant) -> Option<Batch> {
+    pub(super) fn next_batch(&self, peer: &NodeId, connected_at: Instant) -> Option<MessageBatch> {
         let cursor = self.cursor(peer, connected_at)?;
         let first = cursor.next.max(self.first);
         let mut bytes = 0;
@@ -145,7 +145,7 @@ impl Log {
         };
         let messages = self.between(first, self.released).take_while(has_room).cloned().collect();
         let is_due = cursor.next < self.released || !cursor.has_acknowledged;
-        is_due.then_some(Batch { first, previous_at: self.completed_at, messages })
+        is_due.then_some(MessageBatch { first, previous_at: self.completed_at, messages })
     }
 
     /// Records that a peer has the messages before `end`.
@@ -179,7 +179,7 @@ mod tests {
 
     fn publish(log: &mut Log, payload_bytes: usize) {
         let payload = vec![0; payload_bytes].into();
-        log.append(Message { audience: Audience::Channel, channel: "c".into(), payload }.into());
+        log.append(PublishedMessage { audience: Audience::Channel, channel: "c".into(), payload }.into());
         log.release(log.end());
     }
 

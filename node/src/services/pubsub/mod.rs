@@ -23,7 +23,7 @@ use crate::base::keyspace_events::KeyspaceEvents;
 use crate::peers::Peers;
 pub(crate) use backlog_limits::BacklogLimits;
 #[cfg(feature = "redis")]
-pub(crate) use broadcast::Receipt;
+pub(crate) use broadcast::PublishReceipt;
 pub(crate) use broadcast::{Broadcast, Received};
 pub(crate) use census::Census;
 pub(crate) use keyspace::EventSetting;
@@ -31,7 +31,9 @@ pub(crate) use keyspace::EventSetting;
 pub(crate) use keyspace::notifications;
 #[cfg(feature = "redis")]
 pub(crate) use subscribers::BacklogGauge;
-pub(crate) use subscribers::{Audience, Delivery, Loss, Message, Subscriber, Subscribers, Topic};
+pub(crate) use subscribers::{
+    Audience, Loss, PublishedMessage, Subscriber, SubscriberDelivery, Subscribers, Topic,
+};
 
 pub(crate) struct PubSubService {
     peers: Arc<Peers>,

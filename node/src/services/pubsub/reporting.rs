@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::expiries::{Kept, Verdict, id_of};
 use super::keyspace::notifications;
-use super::{Audience, Message, PubSubService};
+use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::timeouts::FAILOVER_PATIENCE;
 use crate::caching::key_signals::Signal;
 use crate::cluster::slot::{SLOTS, slot_of};
@@ -133,7 +133,10 @@ impl PubSubService {
             Signal::Expired(expiry) => {
                 let id = id_of(key, expiry);
                 for (at, message) in (0..).zip(notifications(events, 'x', "expired", key)) {
-                    self.submit(Message { audience: Audience::Expiry(id.wrapping_add(at)), ..message });
+                    self.submit(PublishedMessage {
+                        audience: Audience::Expiry(id.wrapping_add(at)),
+                        ..message
+                    });
                 }
             }
             Signal::FieldsExpired => {

@@ -49,13 +49,13 @@ pub(crate) enum Audience {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Message {
+pub(crate) struct PublishedMessage {
     pub(crate) audience: Audience,
     pub(crate) channel: Bytes,
     pub(crate) payload: Bytes,
 }
 
-impl Message {
+impl PublishedMessage {
     pub(crate) fn bytes(&self) -> usize {
         self.channel.len() + self.payload.len() + MESSAGE_OVERHEAD_BYTES
     }
@@ -63,10 +63,10 @@ impl Message {
 
 /// A message for one subscriber.
 #[derive(Debug)]
-pub(crate) struct Delivery {
+pub(crate) struct SubscriberDelivery {
     /// The pattern that matched, unless the subscriber named the channel.
     pub(crate) pattern: Option<Bytes>,
-    pub(crate) message: Arc<Message>,
+    pub(crate) message: Arc<PublishedMessage>,
 }
 
 /// Why a subscriber no longer receives messages.
@@ -88,14 +88,14 @@ struct Mailbox {
 
 #[derive(Default)]
 struct Backlog {
-    deliveries: VecDeque<Delivery>,
+    deliveries: VecDeque<SubscriberDelivery>,
     bytes: usize,
     above_soft_since: Option<Instant>,
     is_closed: bool,
 }
 
 impl Mailbox {
-    fn push(&self, delivery: Delivery, limits: &BacklogLimits) -> Result<(), Loss> {
+    fn push(&self, delivery: SubscriberDelivery, limits: &BacklogLimits) -> Result<(), Loss> {
         let mut backlog = self.backlog.lock();
         let was_empty = backlog.deliveries.is_empty();
         if limits.are_exceeded(backlog.bytes, &mut backlog.above_soft_since, Instant::now) {
@@ -142,7 +142,7 @@ struct Table {
 }
 
 impl Table {
-    fn for_each_receiver(&self, message: &Message, mut visit: impl FnMut(Option<&Bytes>, &Mailbox)) {
+    fn for_each_receiver(&self, message: &PublishedMessage, mut visit: impl FnMut(Option<&Bytes>, &Mailbox)) {
         let topic =
             if message.audience == Audience::ShardChannel { Topic::ShardChannel } else { Topic::Channel };
         if let Some(mailboxes) = self.names[topic as usize].get(&message.channel) {
@@ -184,12 +184,12 @@ impl Subscribers {
     }
 
     /// Queues a message for its subscribers, and returns their number.
-    pub(crate) fn deliver(&self, message: &Arc<Message>) -> usize {
+    pub(crate) fn deliver(&self, message: &Arc<PublishedMessage>) -> usize {
         let table = self.table.read();
         let mut count = 0;
         table.for_each_receiver(message, |pattern, mailbox| {
             count += 1;
-            let delivery = Delivery { pattern: pattern.cloned(), message: message.clone() };
+            let delivery = SubscriberDelivery { pattern: pattern.cloned(), message: message.clone() };
             if let Err(loss) = mailbox.push(delivery, &table.limits) {
                 self.disconnect(mailbox, loss);
             }
@@ -210,7 +210,7 @@ impl Subscribers {
 
     /// Returns how many subscribers would receive a message.
     #[cfg(feature = "redis")]
-    pub(crate) fn count_receivers(&self, message: &Message) -> usize {
+    pub(crate) fn count_receivers(&self, message: &PublishedMessage) -> usize {
         let mut count = 0;
         self.table.read().for_each_receiver(message, |_, _| count += 1);
         count
@@ -319,7 +319,7 @@ impl Subscriber {
     }
 
     /// Passes the oldest messages to `receive`, until they exceed `bytes_limit`. The inbox announces any that remain.
-    pub(crate) fn take(&self, bytes_limit: usize, mut receive: impl FnMut(Delivery)) {
+    pub(crate) fn take(&self, bytes_limit: usize, mut receive: impl FnMut(SubscriberDelivery)) {
         let mut backlog = self.mailbox.backlog.lock();
         let mut taken = 0;
         while taken <= bytes_limit

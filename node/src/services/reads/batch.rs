@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::request::LargeKeys;
-use super::{Given, KEYS_LIMIT, Keys, ReadService, Wanted};
+use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, Wanted};
 use crate::peers::PeerError;
 
 /// Number of in-flight requests to a peer at which further reads are queued.
@@ -31,10 +31,10 @@ const GATHER_YIELDS: usize = 4;
 type Target = (u64, Wanted);
 
 /// The pending reads of each target.
-pub(super) type Batches = BTreeMap<Target, Batch>;
+pub(super) type Batches = BTreeMap<Target, ReadBatch>;
 
 #[derive(Default)]
-pub(super) struct Batch {
+pub(super) struct ReadBatch {
     /// Number of in-flight requests that queued reads wait for.
     under_way: usize,
     waiting: VecDeque<Question>,
@@ -42,12 +42,12 @@ pub(super) struct Batch {
 
 struct Question {
     peer: Peer,
-    keys: Keys,
+    keys: ReadKeys,
     deadline: Instant,
     answer: oneshot::Sender<Result<Given, PeerError>>,
 }
 
-impl Batch {
+impl ReadBatch {
     /// Takes the reads for the next request. Returns an empty list if none are queued.
     fn next(&mut self) -> Vec<Question> {
         // The caller may already have enough answers.
@@ -84,7 +84,7 @@ impl ReadService {
     pub(super) async fn fetch_batched(
         self: &Arc<Self>,
         peer: &Peer,
-        keys: &Keys,
+        keys: &ReadKeys,
         wanted: Wanted,
         deadline: Instant,
     ) -> Result<Given, PeerError> {
@@ -97,7 +97,7 @@ impl ReadService {
     pub(super) async fn request_batched(
         self: &Arc<Self>,
         peer: &Peer,
-        keys: &Keys,
+        keys: &ReadKeys,
         wanted: Wanted,
         deadline: Instant,
     ) -> Result<Given, PeerError> {
@@ -116,7 +116,7 @@ impl ReadService {
     pub(super) async fn complete(
         &self,
         peer: &Peer,
-        keys: &Keys,
+        keys: &ReadKeys,
         given: &Given,
         deadline: Instant,
     ) -> Result<(), PeerError> {

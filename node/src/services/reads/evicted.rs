@@ -11,11 +11,11 @@ use rumour_transport::Peer;
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Fetched, Given, Intent, Key, KeyAnswer, Keys, RECHECK_INTERVAL, ReadService, Wanted};
+use super::{Fetched, Given, Intent, KeyAnswer, RECHECK_INTERVAL, ReadKey, ReadKeys, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Probe, Rpc, actor_of};
-use crate::progress::{Copy, Evidence, Verdict};
+use crate::progress::{OwnerCopy, RecallAnswers, RecallVerdict};
 use crate::replica::Replica;
 
 /// How long a suspect owner may take to answer, in addition to three round trips. A plain read waits no longer for
@@ -30,7 +30,7 @@ type Answers = SmallVec<[(ActorId, KeyAnswer); 2]>;
 /// The owners' answers about some keys, until each key is held or found to be lost.
 pub(super) struct RecallState {
     /// The keys that are not held yet, ordered by name, with each owner's latest answer.
-    open: Vec<(Key, Answers)>,
+    open: Vec<(ReadKey, Answers)>,
     /// The latest clock among the owners' first answers. Every write acknowledged before the request is
     /// older.
     until: Hlc,
@@ -38,7 +38,7 @@ pub(super) struct RecallState {
 }
 
 impl RecallState {
-    pub(super) fn new(keys: impl IntoIterator<Item = Key>, asked: Hlc) -> Self {
+    pub(super) fn new(keys: impl IntoIterator<Item = ReadKey>, asked: Hlc) -> Self {
         let mut keys = Vec::from_iter(keys);
         keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         keys.dedup();
@@ -46,7 +46,7 @@ impl RecallState {
         Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
     }
 
-    pub(super) fn take(&mut self, owner: ActorId, keys: &[Key], given: &Given) {
+    pub(super) fn take(&mut self, owner: ActorId, keys: &[ReadKey], given: &Given) {
         for (key, answer) in keys.iter().zip(&given.held) {
             let Ok(index) = self.open.binary_search_by(|(open, _)| open.name.cmp(&key.name)) else {
                 continue;
@@ -70,14 +70,14 @@ impl RecallState {
     fn conclude(
         &mut self,
         replica: &Replica,
-        ends: impl Fn(Verdict) -> bool,
-    ) -> Vec<(Bytes, Verdict, Vec<ActorId>)> {
+        ends: impl Fn(RecallVerdict) -> bool,
+    ) -> Vec<(Bytes, RecallVerdict, Vec<ActorId>)> {
         let mut ended = Vec::new();
         let now_ms = replica.clock.due_ms();
-        let mut evidence = Evidence { until: self.until, ..Evidence::default() };
-        self.open.retain(|(Key { name: key, at }, answers)| {
+        let mut evidence = RecallAnswers { until: self.until, ..RecallAnswers::default() };
+        self.open.retain(|(ReadKey { name: key, at }, answers)| {
             let copy = |(owner, answer): &(ActorId, KeyAnswer)| {
-                Some(Copy { owner: *owner, read: answer.read, version: answer.version? })
+                Some(OwnerCopy { owner: *owner, read: answer.read, version: answer.version? })
             };
             evidence.copies.clear();
             evidence.copies.extend(answers.iter().filter_map(copy));
@@ -88,17 +88,17 @@ impl RecallState {
             evidence.answered.clear();
             evidence.answered.extend(answers.iter().map(|(owner, _)| *owner));
             let verdict = replica.store.conclude(key, &evidence, now_ms);
-            if verdict == Verdict::Held && !replica.store.serves_slot(at.slot.into()) {
+            if verdict == RecallVerdict::Held && !replica.store.serves_slot(at.slot.into()) {
                 let same = replica
                     .store
                     .version(key)
                     .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
                 self.fetched.copies.extend(same.map(|version| (key.clone(), version)));
-            } else if verdict != Verdict::Held && ends(verdict) {
+            } else if verdict != RecallVerdict::Held && ends(verdict) {
                 let answered = if verdict.is_stale() { evidence.answered.clone() } else { Vec::new() };
                 ended.push((key.clone(), verdict, answered));
             }
-            verdict != Verdict::Held && !ends(verdict)
+            verdict != RecallVerdict::Held && !ends(verdict)
         });
         ended
     }
@@ -106,8 +106,11 @@ impl RecallState {
     /// Stores the copies that are current. With `accepts_misses`, keys without any copy are not asked for again.
     pub(super) fn close(&mut self, replica: &Replica, accepts_misses: bool) {
         for (key, verdict, _) in self.conclude(replica, |verdict| accepts_misses && !verdict.is_stale()) {
-            let missing =
-                if verdict == Verdict::Absent { &mut self.fetched.absent } else { &mut self.fetched.stale };
+            let missing = if verdict == RecallVerdict::Absent {
+                &mut self.fetched.absent
+            } else {
+                &mut self.fetched.stale
+            };
             missing.insert(key);
         }
     }
@@ -127,8 +130,8 @@ impl ReadService {
             // A slow first answer must not use up the time for confirmations.
             let began = *first_round_ended.get_or_insert_with(Instant::now);
             let is_last = Instant::now() >= deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt);
-            let ends = |verdict: Verdict| {
-                is_last || !verdict.is_stale() || is_complete && verdict == Verdict::Overdue
+            let ends = |verdict: RecallVerdict| {
+                is_last || !verdict.is_stale() || is_complete && verdict == RecallVerdict::Overdue
             };
             for (key, verdict, answered) in state.conclude(&self.replica, ends) {
                 if verdict.is_stale() {
@@ -152,7 +155,7 @@ impl ReadService {
         deadline: Instant,
     ) -> (Duration, bool) {
         let mut holders =
-            self.connected_holders(&Keys::from_iter(state.open.iter().map(|(key, _)| key.clone())));
+            self.connected_holders(&ReadKeys::from_iter(state.open.iter().map(|(key, _)| key.clone())));
         holders.retain(|(peer, _)| !self.probes.is_running(actor_of(peer)));
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;
@@ -233,11 +236,11 @@ impl ReadService {
 
     /// Whether a holder of the key has not answered although it is not known to be down.
     fn is_any_silent(&self, key: &Bytes, answered: &[ActorId]) -> bool {
-        let is_silent = |(peer, _): &(Peer, Keys)| {
+        let is_silent = |(peer, _): &(Peer, ReadKeys)| {
             !answered.contains(&actor_of(peer))
                 && self.peers.view.lock().state(peer.node()) != Some(MemberState::Down)
         };
-        self.connected_holders(&Key::locate_all(&self.replica.store, [key])).iter().any(is_silent)
+        self.connected_holders(&ReadKey::locate_all(&self.replica.store, [key])).iter().any(is_silent)
             || self.replica.cluster.lock().has_unknown_holder(slot_of(key))
     }
 }
@@ -265,7 +268,7 @@ mod tests {
             has_positions: false,
             lag: None,
         };
-        let keys = ["held", "missing"].map(|name| Key::new(&replica.store, name.into()));
+        let keys = ["held", "missing"].map(|name| ReadKey::new(&replica.store, name.into()));
         let held = vec![answer(Some(version)), answer(None)];
         let mut state = RecallState::new(keys.clone(), Hlc::ZERO);
         state.take(ActorId::new(2), &keys, &Given { progress: ConfigProgress::default(), held });

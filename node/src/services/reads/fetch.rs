@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Intent, Key, RECHECK_INTERVAL, ReadService, Wanted};
+use super::{Fetched, Intent, RECHECK_INTERVAL, ReadKey, ReadService, Wanted};
 use crate::caching::tracked_keys::Notices;
 
 /// How long a fetch may take, over all peers.
@@ -30,13 +30,13 @@ pub(super) type Fetches = BTreeMap<(u64, Need), watch::Receiver<Option<Fetched>>
 struct Asking<'a> {
     service: &'a ReadService,
     wanted: Need,
-    keys: Vec<Key>,
+    keys: Vec<ReadKey>,
     answer: watch::Sender<Option<Fetched>>,
     others: Vec<(Bytes, watch::Receiver<Option<Fetched>>)>,
 }
 
 impl<'a> Asking<'a> {
-    fn begin(service: &'a ReadService, keys: Vec<Key>, wanted: Need) -> Self {
+    fn begin(service: &'a ReadService, keys: Vec<ReadKey>, wanted: Need) -> Self {
         let (answer, answered) = watch::channel(None);
         let mut asking =
             Self { service, wanted, keys: Vec::with_capacity(keys.len()), answer, others: Vec::new() };
@@ -103,11 +103,12 @@ impl ReadService {
     ) -> BoxFuture<'a, Fetched> {
         Box::pin(async move {
             let store = &self.replica.store;
-            let keys = keys.into_iter().map(|name| Key::new(store, name)).collect();
+            let keys = keys.into_iter().map(|name| ReadKey::new(store, name)).collect();
             let mut asking = Asking::begin(self, keys, (wanted, intent));
             let asked = self.replica.clock.send_time();
-            let is_served = |key: &Key| store.serves_slot(key.at.slot.into());
-            let (served, foreign): (Vec<Key>, Vec<Key>) = asking.keys.iter().cloned().partition(is_served);
+            let is_served = |key: &ReadKey| store.serves_slot(key.at.slot.into());
+            let (served, foreign): (Vec<ReadKey>, Vec<ReadKey>) =
+                asking.keys.iter().cloned().partition(is_served);
             let foreign = OptionFuture::from(
                 (!foreign.is_empty())
                     .then(|| Box::pin(self.fetch_foreign(foreign, wanted, intent, asked, deadline))),
@@ -156,7 +157,7 @@ impl ReadService {
     /// Fetches keys that this node does not serve. `asked` is its clock before the fetch.
     async fn fetch_foreign(
         self: &Arc<Self>,
-        keys: Vec<Key>,
+        keys: Vec<ReadKey>,
         wanted: Wanted,
         intent: Intent,
         asked: Hlc,
@@ -180,7 +181,7 @@ impl ReadService {
         let is_open = |key: &Bytes| intent != Intent::Read || store.version(key).is_some();
         let (open, missing): (Vec<Bytes>, Vec<Bytes>) = evicted.into_iter().partition(is_open);
         fetched.absent.extend(missing);
-        let state = RecallState::new(open.into_iter().map(|name| Key::new(store, name)), asked);
+        let state = RecallState::new(open.into_iter().map(|name| ReadKey::new(store, name)), asked);
         fetched.join(self.recall(state, intent, deadline).await);
         self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
         fetched

@@ -10,21 +10,21 @@ use crate::store::{PREFETCH_LIMIT, Store};
 
 /// A key with its place in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Key {
+pub(crate) struct ReadKey {
     pub(crate) name: Bytes,
     pub(crate) at: Position,
 }
 
 /// The keys of a read, which its requests to several owners share.
-pub(crate) type Keys = Arc<[Key]>;
+pub(crate) type ReadKeys = Arc<[ReadKey]>;
 
-impl Key {
+impl ReadKey {
     pub(super) fn new(store: &Store, name: Bytes) -> Self {
         Self { at: store.position(&name), name }
     }
 
     /// Copies the names into one buffer.
-    pub(crate) fn copy_all(store: &Store, names: &[&[u8]]) -> Keys {
+    pub(crate) fn copy_all(store: &Store, names: &[&[u8]]) -> ReadKeys {
         let mut buffer = Bytes::from(names.concat());
         names.iter().map(|name| Self::new(store, buffer.split_to(name.len()))).collect()
     }
@@ -35,7 +35,7 @@ impl Key {
         store.prefetch_at(&SmallVec::<[Position; PREFETCH_LIMIT]>::from_iter(positions));
     }
 
-    pub(super) fn locate_all<'a>(store: &Store, names: impl IntoIterator<Item = &'a Bytes>) -> Keys {
+    pub(super) fn locate_all<'a>(store: &Store, names: impl IntoIterator<Item = &'a Bytes>) -> ReadKeys {
         names.into_iter().map(|name| Self::new(store, name.clone())).collect()
     }
 }

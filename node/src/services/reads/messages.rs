@@ -86,7 +86,7 @@ pub(crate) struct RequestedKey {
 
 /// The replier's state of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyState {
+pub(crate) struct ReplierKeyState {
     pub(crate) version: Option<u64>,
     /// Whether the replier holds the key's slot completely.
     pub(crate) whole: bool,
@@ -101,7 +101,7 @@ pub(crate) struct ReadReply {
     /// Keys that were left out because only [small](Wanted::Small) keys were requested.
     pub(crate) large: Vec<Bytes>,
     /// The state of each processed key, in request order. The remaining keys must be requested again.
-    pub(crate) held: Vec<KeyState>,
+    pub(crate) held: Vec<ReplierKeyState>,
     /// The replier's configuration progress after the lookup.
     pub(crate) progress: ConfigProgress,
     /// The keys that the replier may have evicted, by index in the request, with its doubts about other

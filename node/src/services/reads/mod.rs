@@ -51,12 +51,12 @@ pub(super) use batch::gather;
 pub(crate) use export::ExportRequest;
 #[cfg(feature = "redis")]
 pub(crate) use export::{ExportPage, KeyCopy};
-pub(crate) use keys::{Key, Keys};
+pub(crate) use keys::{ReadKey, ReadKeys};
 pub(crate) use messages::{
-    KeyState, PositionsReply, PositionsRequest, ReadReply, ReadRequest, RequestedKey, Wanted,
+    PositionsReply, PositionsRequest, ReadReply, ReadRequest, ReplierKeyState, RequestedKey, Wanted,
 };
 pub use outcome::Access;
-pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
+pub(crate) use outcome::{Fetched, Intent, ListedPage, QuorumRead};
 pub(super) use owner::ForwardedUpdates;
 pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
 pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
@@ -89,7 +89,7 @@ pub(crate) struct ReadService {
     late_owners: Jobs<ActorId>,
     /// The writers that are being asked for their positions.
     prompts: Jobs<ActorId>,
-    turns: Mutex<positions::Turns>,
+    turns: Mutex<positions::ComparisonLocks>,
     scans: scan::Scans,
 }
 

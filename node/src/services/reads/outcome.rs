@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rumour_crdt::{Hlc, ValueType};
 
-use crate::progress::Verdict;
+use crate::progress::RecallVerdict;
 
 /// The purpose for which keys are recalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,12 +64,12 @@ impl Fetched {
     /// Returns the set for a key whose recall has ended without a current copy. A silent owner may still have one.
     pub(super) fn keys_for(
         &mut self,
-        verdict: Verdict,
+        verdict: RecallVerdict,
         intent: Intent,
         is_any_silent: impl FnOnce() -> bool,
     ) -> &mut BTreeSet<Bytes> {
         match verdict {
-            Verdict::Absent | Verdict::Held => &mut self.absent,
+            RecallVerdict::Absent | RecallVerdict::Held => &mut self.absent,
             _ if verdict.is_stale() && intent != Intent::ReadCollection && is_any_silent() => {
                 &mut self.unsure
             }
@@ -92,7 +92,7 @@ impl Fetched {
 pub(crate) type QuorumRead = (BTreeSet<Bytes>, Fetched);
 
 /// One page of a cluster-wide scan: the next cursor, which is 0 at the end, and the keys with their types.
-pub(crate) type Listed<T = ValueType> = (u64, Vec<(Bytes, T)>);
+pub(crate) type ListedPage<T = ValueType> = (u64, Vec<(Bytes, T)>);
 
 #[cfg(test)]
 mod tests {
@@ -101,12 +101,12 @@ mod tests {
     #[test]
     fn stale_copies_are_not_replaced_while_an_owner_is_silent() {
         for (verdict, intent, is_any_silent, unsure_stale_absent) in [
-            (Verdict::Stale, Intent::Write, true, [1, 0, 0]),
-            (Verdict::Overdue, Intent::Read, true, [1, 0, 0]),
-            (Verdict::Stale, Intent::Write, false, [0, 1, 0]),
-            (Verdict::Stale, Intent::ReadCollection, true, [0, 1, 0]),
-            (Verdict::StaleElsewhere, Intent::Write, true, [0, 1, 0]),
-            (Verdict::Absent, Intent::Write, true, [0, 0, 1]),
+            (RecallVerdict::Stale, Intent::Write, true, [1, 0, 0]),
+            (RecallVerdict::Overdue, Intent::Read, true, [1, 0, 0]),
+            (RecallVerdict::Stale, Intent::Write, false, [0, 1, 0]),
+            (RecallVerdict::Stale, Intent::ReadCollection, true, [0, 1, 0]),
+            (RecallVerdict::StaleElsewhere, Intent::Write, true, [0, 1, 0]),
+            (RecallVerdict::Absent, Intent::Write, true, [0, 0, 1]),
         ] {
             let mut fetched = Fetched::default();
             fetched.keys_for(verdict, intent, || is_any_silent).insert(Bytes::new());

@@ -10,10 +10,10 @@ use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Fetched, Given, Key, ReadService, Wanted};
+use super::{Fetched, Given, ReadKey, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
-use crate::services::reads::search::{Search, Sources};
+use crate::services::reads::search::{KeySources, Search};
 
 /// The node that was asked, the requested keys, and its answer, if any.
 type Answered = (NodeId, Vec<Bytes>, Option<Given>);
@@ -153,7 +153,7 @@ impl ReadService {
         let connected = self.peers.connected();
         let behind =
             Vec::from_iter(connected.iter().map(Peer::node).filter(|node| self.may_lack_writes(node)));
-        let mut by_slot: BTreeMap<u16, Sources> = BTreeMap::new();
+        let mut by_slot: BTreeMap<u16, KeySources> = BTreeMap::new();
         {
             let mut rng = self.peers.rng.lock();
             let cluster = self.replica.cluster.lock();
@@ -169,7 +169,7 @@ impl ReadService {
                     let others = everybody.iter().map(|peer| peer.node());
                     let others = others.filter(|node| !owners.contains(node)).cloned().collect();
                     let out_of_sight = cluster.has_unknown_holder(slot);
-                    Sources { owners, others, out_of_sight }
+                    KeySources { owners, others, out_of_sight }
                 });
             }
         }
@@ -198,7 +198,7 @@ impl ReadService {
             return (source, keys, None);
         };
         let asked_at = Instant::now();
-        let located = Key::locate_all(&self.replica.store, &keys);
+        let located = ReadKey::locate_all(&self.replica.store, &keys);
         let given = self.fetch_batched(&peer, &located, wanted, deadline).await;
         match given {
             Ok(given) => {

@@ -13,7 +13,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Given, Intent, Key, Keys, QuorumRead, ReadService, Wanted};
+use super::{Fetched, Given, Intent, QuorumRead, ReadKey, ReadKeys, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::configuration::ClusterConfig;
 use crate::store::PREFETCH_LIMIT;
@@ -30,21 +30,21 @@ const CATCH_UP_PATIENCE: Duration = Duration::from_millis(500);
 const REPAIR_BYTES_LIMIT: usize = 64 * 1024;
 
 /// A node to query, with the keys that it holds.
-type Holder = (Peer, Keys);
+type Holder = (Peer, ReadKeys);
 
 /// A peer's answer: its identity, the requested keys, its configuration progress and its version of each key.
-struct Answer {
+struct QuorumAnswer {
     node: NodeId,
     incarnation: u64,
-    keys: Keys,
+    keys: ReadKeys,
     given: Given,
     /// The slots in which the peer's copy of a key may be incomplete.
     incomplete: BTreeSet<u16>,
 }
 
-impl Answer {
+impl QuorumAnswer {
     /// Returns whether this answer counts in the same way for two of the `keys` of a read.
-    fn treats_alike(&self, keys: &[Key], one: &Key, other: &Key) -> bool {
+    fn treats_alike(&self, keys: &[ReadKey], one: &ReadKey, other: &ReadKey) -> bool {
         // Slots may have become alike only after their owners were asked.
         let was_asked_alike =
             self.keys.len() == keys.len() || self.keys.contains(one) == self.keys.contains(other);
@@ -59,7 +59,7 @@ impl ReadService {
     /// The error has at least one slot. A read without the keys of those slots may succeed.
     pub(crate) fn read_quorum<'a>(
         self: &'a Arc<Self>,
-        keys: &'a Keys,
+        keys: &'a ReadKeys,
         level: Consistency,
         intent: Intent,
     ) -> BoxFuture<'a, Result<QuorumRead, Shortfalls>> {
@@ -99,9 +99,9 @@ impl ReadService {
     /// owners, because the deadline cuts it short.
     fn keep_best_tallies(
         &self,
-        keys: &Keys,
+        keys: &ReadKeys,
         level: Consistency,
-        answers: &[Answer],
+        answers: &[QuorumAnswer],
         best: &mut BTreeMap<u16, Tally>,
     ) {
         let tallies = self.tallies(keys, level, answers);
@@ -134,8 +134,8 @@ impl ReadService {
     /// owner that lacks a key still counts, so the other owners' copies must contain the writes that it evicted.
     fn doubtful_copies(
         &self,
-        keys: &Keys,
-        answers: &[Answer],
+        keys: &ReadKeys,
+        answers: &[QuorumAnswer],
         asked: Hlc,
         intent: Intent,
     ) -> Option<RecallState> {
@@ -146,7 +146,7 @@ impl ReadService {
         let held = answers.iter().flat_map(|by| by.keys.iter().zip(&by.given.held));
         let doubted =
             BTreeSet::from_iter(held.filter(|(_, held)| held.doubts.is_some()).map(|(key, _)| key.at));
-        let is_doubtful = |key: &&Key| {
+        let is_doubtful = |key: &&ReadKey| {
             doubted.contains(&key.at)
                 || !store.serves_slot(key.at.slot.into())
                 || store.version_at(key.at).is_none()
@@ -182,7 +182,7 @@ impl ReadService {
 
     /// Returns whether enough owners of each key can still answer to reach `level`. Owners that are down
     /// cannot.
-    fn can_reach_level(&self, keys: &[Key], level: Consistency) -> bool {
+    fn can_reach_level(&self, keys: &[ReadKey], level: Consistency) -> bool {
         let steady_ms = self.replica.clock.steady_ms();
         let cluster = self.replica.cluster.lock();
         let distinct = cluster.distinct(keys.iter().map(|key| (key.at.slot, ())), |(), ()| true);
@@ -194,12 +194,12 @@ impl ReadService {
     /// count on a retry.
     async fn ask_owners(
         self: &Arc<Self>,
-        keys: &Keys,
+        keys: &ReadKeys,
         level: Consistency,
         deadline: Instant,
         pause: Duration,
-    ) -> (Tally, Vec<Answer>) {
-        let mut answers: Vec<Answer> = Vec::new();
+    ) -> (Tally, Vec<QuorumAnswer>) {
+        let mut answers: Vec<QuorumAnswer> = Vec::new();
         let tallies = self.tallies(keys, level, &answers);
         let mut tally = Tally::least(tallies.iter().map(|(_, tally)| *tally));
         if tally.is_reached() {
@@ -256,9 +256,9 @@ impl ReadService {
     /// only begin the wait for a slow owner again.
     fn lacks_only_answers(
         &self,
-        keys: &Keys,
+        keys: &ReadKeys,
         level: Consistency,
-        answers: &[Answer],
+        answers: &[QuorumAnswer],
         pending: usize,
     ) -> bool {
         if !self.can_reach_level(keys, level) || self.usable_holders(keys).len() > answers.len() + pending {
@@ -274,7 +274,11 @@ impl ReadService {
     }
 
     /// Splits the nodes to query into those whose answers are enough if they all count, and the rest.
-    fn choose_owners(&self, keys: &Keys, mut tallies: Vec<(&Key, Tally)>) -> (Vec<Holder>, Vec<Holder>) {
+    fn choose_owners(
+        &self,
+        keys: &ReadKeys,
+        mut tallies: Vec<(&ReadKey, Tally)>,
+    ) -> (Vec<Holder>, Vec<Holder>) {
         self.usable_holders(keys).into_iter().partition(|(_, held)| {
             let open = tallies.iter_mut().filter(|(key, tally)| !tally.is_reached() && held.contains(key));
             open.map(|(_, tally)| tally.answered += 1).count() > 0
@@ -282,7 +286,7 @@ impl ReadService {
     }
 
     /// Returns the nodes that may be queried together, in the order of preference.
-    fn usable_holders(&self, keys: &Keys) -> Vec<Holder> {
+    fn usable_holders(&self, keys: &ReadKeys) -> Vec<Holder> {
         let mut holders = self.connected_holders(keys);
         self.sort_by_preference(&mut holders, |(peer, _)| peer);
         self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
@@ -292,7 +296,7 @@ impl ReadService {
     /// Returns the connected nodes that hold any of the keys, each with the keys that it holds. A node that
     /// has dropped a slot is left out: its answer would not count, and read repair would send it the keys
     /// again.
-    pub(super) fn connected_holders(&self, keys: &Keys) -> Vec<Holder> {
+    pub(super) fn connected_holders(&self, keys: &ReadKeys) -> Vec<Holder> {
         let peers = self.peers.connected();
         let cluster = self.replica.cluster.lock();
         let peers = peers.into_iter().filter(|peer| cluster.is_met(peer.node()));
@@ -309,15 +313,21 @@ impl ReadService {
     }
 
     /// Returns the tally of the key that is furthest from reaching `level`.
-    fn tally(&self, keys: &[Key], level: Consistency, answers: &[Answer]) -> Tally {
+    fn tally(&self, keys: &[ReadKey], level: Consistency, answers: &[QuorumAnswer]) -> Tally {
         Tally::least(self.tallies(keys, level, answers).into_iter().map(|(_, tally)| tally))
     }
 
     /// Returns one key of each set of owners, with its tally.
-    fn tallies<'a>(&self, keys: &'a [Key], level: Consistency, answers: &[Answer]) -> Vec<(&'a Key, Tally)> {
+    fn tallies<'a>(
+        &self,
+        keys: &'a [ReadKey],
+        level: Consistency,
+        answers: &[QuorumAnswer],
+    ) -> Vec<(&'a ReadKey, Tally)> {
         let cluster = self.replica.cluster.lock();
-        let are_alike =
-            |one: &&Key, other: &&Key| answers.iter().all(|answer| answer.treats_alike(keys, one, other));
+        let are_alike = |one: &&ReadKey, other: &&ReadKey| {
+            answers.iter().all(|answer| answer.treats_alike(keys, one, other))
+        };
         let distinct = cluster.distinct(keys.iter().map(|key| (key.at.slot, key)), are_alike).into_iter();
         distinct.map(|(slot, key)| (key, self.tally_slot(&cluster, slot, key, level, answers))).collect()
     }
@@ -328,9 +338,9 @@ impl ReadService {
         &self,
         cluster: &ClusterConfig,
         slot: u16,
-        key: &Key,
+        key: &ReadKey,
         level: Consistency,
-        answers: &[Answer],
+        answers: &[QuorumAnswer],
     ) -> Tally {
         let asked = answers.iter().filter(|answer| answer.keys.contains(key));
         let mut by = BTreeMap::new();
@@ -350,10 +360,10 @@ impl ReadService {
     async fn ask_owner(
         self: &Arc<Self>,
         peer: Peer,
-        keys: Keys,
+        keys: ReadKeys,
         replies: &AtomicUsize,
         deadline: Instant,
-    ) -> Option<Answer> {
+    ) -> Option<QuorumAnswer> {
         let node = peer.node().clone();
         let incarnation = peer.info().incarnation;
         let asked_at = Instant::now();
@@ -368,7 +378,7 @@ impl ReadService {
             Ok(given) => {
                 let incomplete = keys.iter().zip(&given.held).filter(|(_, held)| !held.whole);
                 let incomplete = incomplete.map(|(key, _)| key.at.slot).collect();
-                Some(Answer { node, incarnation, keys, given, incomplete })
+                Some(QuorumAnswer { node, incarnation, keys, given, incomplete })
             }
             Err(error) => {
                 tracing::debug!(peer = %node, %error, "an owner did not answer");
@@ -379,14 +389,14 @@ impl ReadService {
 
     /// Queues the merged state for owners that answered with a different version. Returns the keys on which
     /// any owner differed.
-    fn repair(&self, answers: &[Answer]) -> BTreeSet<Bytes> {
+    fn repair(&self, answers: &[QuorumAnswer]) -> BTreeSet<Bytes> {
         let store = &self.replica.store;
         let mut differing = BTreeSet::new();
         let held = answers.iter().flat_map(|by| by.given.held.iter().enumerate().map(move |one| (by, one)));
         for (answer, (index, held)) in held {
             // Another thread may have sent the request. The commands that follow need these records too.
             if index.is_multiple_of(PREFETCH_LIMIT) {
-                Key::prefetch(store, &answer.keys[index..]);
+                ReadKey::prefetch(store, &answer.keys[index..]);
             }
             let key = &answer.keys[index];
             let at = key.at;

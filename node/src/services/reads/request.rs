@@ -8,14 +8,14 @@ use tokio::time::Instant;
 
 use super::positions::Lag;
 use super::{
-    ANSWER_TIMEOUT, KEYS_LIMIT, Key, KeyState, PositionsReply, PositionsRequest, ReadReply, ReadRequest,
-    ReadService, RequestedKey, Wanted,
+    ANSWER_TIMEOUT, KEYS_LIMIT, PositionsReply, PositionsRequest, ReadKey, ReadReply, ReadRequest,
+    ReadService, ReplierKeyState, RequestedKey, Wanted,
 };
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{PeerError, actor_of};
 use crate::progress::Doubt;
 use crate::store::PREFETCH_LIMIT;
-use crate::store::compared_keys::Comparison;
+use crate::store::compared_keys::KeyComparison;
 
 /// No more keys are added to a request once its keys take this many bytes.
 const REQUEST_BYTES_LIMIT: usize = 1024 * 1024;
@@ -34,7 +34,7 @@ pub(super) struct Given {
 #[derive(Debug, Clone)]
 pub(super) struct KeyAnswer {
     pub(super) version: Option<u64>,
-    /// Whether the peer counts towards a quorum for the key; see [`KeyState::whole`].
+    /// Whether the peer counts towards a quorum for the key; see [`ReplierKeyState::whole`].
     pub(super) whole: bool,
     /// Whether the key was left out, because only [small](Wanted::Small) keys were wanted.
     pub(super) is_omitted: bool,
@@ -70,7 +70,7 @@ impl ReadService {
     pub(super) async fn request_states(
         &self,
         peer: &Peer,
-        keys: &[&Key],
+        keys: &[&ReadKey],
         wanted: Wanted,
         large: LargeKeys,
         deadline: Instant,
@@ -101,7 +101,7 @@ impl ReadService {
                 let answer = given.held[first..].get_mut(index).ok_or(MISMATCH)?;
                 answer.has_positions = true;
                 if answer.version == sent[index] {
-                    let comparison = Comparison { baseline: positions.baseline, asked };
+                    let comparison = KeyComparison { baseline: positions.baseline, asked };
                     self.note_compared(open[index], actor_of(peer), comparison);
                 } else {
                     answer.lag = Some(Box::new(Lag { positions, asked }));
@@ -112,10 +112,10 @@ impl ReadService {
     }
 
     /// Builds the request for as many of the first keys as fit.
-    fn next_request(&self, keys: &[&Key], wanted: Wanted, takes_positions: bool) -> PositionsRequest {
+    fn next_request(&self, keys: &[&ReadKey], wanted: Wanted, takes_positions: bool) -> PositionsRequest {
         let store = &self.replica.store;
         let mut bytes = 0;
-        let fits = |key: &&&Key| {
+        let fits = |key: &&&ReadKey| {
             let fits = bytes < REQUEST_BYTES_LIMIT;
             bytes += key.name.len();
             fits
@@ -124,7 +124,7 @@ impl ReadService {
         let mut requested = Vec::with_capacity(count);
         let mut large = Vec::new();
         for keys in keys[..count].chunks(PREFETCH_LIMIT) {
-            Key::prefetch(store, keys.iter().copied());
+            ReadKey::prefetch(store, keys.iter().copied());
             for key in keys {
                 let (held, is_large) = store.version_and_size_at(key.at).unzip();
                 // Only an owner receives the deltas that positions stand for.
@@ -139,7 +139,12 @@ impl ReadService {
     }
 
     /// Merges the entries of a reply, and adds its answers to `given`.
-    fn take_reply(&self, mut reply: ReadReply, asked: &[&Key], given: &mut Given) -> Result<(), PeerError> {
+    fn take_reply(
+        &self,
+        mut reply: ReadReply,
+        asked: &[&ReadKey],
+        given: &mut Given,
+    ) -> Result<(), PeerError> {
         if !reply.evicted.is_empty() {
             self.replica.store.note_evictions();
         }
@@ -158,7 +163,9 @@ impl ReadService {
         // last.
         let first = if given.held.is_empty() { reply.progress } else { given.progress };
         given.progress = ConfigProgress { caught_up: first.caught_up, ..reply.progress };
-        for (index, (KeyState { version, whole }, key)) in reply.held.into_iter().zip(asked).enumerate() {
+        for (index, (ReplierKeyState { version, whole }, key)) in
+            reply.held.into_iter().zip(asked).enumerate()
+        {
             let doubts = reply.evicted.remove(&(index as u32));
             let is_omitted = omitted.contains(&key.name);
             let has_contents = whole && version.is_some() && !is_omitted && !values.contains(&key.name);

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::positions::Positions;
 use super::{
-    ANSWER_TIMEOUT, KEYS_LIMIT, KeyState, PositionsReply, PositionsRequest, ReadReply, ReadRequest,
-    ReadService, RequestedKey, Wanted,
+    ANSWER_TIMEOUT, KEYS_LIMIT, PositionsReply, PositionsRequest, ReadReply, ReadRequest, ReadService,
+    ReplierKeyState, RequestedKey, Wanted,
 };
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::ConfigProgress;
@@ -114,13 +114,13 @@ fn give(
             replica.store_unstored_of(std::slice::from_ref(key));
         }
         if let Some(version) = add_positions(index, at) {
-            reply.held.push(KeyState { version: Some(version), whole: true });
+            reply.held.push(ReplierKeyState { version: Some(version), whole: true });
             continue;
         }
         let mut version = replica.store.version_at(at);
         let mut whole = replica.store.serves_slot(at.slot.into());
         if theirs.is_some() && *theirs == version {
-            reply.held.push(KeyState { version, whole });
+            reply.held.push(ReplierKeyState { version, whole });
             continue;
         }
         let given = reply.entries.len();
@@ -167,7 +167,7 @@ fn give(
                     .extend(replica.store.doubts_about(key).map(|doubts| (reply.held.len() as u32, doubts)));
             }
         }
-        reply.held.push(KeyState { version, whole });
+        reply.held.push(ReplierKeyState { version, whole });
     }
     Ok(reply)
 }

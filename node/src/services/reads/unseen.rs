@@ -11,7 +11,7 @@ use rumour_transport::Peer;
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::OWNER_TIMEOUT;
-use super::{Keys, ReadService, Wanted};
+use super::{ReadKeys, ReadService, Wanted};
 use crate::peers::actor_of;
 
 /// The longest wait for any owner. One whose round trip takes longer is not asked.
@@ -22,7 +22,7 @@ impl ReadService {
     /// late is not asked again until it answers a probe.
     pub(crate) async fn fetch_unseen(
         self: &Arc<Self>,
-        keys: &Keys,
+        keys: &ReadKeys,
         deadline: Option<Instant>,
         is_found: impl Fn() -> bool,
     ) {

@@ -19,7 +19,7 @@ use super::sync::SyncService;
 use crate::base::worker;
 use crate::peers::{Jobs, Peers, actor_of};
 use crate::replica::Replica;
-use crate::replica::progress::{Members, Round};
+use crate::replica::progress::{Members, ProgressRound};
 use crate::report::events::Event;
 use crate::store::Pressure;
 use member_versions::MemberVersions;
@@ -122,7 +122,7 @@ impl RemovalService {
     }
 
     /// Removes the records that a round lets go. Returns how many went without some members.
-    async fn finish_round(&self, round: &Round) -> u64 {
+    async fn finish_round(&self, round: &ProgressRound) -> u64 {
         let mut forced = 0;
         loop {
             let collected = self.replica.continue_round(round);

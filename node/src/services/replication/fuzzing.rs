@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::codec;
 
-use super::log_frame::{LogHeader, LogProgress};
+use super::log_frame::{ChannelProgress, LogHeader};
 use super::merge::apply;
 use super::reassembly::{Incoming, Reassembler};
 use crate::replica::Replica;
@@ -22,7 +22,7 @@ pub fn log_frame(records: &[u8]) -> Vec<u8> {
 
 /// Merges the valid ones of these log frames. Each is also parsed as a `UNITS` frame.
 pub(crate) fn merge_frames(replica: &Replica, frames: Vec<Vec<u8>>) {
-    let mut progress = LogProgress::default();
+    let mut progress = ChannelProgress::default();
     for body in frames.into_iter().map(Bytes::from) {
         let _ = Reassembler::default().units(&body);
         let Ok(mut frame) = Incoming::of_log(body, LOG_WRITER) else { continue };

@@ -73,7 +73,7 @@ impl LogHeader {
 
 /// Follows how much of a peer's log one channel has delivered.
 #[derive(Debug, Default)]
-pub(super) struct LogProgress {
+pub(super) struct ChannelProgress {
     end: u64,
     /// The offsets of frames that this node merged only in part. Each range stays until the sender has processed
     /// that frame's acknowledgement.
@@ -86,7 +86,7 @@ pub(super) struct LogProgress {
     attachments: VecDeque<(u64, Bytes)>,
 }
 
-impl LogProgress {
+impl ChannelProgress {
     /// Handles a frame that ends at `end`, and that `is_merged` unless a record was refused or rejected. Returns a
     /// time through which all of the log is now merged, if the frame has brought one.
     pub(super) fn handle_frame(
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     /// Handles a frame whose time equals the end of the log, and returns the time that is reached.
-    fn step(progress: &mut LogProgress, frame: FrameEnd, log_end: u64, is_merged: bool) -> Option<u64> {
+    fn step(progress: &mut ChannelProgress, frame: FrameEnd, log_end: u64, is_merged: bool) -> Option<u64> {
         let header = LogHeader::new(frame, Hlc::ZERO, Stamp::ZERO, Hlc::from_bits(log_end), log_end);
         progress.handle_frame(frame.end, is_merged, Some(&header)).map(|logged| logged.until.bits())
     }
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn time_counts_once_the_backlog_before_it_has_arrived() {
-        let progress = &mut LogProgress::default();
+        let progress = &mut ChannelProgress::default();
         assert_eq!(step(progress, frame(10, 0, 10), 20, true), None);
         assert_eq!(step(progress, frame(20, 0, 20), 30, true), Some(20));
         assert_eq!(step(progress, frame(30, 20, 30), 30, true), Some(30));
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn time_waits_for_the_whole_key_of_a_rejected_delta() {
-        let progress = &mut LogProgress::default();
+        let progress = &mut ChannelProgress::default();
         assert_eq!(step(progress, frame(10, 0, 10), 10, true), Some(10));
         assert_eq!(step(progress, frame(20, 10, 20), 20, false), None);
         assert_eq!(step(progress, frame(30, 10, 30), 30, true), None, "the sender does not know yet");
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn time_before_a_dropped_write_never_counts() {
         for runs_version in [None, Some(2)] {
-            let progress = &mut LogProgress::default();
+            let progress = &mut ChannelProgress::default();
             assert_eq!(step(progress, frame(10, 0, 10), 10, false), None);
             assert_eq!(step(progress, FrameEnd { runs_version, ..frame(20, 10, 20) }, 30, true), None);
             assert_eq!(
@@ -183,7 +183,7 @@ mod tests {
     fn attachments_behind_a_gap_wait_for_a_header_and_take_bounded_memory() {
         let header = LogHeader::new(frame(40, 30, 40), Hlc::ZERO, Stamp::ZERO, Hlc::ZERO, 40);
         for (bytes, kept) in [(HELD_BYTES_LIMIT / 2, 3), (HELD_BYTES_LIMIT / 2 + 1, 2)] {
-            let mut progress = LogProgress::default();
+            let mut progress = ChannelProgress::default();
             let frames = [(10, true, None), (20, false, None), (30, true, None), (40, true, Some(&header))];
             let released = frames.map(|(end, is_merged, header)| {
                 progress.handle_frame(end, is_merged, header);
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn gaps_and_times_are_bounded_without_losing_a_gap() {
-        let progress = &mut LogProgress::default();
+        let progress = &mut ChannelProgress::default();
         for end in 1..=100 {
             assert_eq!(step(progress, frame(end, 0, end), end, false), None);
         }

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Dot, Entry, Hlc, Stamp, WriteRecord};
 use rumour_transport::codec::CodecError;
 
-use super::log_frame::{Flags, LogProgress};
+use super::log_frame::{ChannelProgress, Flags};
 use super::messages::Ack;
 use super::reassembly::Incoming;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
-use crate::replica::outbox::{Change, Form, Priority, Records};
-use crate::store::{Applied, Delivery, PREFETCH_LIMIT, Sender, is_written_only_by};
+use crate::replica::outbox::{OutboundChange, PayloadForm, Priority, Records};
+use crate::store::{Applied, Delivery, EntrySender, PREFETCH_LIMIT, is_written_only_by};
 
 /// Merges the entries of a frame. Also returns the keys that the source must send whole. Returns no acknowledgement
 /// if the frame is rejected, because its units cannot be merged without those keys.
@@ -26,7 +26,7 @@ pub(super) fn apply(
     replica: &Replica,
     from: ActorId,
     mut batch: Incoming,
-    progress: &mut LogProgress,
+    progress: &mut ChannelProgress,
 ) -> Result<(Option<Ack>, BTreeSet<Bytes>), CodecError> {
     replica.follow(batch.clock, Stamp::ZERO);
     let caught_up = replica.cluster.lock().progress().caught_up;
@@ -110,7 +110,7 @@ fn outline<'a>(key: &'a [u8], entry: &Entry) -> Outline<'a> {
 /// The facts that all entries of a frame share, and the answer that they add up to.
 struct Merger<'a> {
     replica: &'a Replica,
-    sender: Sender,
+    sender: EntrySender,
     flags: Flags,
     flushed: Stamp,
     needs_bases: bool,
@@ -134,7 +134,7 @@ impl<'a> Merger<'a> {
         let confirmed = replica.progress().received_until(from);
         Self {
             replica,
-            sender: Sender { actor: from, read: batch.read },
+            sender: EntrySender { actor: from, read: batch.read },
             flags: batch.flags,
             flushed: batch.flushed,
             needs_bases: replica.store.may_either_evict(from),
@@ -165,7 +165,7 @@ impl<'a> Merger<'a> {
                     self.attachments.push(bytes.slice_ref(record.payload));
                     continue;
                 }
-                Form::Write => Write::Record(record.to_write(from)?),
+                PayloadForm::Write => Write::Record(record.to_write(from)?),
                 _ => Write::Entry(Box::new(record.to_entry(from)?)),
             };
             received.push(Received { key: record.key, write });
@@ -325,7 +325,7 @@ impl<'a> Merger<'a> {
         // The sender has recreated a key that still exists here. Send the merged key, or owners that had
         // evicted it would show only the new part.
         if started.is_some_and(|started| replica.store.version(key).is_some_and(|held| held != started)) {
-            replica.fanout.enqueue(key, &Change::Whole, Priority::Normal, None);
+            replica.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None);
         }
         match applied {
             Applied::Collected(dead) => self.gone.extend(Replica::gone(Bytes::copy_from_slice(key), &dead)),

@@ -5,7 +5,7 @@ use rumour_crdt::ActorId;
 use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
 use super::fragmentation::process;
-use super::log_frame::{Flags, LogProgress};
+use super::log_frame::{ChannelProgress, Flags};
 use super::merge::apply;
 use super::messages::{ChannelError, kind};
 use super::reassembly::{Incoming, JoinError, Reassembler};
@@ -41,7 +41,7 @@ async fn serve(
     mut rx: FrameReceiver,
 ) -> Result<(), ChannelError> {
     let mut joiner = Reassembler::default();
-    let mut progress = LogProgress::default();
+    let mut progress = ChannelProgress::default();
     let mut spans = None;
     while let Some(frame) = rx.recv().await? {
         let (kind, body) = match frame.kind {

@@ -10,7 +10,7 @@ use rumour_transport::{Peer, PeerInfo, RequestError, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::primaries::{Candidacy, Connection, Primaries, Surroundings};
+use super::primaries::{Connection, Primaries, PrimaryCandidacy, Surroundings};
 use super::{RoutingService, SILENCE_LIMIT, poll_until};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
@@ -32,7 +32,7 @@ pub(super) const TERM_LIMIT: Duration = Duration::from_secs(6);
 pub(crate) struct Announcement {
     clock: Hlc,
     flushed: Stamp,
-    candidacy: Candidacy,
+    candidacy: PrimaryCandidacy,
 }
 
 impl Rpc for Announcement {

@@ -7,13 +7,13 @@ use crate::peers::{Rpc, VERSION_4};
 
 /// The recipient replies once `members` other members hold its writes to `slots`, or after `patience_ms`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Holders {
+pub(crate) struct AwaitHolders {
     pub(crate) members: u32,
     pub(crate) patience_ms: u16,
     pub(crate) slots: SlotSet,
 }
 
-impl Rpc for Holders {
+impl Rpc for AwaitHolders {
     const KIND: u8 = 47;
     const SINCE: u16 = VERSION_4;
     type Reply = u32;

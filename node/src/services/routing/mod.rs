@@ -29,7 +29,7 @@ use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
 pub(crate) use election::Announcement;
 pub(crate) use failover::PrimaryView;
-pub(crate) use holders::Holders;
+pub(crate) use holders::AwaitHolders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };

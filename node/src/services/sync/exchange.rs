@@ -17,7 +17,7 @@ use super::{
 use crate::base::fault_points::Limit;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
-use crate::store::{Copies, Found, Sender};
+use crate::store::{Copies, EntrySender, Found};
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the
 /// next is in flight. The limit drops to one if replies take longer than [`QUICK`], because two replies would
@@ -78,7 +78,7 @@ struct Asked {
 /// Entries of a reply that are not merged yet.
 struct Arrived {
     entries: std::vec::IntoIter<(Bytes, Entry)>,
-    sender: Sender,
+    sender: EntrySender,
 }
 
 impl Exchange {
@@ -270,7 +270,7 @@ impl Exchange {
         }
         self.arrived.push_back(Arrived {
             entries: entries.into_iter(),
-            sender: Sender { actor: self.actor, read: clock },
+            sender: EntrySender { actor: self.actor, read: clock },
         });
         Ok(())
     }

@@ -55,9 +55,9 @@ impl Rpc for SyncRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum SyncReply {
     /// `given` is the time up to which the receiver has been sent all of the sender's data for slots that
-    /// other nodes own, if that is before `clock`. `told` is set if the request had full terms, or if the
+    /// other nodes own, if that is before `clock`. `repeated` is set if the request had full terms, or if the
     /// sender is waiting for all owners to agree.
-    Root { clock: Hlc, given: Option<Hlc>, told: Option<Told>, compared: Bytes },
+    Root { clock: Hlc, given: Option<Hlc>, repeated: Option<RepeatedState>, compared: Bytes },
     /// The terms differ, so nothing was compared. The initiator should start again with these terms.
     Terms { clock: Hlc, flushed: Stamp, common: Common },
     /// The differences within the requested ranges.
@@ -95,12 +95,12 @@ pub(crate) enum Terms {
     /// A digest of the sender's terms, which the receiver compares with the digest of its own.
     Digest([u8; 4]),
     /// The sender's terms in full.
-    Told { common: Common, told: Told },
+    Full { common: Common, repeated: RepeatedState },
 }
 
 /// State that normally spreads by other means, and that sync repeats in case it was missed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct RepeatedState {
     pub(crate) flushed: Stamp,
     pub(crate) owners: OwnerTable,
 }

@@ -37,14 +37,14 @@ use crate::cluster::configuration::Common;
 use crate::cluster::slot::slot_of;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
-use crate::replica::outbox::{Change, Priority};
-use crate::store::{Applied, Copies, Delivery, Found, PREFETCH_LIMIT, Sender};
+use crate::replica::outbox::{OutboundChange, Priority};
+use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT};
 
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
 
-pub(crate) use respond::{Answer, respond};
-pub(crate) use session::{Report, Scope, Step, SyncSession};
+pub(crate) use respond::{SyncAnswer, respond};
+pub(crate) use session::{Report, Step, SyncScope, SyncSession};
 
 /// Maximum number of versions listed in one message.
 const VERSIONS_LIMIT: usize = 8192;
@@ -141,7 +141,7 @@ struct Taken {
 }
 
 /// Merges entries received by anti-entropy.
-fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (Bytes, Entry)>) -> Taken {
+fn merge(replica: &Replica, sender: EntrySender, mut entries: impl Iterator<Item = (Bytes, Entry)>) -> Taken {
     let mut taken = Taken::default();
     let is_full = replica.capacity().is_full;
     let floor = replica.store.floor_time();
@@ -174,7 +174,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
                     // The key may have been rebuilt from scratch here. Owners that took that fragment for the
                     // full state need the merged entry.
                     if is_continued && !replica.is_filling() {
-                        replica.fanout.enqueue(&key, &Change::Whole, Priority::Normal, None);
+                        replica.fanout.enqueue(&key, &OutboundChange::Whole, Priority::Normal, None);
                     }
                     if newest.time > floor && newest.time.millis() < settled_ms {
                         let clock = replica.clock.send_time();

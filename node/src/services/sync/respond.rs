@@ -15,11 +15,11 @@ use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::SLOTS;
 use crate::replica::Replica;
-use crate::services::sync::messages::Told;
-use crate::store::{Sender, VersionItem};
+use crate::services::sync::messages::RepeatedState;
+use crate::store::{EntrySender, VersionItem};
 
 /// The outcome of handling a request.
-pub(crate) enum Answer {
+pub(crate) enum SyncAnswer {
     Ready(SyncReply),
     /// More work remains. Continue after yielding to other tasks.
     Working(Box<Comparing>),
@@ -45,7 +45,7 @@ struct Root {
     /// The time up to which the initiator may count this node's writes as seen, if earlier than `clock`.
     /// Writes to foreign slots that have not reached their owners lower it.
     given: Option<Hlc>,
-    told: Option<Told>,
+    repeated: Option<RepeatedState>,
 }
 
 /// Handles one request from the owner `peer`, or returns why it is invalid. An invalid request changes
@@ -56,14 +56,14 @@ pub(crate) fn respond(
     from: ActorId,
     request: SyncRequest,
     now: Instant,
-) -> Result<Answer, &'static str> {
+) -> Result<SyncAnswer, &'static str> {
     let reply = match request {
         SyncRequest::Root { clock, terms, compared } => {
             return root(replica, from, clock, terms, &compared, now);
         }
         SyncRequest::Compare { common, compared } => {
             if common != seen_by(replica, from, &common) {
-                return Ok(Answer::Ready(SyncReply::Moved));
+                return Ok(SyncAnswer::Ready(SyncReply::Moved));
             }
             let slots = slots(replica, from, &common);
             return Comparing::begin(replica, from, common, &slots, &compared, None);
@@ -91,7 +91,7 @@ pub(crate) fn respond(
                 })
                 .collect();
             let Taken { refused, gone, .. } =
-                merge(replica, Sender { actor: from, read: clock }, entries.into_iter());
+                merge(replica, EntrySender { actor: from, read: clock }, entries.into_iter());
             let clock = replica.clock.send_time();
             let differs = |(at, given): &(Position, Option<u64>)| {
                 replica.store.version_at(*at).is_some_and(|held| Some(held) != *given)
@@ -111,7 +111,7 @@ pub(crate) fn respond(
             replica.remove_reported_dead(&gone);
             if common != seen_by(replica, from, &common) {
                 // The slots that were compared are no longer the slots that both nodes hold.
-                return Ok(Answer::Ready(SyncReply::Moved));
+                return Ok(SyncAnswer::Ready(SyncReply::Moved));
             }
             let clock = replica.clock.send_time();
             replica.progress().merge_table(&owners, clock);
@@ -121,7 +121,7 @@ pub(crate) fn respond(
             SyncReply::Done
         }
     };
-    Ok(Answer::Ready(reply))
+    Ok(SyncAnswer::Ready(reply))
 }
 
 /// Starts the comparison if both nodes have the same terms.
@@ -132,45 +132,51 @@ fn root(
     terms: Terms,
     compared: &[u8],
     now: Instant,
-) -> Result<Answer, &'static str> {
-    let (common, told) = match terms {
+) -> Result<SyncAnswer, &'static str> {
+    let (common, repeated) = match terms {
         Terms::Digest(digest) => {
             replica.follow(theirs, Stamp::ZERO);
             let own = replica.cluster.lock().common(from.get(), replica.incarnation);
             ((digest == digest_of(replica.store.flushed(), &own)).then_some(own), None)
         }
-        Terms::Told { common, told } => {
-            replica.follow(theirs, told.flushed);
-            ((common == seen_by(replica, from, &common)).then_some(common), Some(told))
+        Terms::Full { common, repeated } => {
+            replica.follow(theirs, repeated.flushed);
+            ((common == seen_by(replica, from, &common)).then_some(common), Some(repeated))
         }
     };
     let Some(common) = common else {
         let common = replica.cluster.lock().common(from.get(), replica.incarnation);
         let clock = replica.clock.send_time();
         let flushed = replica.store.flushed();
-        return Ok(Answer::Ready(SyncReply::Terms { clock, flushed, common }));
+        return Ok(SyncAnswer::Ready(SyncReply::Terms { clock, flushed, common }));
     };
-    let is_told = told.is_some();
-    let heard = told.map(|told| told.owners).unwrap_or_default();
-    let ended = replica.progress().merge_table(&heard, replica.clock.send_time());
+    let has_full_terms = repeated.is_some();
+    let received_table = repeated.map(|repeated| repeated.owners).unwrap_or_default();
+    let ended = replica.progress().merge_table(&received_table, replica.clock.send_time());
     // Both sides collect tombstones before comparing, so that they agree on which are gone.
     replica.collect(now);
     let clock = replica.clock.send_time();
-    let told = (is_told || replica.should_send_progress(now)).then(|| {
+    let repeated = (has_full_terms || replica.should_send_progress(now)).then(|| {
         let mut owners = replica.progress().publish_table(now, clock);
-        owners.leave_out(&heard);
+        owners.leave_out(&received_table);
         owners.ended = ended;
-        Told { flushed: replica.store.flushed(), owners }
+        RepeatedState { flushed: replica.store.flushed(), owners }
     });
     let given = Some(replica.given(clock).min(replica.confirmed_for(from))).filter(|given| *given < clock);
     let slots = slots(replica, from, &common);
     // The peer may count a purge as seen that this node could not apply. In that case only a repair delivers
     // the current values.
     let is_unchecked = compared.is_empty() && !slots.is_empty() && replica.progress().needs_repair(from);
-    let root =
-        Root { theirs, held: heard.held, proves: common.proves() && !is_unchecked, clock, given, told };
+    let root = Root {
+        theirs,
+        held: received_table.held,
+        proves: common.proves() && !is_unchecked,
+        clock,
+        given,
+        repeated,
+    };
     if compared.is_empty() {
-        return Ok(Answer::Ready(root.reply(replica, from, Bytes::new(), true)));
+        return Ok(SyncAnswer::Ready(root.reply(replica, from, Bytes::new(), true)));
     }
     Comparing::begin(replica, from, common, &slots, compared, Some(root))
 }
@@ -183,21 +189,21 @@ impl Comparing {
         slots: &[u16],
         compared: &[u8],
         root: Option<Root>,
-    ) -> Result<Answer, &'static str> {
+    ) -> Result<SyncAnswer, &'static str> {
         let responder = Responder::new(slots, compared).map_err(|_| INVALID_COMPARISON)?;
         Ok(Box::new(Self { responder, from, common, root }).step(replica))
     }
 
     /// Does about one millisecond of work.
-    pub(crate) fn step(mut self: Box<Self>, replica: &Replica) -> Answer {
+    pub(crate) fn step(mut self: Box<Self>, replica: &Replica) -> SyncAnswer {
         let Some(reconcile::Answer { bytes, equal }) = self.responder.step(&replica.store) else {
-            return Answer::Working(self);
+            return SyncAnswer::Working(self);
         };
         if self.common != seen_by(replica, self.from, &self.common) {
-            return Answer::Ready(SyncReply::Moved);
+            return SyncAnswer::Ready(SyncReply::Moved);
         }
         let compared = bytes.into();
-        Answer::Ready(match self.root {
+        SyncAnswer::Ready(match self.root {
             Some(root) => root.reply(replica, self.from, compared, equal),
             None => SyncReply::Compare { compared },
         })
@@ -209,15 +215,15 @@ impl Root {
         if equal && self.proves {
             replica.progress().handle_synced(from, self.theirs, &self.held);
         }
-        SyncReply::Root { clock: self.clock, given: self.given, told: self.told, compared }
+        SyncReply::Root { clock: self.clock, given: self.given, repeated: self.repeated, compared }
     }
 }
 
 /// Returns the terms from which this node and the initiator derive their common slots. The initiator's
 /// statement about itself overrides any earlier information.
-fn seen_by(replica: &Replica, asker: ActorId, said: &Common) -> Common {
+fn seen_by(replica: &Replica, asker: ActorId, claimed: &Common) -> Common {
     let own = replica.cluster.lock().common(asker.get(), replica.incarnation);
-    Common { asker_moved_on: said.asker_moved_on, ..own }
+    Common { asker_moved_on: claimed.asker_moved_on, ..own }
 }
 
 /// Returns the slots that both nodes hold under `common`.

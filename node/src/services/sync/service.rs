@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::{Stage, SyncReply};
 use super::sending::{Answered, ask, await_units};
-use super::{Report, STALE, Scope, Step, SyncRequest};
+use super::{Report, STALE, Step, SyncRequest, SyncScope};
 use crate::base::worker;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
@@ -26,7 +26,7 @@ use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
 use crate::services::progress::MergedRequest;
 use crate::services::reads::ReadService;
-use crate::services::sync::{Answer, SyncSession, respond};
+use crate::services::sync::{SyncAnswer, SyncSession, respond};
 
 /// Time limit for a whole session. Entries merged before the timeout are kept.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
@@ -60,7 +60,7 @@ pub(crate) struct UnderWay {
     pub(crate) care: Thoroughness,
     pub(crate) begun: Instant,
     /// When the peer last answered, or when the session began.
-    pub(crate) heard: Instant,
+    pub(crate) last_reply_at: Instant,
 }
 
 /// Returns a rate limiter for `bytes_a_second` that releases a hundredth of that every 10 ms.
@@ -158,7 +158,7 @@ impl SyncService {
         let owner = actor_of(link);
         let epoch = self.replica.cluster.lock().configuration().map(Configuration::epoch);
         let scope = self.prepare_session(link, care).await?;
-        let is_routine = matches!(scope, Some(Scope::Routine(_)));
+        let is_routine = matches!(scope, Some(SyncScope::Routine(_)));
         // Other sessions can add to the merged writes too, but that matters only while records are kept for lack of them.
         let inherits =
             !is_routine && (care == Thoroughness::Everything || self.replica.store.kept_tombstones() > 0);
@@ -201,7 +201,7 @@ impl SyncService {
         let mut session = SyncSession::new(link.node().clone(), actor_of(link), salt, false)
             .over_former(&self.replica, slots);
         let compared = async {
-            self.drive(&mut session, link, Some(Scope::Former), Hlc::ZERO).await.ok()?;
+            self.drive(&mut session, link, Some(SyncScope::Former), Hlc::ZERO).await.ok()?;
             let is_awaited = || self.replica.awaited.lock().iter().any(|at| slots.contains(at.slot));
             let deadline = Instant::now() + patience;
             while is_awaited() {
@@ -220,7 +220,7 @@ impl SyncService {
         &self,
         session: &mut SyncSession,
         link: &Peer,
-        scope: Option<Scope>,
+        scope: Option<SyncScope>,
         began: Hlc,
     ) -> Result<Report, PeerError> {
         let mut capacity = self.replica.capacity();
@@ -278,7 +278,7 @@ impl SyncService {
     }
 
     /// Settles with the peer if either may evict. Returns the scope of the session if any node has evicted.
-    async fn prepare_session(&self, link: &Peer, care: Thoroughness) -> Result<Option<Scope>, PeerError> {
+    async fn prepare_session(&self, link: &Peer, care: Thoroughness) -> Result<Option<SyncScope>, PeerError> {
         let store = &self.replica.store;
         let owner = actor_of(link);
         if !store.is_eviction_enabled() && !store.has_evicted_keys() {
@@ -299,10 +299,14 @@ impl SyncService {
             return Ok(None);
         }
         if is_routine {
-            return Ok(Some(Scope::Routine(self.next_routine_turn(owner))));
+            return Ok(Some(SyncScope::Routine(self.next_routine_turn(owner))));
         }
         self.replica.counters.repairs.add(1);
-        Ok(Some(if store.progress().capacity_of(owner).may_lack { Scope::List } else { Scope::Compare }))
+        Ok(Some(if store.progress().capacity_of(owner).may_lack {
+            SyncScope::List
+        } else {
+            SyncScope::Compare
+        }))
     }
 
     /// Returns the turn that selects which slots a routine session lists, or `None` if nothing was written
@@ -364,7 +368,7 @@ impl SyncService {
     ) -> Result<usize, PeerError> {
         let Answered { number, reply, bytes } = answered;
         if let Some(session) = self.syncing.lock().under_way.get_mut(&link.info().node) {
-            session.heard = Instant::now();
+            session.last_reply_at = Instant::now();
         }
         let pinned = match &reply {
             SyncReply::Exchange { entries, .. } => {
@@ -411,7 +415,7 @@ impl Serve<SyncRequest> for SyncService {
             respond(&self.replica, &from.node, actor, request, Instant::now()).map_err(refuse)?;
         loop {
             match answer {
-                Answer::Ready(reply) => {
+                SyncAnswer::Ready(reply) => {
                     if shows_state {
                         let link = self.peers.sender(from);
                         await_units(&self.replica, &from.node, link.as_ref().ok())
@@ -420,7 +424,7 @@ impl Serve<SyncRequest> for SyncService {
                     }
                     return Ok(reply);
                 }
-                Answer::Working(comparing) => {
+                SyncAnswer::Working(comparing) => {
                     worker::yield_between_steps().await;
                     answer = comparing.step(&self.replica);
                 }
@@ -441,7 +445,7 @@ impl<'a> SessionGuard<'a> {
         let mut syncing = service.syncing.lock();
         let now = Instant::now();
         let Entry::Vacant(place) = syncing.under_way.entry(peer.clone()) else { return None };
-        place.insert(UnderWay { care, begun: now, heard: now });
+        place.insert(UnderWay { care, begun: now, last_reply_at: now });
         Some(Self { service, peer })
     }
 }

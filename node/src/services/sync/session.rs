@@ -17,7 +17,7 @@ use crate::cluster::configuration::Common;
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::OwnerTable;
 use crate::replica::Replica;
-use crate::services::sync::messages::Told;
+use crate::services::sync::messages::RepeatedState;
 
 /// Listing pauses while this many keys are waiting to be exchanged.
 const LISTED_AHEAD: usize = 2 * WANT_LIMIT;
@@ -33,7 +33,7 @@ const MOVED: &str = "slots are moving: the two nodes use different configuration
 pub(crate) struct SyncSession {
     peer: ActorId,
     salt: u64,
-    scope: Scope,
+    scope: SyncScope,
     /// Whether debts must still be settled before the session ends.
     settles: bool,
     /// The slots that both nodes hold.
@@ -51,9 +51,9 @@ pub(crate) struct SyncSession {
     listing: Option<Listing>,
     exchange: Exchange,
     /// Whether this node sent its owner table, which holds the progress of all owners.
-    told: bool,
+    has_sent_table: bool,
     /// Whether the peer sent its owner table.
-    heard: bool,
+    has_received_table: bool,
     /// Incarnations in the peer's owner table that have ended.
     ended: Vec<ActorId>,
     latest: Latest,
@@ -64,7 +64,7 @@ pub(crate) struct SyncSession {
 
 /// How a session finds the keys that differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum SyncScope {
     /// Compares digests.
     Compare,
     /// Lists all keys. Digests cannot distinguish a key that the peer has evicted from one that it holds in
@@ -131,7 +131,7 @@ impl SyncSession {
         Self {
             peer,
             salt,
-            scope: Scope::Compare,
+            scope: SyncScope::Compare,
             settles: false,
             slots: SlotSet::none(),
             common: Common::default(),
@@ -141,8 +141,8 @@ impl SyncSession {
             found: VecDeque::new(),
             listing: None,
             exchange: Exchange::new(node, peer, salt, skip_young),
-            told: false,
-            heard: false,
+            has_sent_table: false,
+            has_received_table: false,
             ended: Vec::new(),
             latest: Latest::None,
             asked: BTreeMap::new(),
@@ -151,8 +151,8 @@ impl SyncSession {
     }
 
     /// Sets the scope of a session in a cluster that evicts.
-    pub(crate) fn with_scope(mut self, scope: Scope) -> Self {
-        let settles = !matches!(scope, Scope::Routine(_));
+    pub(crate) fn with_scope(mut self, scope: SyncScope) -> Self {
+        let settles = !matches!(scope, SyncScope::Routine(_));
         self.exchange.awaits_handed = settles;
         Self { scope, settles, ..self }
     }
@@ -162,7 +162,7 @@ impl SyncSession {
     pub(crate) fn over_former(self, replica: &Replica, slots: &SlotSet) -> Self {
         let common = replica.cluster.lock().common(replica.incarnation, self.peer.get());
         let listing = Some(Listing::new(&Vec::from_iter(slots.iter())));
-        Self { scope: Scope::Former, latest: Latest::Versions, listing, common, ..self }
+        Self { scope: SyncScope::Former, latest: Latest::Versions, listing, common, ..self }
     }
 
     /// Returns the large collections that are being written. Before each step, the caller must read their state from
@@ -196,7 +196,7 @@ impl SyncSession {
                 let request = self.root(replica, now);
                 return Ok(self.send(Latest::Root, request));
             }
-            Latest::Done if self.scope == Scope::Former => return Ok(Step::Done(self.report())),
+            Latest::Done if self.scope == SyncScope::Former => return Ok(Step::Done(self.report())),
             Latest::Done => return self.end(replica),
             _ => {}
         }
@@ -237,10 +237,10 @@ impl SyncSession {
             reconcile::Step::Done => {
                 // List the slots that the comparison did not resolve.
                 let to_list = match self.scope {
-                    Scope::Compare => self.comparison.to_list().to_vec(),
-                    Scope::List => self.slots.iter().collect(),
-                    Scope::Routine(None) | Scope::Former => Vec::new(),
-                    Scope::Routine(Some(turn)) => {
+                    SyncScope::Compare => self.comparison.to_list().to_vec(),
+                    SyncScope::List => self.slots.iter().collect(),
+                    SyncScope::Routine(None) | SyncScope::Former => Vec::new(),
+                    SyncScope::Routine(Some(turn)) => {
                         let first = turn % self.slots.len().div_ceil(ROUTINE_SLOTS).max(1) * ROUTINE_SLOTS;
                         self.slots.iter().skip(first).take(ROUTINE_SLOTS).collect()
                     }
@@ -287,7 +287,10 @@ impl SyncSession {
             return Ok(Step::Settle);
         }
         // The peer draws its own conclusions from equal roots, so no final request is needed.
-        if self.latest == Latest::Root && self.ended.is_empty() && self.heard == self.told {
+        if self.latest == Latest::Root
+            && self.ended.is_empty()
+            && self.has_received_table == self.has_sent_table
+        {
             return self.end(replica);
         }
         let request = self.done(replica, now);
@@ -308,9 +311,11 @@ impl SyncSession {
         // Both sides collect tombstones before comparing, so that they agree on which are gone.
         replica.collect(now);
         let clock = replica.clock.send_time();
-        self.told = self.peer_moved_on.is_some() || replica.should_send_progress(now);
+        self.has_sent_table = self.peer_moved_on.is_some() || replica.should_send_progress(now);
         let flushed = replica.store.flushed();
-        let told = self.told.then(|| Told { flushed, owners: replica.progress().publish_table(now, clock) });
+        let repeated = self
+            .has_sent_table
+            .then(|| RepeatedState { flushed, owners: replica.progress().publish_table(now, clock) });
         self.given = replica.given(clock);
         let held = replica.progress().seen_times();
         self.exchange.begin(replica, Side::new(clock, held));
@@ -323,12 +328,14 @@ impl SyncSession {
             cluster.slots_in_common(&self.common, replica.incarnation, peer)
         };
         let common = self.common;
-        let terms = match told {
-            Some(told) => Terms::Told { common, told },
+        let terms = match repeated {
+            Some(repeated) => Terms::Full { common, repeated },
             None => Terms::Digest(digest_of(flushed, &common)),
         };
-        self.comparison =
-            Initiator::new(self.slots.iter().filter(|_| self.scope == Scope::Compare).collect(), self.salt);
+        self.comparison = Initiator::new(
+            self.slots.iter().filter(|_| self.scope == SyncScope::Compare).collect(),
+            self.salt,
+        );
         let compared = match self.comparison.step(&replica.store) {
             reconcile::Step::Ask(compared) => compared.into(),
             // The nodes have no slot in common, or this session does not compare digests.
@@ -357,11 +364,11 @@ impl SyncSession {
                 self.latest = Latest::None;
                 Ok(())
             }
-            (Latest::Root, SyncReply::Root { clock, given, told, compared }) => {
-                replica.follow(clock, told.as_ref().map_or(Stamp::ZERO, |told| told.flushed));
-                self.heard = told.is_some();
-                let owners = told.map(|told| told.owners).unwrap_or_default();
-                if self.heard {
+            (Latest::Root, SyncReply::Root { clock, given, repeated, compared }) => {
+                replica.follow(clock, repeated.as_ref().map_or(Stamp::ZERO, |repeated| repeated.flushed));
+                self.has_received_table = repeated.is_some();
+                let owners = repeated.map(|repeated| repeated.owners).unwrap_or_default();
+                if self.has_received_table {
                     self.ended = replica.progress().merge_table(&owners, replica.clock.send_time());
                     replica.collect(now);
                 }
@@ -389,8 +396,8 @@ impl SyncSession {
     /// Builds the last request, without which the peer would not know that it has seen everything.
     fn done(&mut self, replica: &Replica, now: Instant) -> SyncRequest {
         let mut owners = OwnerTable::default();
-        if self.heard {
-            if !self.told {
+        if self.has_received_table {
+            if !self.has_sent_table {
                 owners = replica.progress().publish_table(now, replica.clock.send_time());
             }
             // Use the values from before the comparison.
@@ -400,8 +407,8 @@ impl SyncSession {
         let gone = std::mem::take(&mut self.exchange.gone);
         let until = match self.scope {
             // The root request of a routine session has already proved all that the session can.
-            Scope::Routine(_) | Scope::Former => Hlc::ZERO,
-            Scope::Compare | Scope::List => {
+            SyncScope::Routine(_) | SyncScope::Former => Hlc::ZERO,
+            SyncScope::Compare | SyncScope::List => {
                 self.exchange.mine.until.min(self.given).min(replica.confirmed_for(self.peer))
             }
         };
@@ -415,7 +422,7 @@ impl SyncSession {
             return Err(MOVED);
         }
         let Exchange { began, mine, theirs, report, .. } = &mut self.exchange;
-        let is_routine = matches!(self.scope, Scope::Routine(_));
+        let is_routine = matches!(self.scope, SyncScope::Routine(_));
         let proves = self.common.proves() && !(is_routine && replica.progress().needs_repair(self.peer));
         report.shown = !is_routine && mine.asked >= *began;
         if !is_routine && theirs.asked > Hlc::ZERO {

@@ -133,7 +133,7 @@ impl<'de> DeserializeSeed<'de> for Rule<'_> {
     type Value = String;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
-        let value = Said::deserialize(from)?.to_string();
+        let value = RuleValue::deserialize(from)?.to_string();
         let tried = NamespaceSettings::new("", "").rule(self.0, &value);
         tried.map(|_| value).map_err(D::Error::custom)
     }
@@ -142,14 +142,14 @@ impl<'de> DeserializeSeed<'de> for Rule<'_> {
 /// A rule value. Numbers and booleans do not need quotes.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a number, a string, true or false")]
-enum Said {
+enum RuleValue {
     Whole(i64),
     Number(f64),
     Truth(bool),
     Text(String),
 }
 
-impl Display for Said {
+impl Display for RuleValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Whole(number) => number.fmt(f),

@@ -3,31 +3,35 @@
 use serde_json::{Map, Value, json};
 
 use super::TABLES;
-use crate::caching::namespace::{Values, described_rules};
+use crate::caching::namespace::{RuleValues, described_rules};
 
 /// The keys of a namespace besides its rules.
-const NAMESPACE_KEYS: [(&str, Values, &str); 2] = [
-    ("name", Values::Text, "Name in the status and the metrics"),
-    ("prefix", Values::Text, "Literal text with which the keys begin, without a wildcard"),
+const NAMESPACE_KEYS: [(&str, RuleValues, &str); 2] = [
+    ("name", RuleValues::Text, "Name in the status and the metrics"),
+    ("prefix", RuleValues::Text, "Literal text with which the keys begin, without a wildcard"),
 ];
 
-const SOURCE_KEYS: [(&str, Values, &str); 12] = [
-    ("namespace", Values::Text, "Name of the namespace whose keys the source holds"),
-    ("url", Values::Text, "postgres://…, sqlite://FILE, a folder or s3://bucket/prefix"),
-    ("url_file", Values::Text, "File with the URL, in place of url"),
-    ("table", Values::Text, "Table or view in the database"),
-    ("key_column", Values::Text, "Column with the keys [default: key]"),
-    ("value_column", Values::Text, "Column with the values [default: value]"),
-    ("stamp_column", Values::Text, "Binary column for the timestamp of each write"),
-    ("write", Values::OneOf(&["never", "through", "behind"]), "How writes reach the source [default: never]"),
-    ("delay", Values::Text, "Time that a write waits under write-behind [default: 1s]"),
+const SOURCE_KEYS: [(&str, RuleValues, &str); 12] = [
+    ("namespace", RuleValues::Text, "Name of the namespace whose keys the source holds"),
+    ("url", RuleValues::Text, "postgres://…, sqlite://FILE, a folder or s3://bucket/prefix"),
+    ("url_file", RuleValues::Text, "File with the URL, in place of url"),
+    ("table", RuleValues::Text, "Table or view in the database"),
+    ("key_column", RuleValues::Text, "Column with the keys [default: key]"),
+    ("value_column", RuleValues::Text, "Column with the values [default: value]"),
+    ("stamp_column", RuleValues::Text, "Binary column for the timestamp of each write"),
+    (
+        "write",
+        RuleValues::OneOf(&["never", "through", "behind"]),
+        "How writes reach the source [default: never]",
+    ),
+    ("delay", RuleValues::Text, "Time that a write waits under write-behind [default: 1s]"),
     (
         "queue_limit",
-        Values::Number,
+        RuleValues::Number,
         "Maximum number of writes that wait under write-behind [default: 100000]",
     ),
-    ("retry_for", Values::Text, "How long write-behind repeats a failed write [default: 5m]"),
-    ("time_limit", Values::Text, "Timeout of one call to the source [default: 5s]"),
+    ("retry_for", RuleValues::Text, "How long write-behind repeats a failed write [default: 5m]"),
+    ("time_limit", RuleValues::Text, "Timeout of one call to the source [default: 5s]"),
 ];
 
 /// Returns the key and the schema of each kind of table.
@@ -43,14 +47,14 @@ pub fn table_schemas() -> impl Iterator<Item = (String, Value)> {
 fn table(
     description: &str,
     required: &[&str],
-    keys: impl Iterator<Item = (&'static str, Values, &'static str)>,
+    keys: impl Iterator<Item = (&'static str, RuleValues, &'static str)>,
 ) -> Value {
-    let property = |(key, values, description): (&str, Values, &str)| {
+    let property = |(key, values, description): (&str, RuleValues, &str)| {
         let (keyword, allowed) = match values {
-            Values::Text => ("type", json!("string")),
-            Values::Number => ("type", json!(["number", "string"])),
-            Values::Flag => ("type", json!(["boolean", "string"])),
-            Values::OneOf(words) => ("enum", json!(words)),
+            RuleValues::Text => ("type", json!("string")),
+            RuleValues::Number => ("type", json!(["number", "string"])),
+            RuleValues::Flag => ("type", json!(["boolean", "string"])),
+            RuleValues::OneOf(words) => ("enum", json!(words)),
         };
         (key.to_owned(), json!({ keyword: allowed, "description": description }))
     };
@@ -71,7 +75,7 @@ mod tests {
         let accepted = Vec::from_iter(refusal.message().split('`').skip(3).step_by(2));
         assert_eq!(accepted, SOURCE_KEYS.map(|(key, ..)| key));
         for (rule, values, _) in described_rules() {
-            let Values::OneOf(words) = values else { continue };
+            let RuleValues::OneOf(words) = values else { continue };
             assert!(
                 words.iter().all(|word| NamespaceSettings::new("a", "a").rule(rule, word).is_ok()),
                 "{rule}"

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc};
 
-use super::horizon::Cause;
+use super::horizon::LossCause;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::{Capacity, Debt};
@@ -132,7 +132,7 @@ impl Store {
         }
         for hash in stale {
             let may_go = |record: &Record, _: &_| self.may_drop(slot, record);
-            let has_gone = self.remove_record_if(&mut shard, slot, hash, Cause::Stale, may_go);
+            let has_gone = self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, may_go);
             *if has_gone { &mut purged.dropped } else { &mut purged.kept } += 1;
         }
         if !shard.slot(index).on_disk.all().is_empty() {
@@ -171,7 +171,7 @@ impl Store {
         let suspects =
             shard.slot(index).records().filter(|record| is_suspect(record) && self.may_drop(slot, record));
         for hash in Vec::from_iter(suspects.map(|record| self.digest_key.key_hash(record.key()))) {
-            self.remove_record_if(&mut shard, slot, hash, Cause::Stale, |_, _| true);
+            self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |_, _| true);
         }
         shard.recent.raise_horizon(slot, horizon);
         // This node has no record of the peer's evictions, so it must doubt every copy that was read before

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use rumour_crdt::{Hlc, Stamp};
 
-use super::record::Record;
+use super::record::DiskRecord;
 use crate::store::invalidations::{Hidden, Invalidation, Invalidations, Scope};
 
 /// The maximum total weight of prefixes and patterns. Every read is tested against every pattern, so patterns
@@ -52,13 +52,13 @@ impl Invalidated {
     }
 
     /// Returns the reason why a record is certainly hidden, if there is one.
-    pub(super) fn hides(&self, Record { key, entry, outlived }: &Record) -> Option<Hidden> {
+    pub(super) fn hides(&self, DiskRecord { key, entry, outlived }: &DiskRecord) -> Option<Hidden> {
         self.table.hides(key, entry.stamp().max(*outlived), entry.tags())
     }
 
     /// Returns whether a record may be hidden, including by old tags that have been merged and can no longer
     /// be distinguished.
-    pub(super) fn may_hide(&self, Record { key, entry, outlived }: &Record) -> bool {
+    pub(super) fn may_hide(&self, DiskRecord { key, entry, outlived }: &DiskRecord) -> bool {
         self.table.hides_incoming(key, entry.stamp().max(*outlived), entry.tags()).is_some()
     }
 }

@@ -19,4 +19,4 @@ pub use settings::DiskSettings;
 #[doc(hidden)]
 pub use storage::DiskStorage;
 pub use tier::DiskStatus;
-pub(crate) use tier::{DiskTier, READ_TIMEOUT, Stored};
+pub(crate) use tier::{DiskEntry, DiskTier, READ_TIMEOUT};

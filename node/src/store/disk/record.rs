@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct DiskRecord {
     pub(super) key: Bytes,
     pub(super) entry: Entry,
     /// The latest invalidation of the key that had not hidden the entry at eviction time. A collection may
@@ -15,7 +15,7 @@ pub(super) struct Record {
     pub(super) outlived: Stamp,
 }
 
-impl Record {
+impl DiskRecord {
     pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.key.len() + self.entry.heap_bytes()
     }

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::DiskStorage;
 use super::invalidated::Invalidated;
-use super::record::Record;
+use super::record::DiskRecord;
 use super::write_queue::WriteQueue;
 use crate::base::counters::Counter;
 use crate::store::invalidations::{Hidden, Invalidation, Invalidations};
@@ -50,7 +50,7 @@ pub struct DiskStatus {
 }
 
 /// An entry that was read back.
-pub(crate) struct Stored {
+pub(crate) struct DiskEntry {
     pub(crate) key: Bytes,
     pub(crate) entry: Entry,
     /// The invalidation that hid the entry while it was on disk, if any.
@@ -109,7 +109,7 @@ impl DiskTier {
         if invalidations.hides(key, entry.stamp(), entry.tags()).is_some() || self.storage.contains(number) {
             return;
         }
-        let record = Record { key: Bytes::copy_from_slice(key), entry: entry.clone(), outlived };
+        let record = DiskRecord { key: Bytes::copy_from_slice(key), entry: entry.clone(), outlived };
         if self.queue.lock().push(number, record, was_used, Instant::now()) {
             self.queued.notify_one();
         } else {
@@ -140,7 +140,7 @@ impl DiskTier {
     }
 
     /// Reads an entry in order to bring it back into memory.
-    pub(crate) async fn read(&self, hash: u64, version: u64) -> Option<Stored> {
+    pub(crate) async fn read(&self, hash: u64, version: u64) -> Option<DiskEntry> {
         let stored = self.find(hash, version, true, READ_TIMEOUT).await.unwrap_or_else(|error| {
             // Otherwise the unreadable record would count as stored forever.
             if error.kind() != ErrorKind::TimedOut {
@@ -170,7 +170,7 @@ impl DiskTier {
         version: u64,
         is_use: bool,
         limit: Duration,
-    ) -> io::Result<Option<Stored>> {
+    ) -> io::Result<Option<DiskEntry>> {
         let number = self.number(hash, version);
         let queued = self.queue.lock().get(number);
         let record = match queued {
@@ -185,14 +185,19 @@ impl DiskTier {
             self.storage.remove(number);
             return Ok(None);
         }
-        Ok(Some(Stored { key: record.key, entry: record.entry, hidden }))
+        Ok(Some(DiskEntry { key: record.key, entry: record.entry, hidden }))
     }
 
-    async fn read_stored(&self, number: u64, is_use: bool, limit: Duration) -> io::Result<Option<Record>> {
+    async fn read_stored(
+        &self,
+        number: u64,
+        is_use: bool,
+        limit: Duration,
+    ) -> io::Result<Option<DiskRecord>> {
         let read = timeout(limit, self.storage.read(number, is_use)).await;
         let read = read.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, "a read took too long")));
         let Some(bytes) = read.inspect_err(|error| self.failed(&error.to_string()))? else { return Ok(None) };
-        let record = Record::decode(&bytes, number);
+        let record = DiskRecord::decode(&bytes, number);
         if record.is_none() {
             self.storage.remove(number);
             self.failed("a record is damaged");

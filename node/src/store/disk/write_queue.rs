@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::record::Record;
+use super::record::DiskRecord;
 
 const BYTES_LIMIT: usize = 64 << 20;
 /// The queue size above which writers wait for the disk.
@@ -19,7 +19,7 @@ const RECORD_BYTES_LIMIT: usize = 9 << 20;
 const BURST_S: f64 = 60.0;
 
 pub(super) struct WriteQueue {
-    records: BTreeMap<u64, Arc<Record>>,
+    records: BTreeMap<u64, Arc<DiskRecord>>,
     in_order: VecDeque<u64>,
     bytes: usize,
     /// When a batch last completed, or when the queue was last empty.
@@ -46,7 +46,7 @@ impl WriteQueue {
 
     /// Queues a record, and returns whether it was accepted. The second half of the budget is reserved for
     /// keys that were used.
-    pub(super) fn push(&mut self, number: u64, record: Record, was_used: bool, now: Instant) -> bool {
+    pub(super) fn push(&mut self, number: u64, record: DiskRecord, was_used: bool, now: Instant) -> bool {
         if self.records.contains_key(&number) {
             return true;
         }
@@ -72,12 +72,12 @@ impl WriteQueue {
         true
     }
 
-    pub(super) fn get(&self, number: u64) -> Option<Arc<Record>> {
+    pub(super) fn get(&self, number: u64) -> Option<Arc<DiskRecord>> {
         self.records.get(&number).cloned()
     }
 
     /// Returns the next records to write. They stay readable in the queue until they are [done](Self::done).
-    pub(super) fn batch(&self) -> Vec<(u64, Arc<Record>)> {
+    pub(super) fn batch(&self) -> Vec<(u64, Arc<DiskRecord>)> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         for (number, record) in self.in_order.iter().filter_map(|number| Some((*number, self.get(*number)?)))
@@ -114,10 +114,10 @@ mod tests {
 
     use super::*;
 
-    fn megabyte() -> Record {
+    fn megabyte() -> DiskRecord {
         let entry =
             Entry::value(vec![0; 999_000].into(), None, Minter::new(ActorId::new(1)).mint(1, None), None);
-        Record { key: Bytes::new(), entry, outlived: Stamp::ZERO }
+        DiskRecord { key: Bytes::new(), entry, outlived: Stamp::ZERO }
     }
 
     #[test]

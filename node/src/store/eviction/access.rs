@@ -230,7 +230,7 @@ impl Usage {
     }
 
     /// Returns the access statistics of a record that was last changed at `changed_ms`.
-    pub(in crate::store) fn told(&self, access: u16, changed_ms: u64, now_ms: u64) -> KeyUse {
+    pub(in crate::store) fn key_use(&self, access: u16, changed_ms: u64, now_ms: u64) -> KeyUse {
         let unchanged_ms = now_ms.saturating_sub(changed_ms);
         let idle_ms = match self.policy {
             EvictionPolicy::AllKeysLfu => return KeyUse::Frequency(access >> FREQUENCY_SHIFT),
@@ -316,7 +316,7 @@ mod tests {
     }
 
     fn idle_ms(usage: &Usage, access: u16, changed_ms: u64, now_ms: u64) -> u64 {
-        match usage.told(access, changed_ms, now_ms) {
+        match usage.key_use(access, changed_ms, now_ms) {
             KeyUse::Idle(idle) => u64::try_from(idle.as_millis()).expect("a short time"),
             other => panic!("{other:?}"),
         }
@@ -334,8 +334,11 @@ mod tests {
             for read_ms in [0, 5_000, 9_999, 86_400_000, 655_340_000, 655_350_000, 6_000_000_000] {
                 let read = usage.used(created, false, 1, start_ms + read_ms);
                 for later_ms in [0, 1, 9_999, 10_000, 25_000, 86_400_000, 7 * 86_400_000] {
-                    let told = idle_ms(&usage, read, start_ms, start_ms + read_ms + later_ms);
-                    assert!(told <= later_ms && told + READ_UNIT_MS >= later_ms, "{told} {later_ms}");
+                    let recorded = idle_ms(&usage, read, start_ms, start_ms + read_ms + later_ms);
+                    assert!(
+                        recorded <= later_ms && recorded + READ_UNIT_MS >= later_ms,
+                        "{recorded} {later_ms}"
+                    );
                 }
                 assert_eq!(usage.used(read, true, 1, start_ms + read_ms), created);
             }

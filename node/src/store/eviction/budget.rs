@@ -12,7 +12,7 @@ use super::newcomers::NewcomerCounts;
 use super::shares::ShareTable;
 use crate::caching::tracked_keys::Cause;
 use crate::store::disk::DiskTier;
-use crate::store::layout::counts::Counts;
+use crate::store::layout::counts::ShardCounts;
 use crate::store::{MemoryStatus, SHARDS, Store};
 
 /// A node that uses more than this share of its limit, in percent, does not ask repairs for the keys that it lacks.
@@ -84,7 +84,7 @@ pub(in crate::store) struct Memory {
     pub(in crate::store) hooks: OnceLock<Hooks>,
     pub(in crate::store) disk: OnceLock<Arc<DiskTier>>,
     /// Notified of values that expire or are invalidated.
-    pub(in crate::store) tell_ending: OnceLock<ValueEndedHook>,
+    pub(in crate::store) on_value_ended: OnceLock<ValueEndedHook>,
     /// For each shard, the number of changes in progress that are not in the peers' queues yet.
     pub(in crate::store) unqueued: Box<[AtomicUsize]>,
     /// Whether `unqueued` is maintained even if the store never drops an entry.
@@ -103,8 +103,8 @@ pub(in crate::store) struct Summands {
 }
 
 impl Summands {
-    pub(in crate::store) fn of(counts: &Counts) -> Self {
-        let Counts { bytes, dead_bytes, dead, on_disk, version_bytes, live, .. } = *counts;
+    pub(in crate::store) fn of(counts: &ShardCounts) -> Self {
+        let ShardCounts { bytes, dead_bytes, dead, on_disk, version_bytes, live, .. } = *counts;
         Self { bytes, dead_bytes, dead, on_disk, version_bytes, live }
     }
 }
@@ -127,7 +127,7 @@ impl Memory {
     }
 
     /// Updates the totals after a change of a shard's counts.
-    pub(in crate::store) fn moved(&self, before: &Summands, after: &Counts) {
+    pub(in crate::store) fn moved(&self, before: &Summands, after: &ShardCounts) {
         self.grew(before.bytes, after.bytes);
         follow(&self.dead_bytes, before.dead_bytes, after.dead_bytes);
         follow(&self.dead, before.dead, after.dead);

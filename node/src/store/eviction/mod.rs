@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 
 use self::budget::Hooks;
 use self::memory::EvictionPolicy;
-use super::coherence::horizon::Cause;
+use super::coherence::horizon::LossCause;
 use super::disk_index::OnDisk;
 use super::layout::record::{Held, Record};
 use super::layout::shard::{Candidate, Shard};
@@ -273,7 +273,7 @@ impl Store {
         };
         // Each attempt uses up a reservation, so a leaked reservation does not protect its key forever.
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none()
-            && self.remove_record_if(shard, slot, hash, Cause::Memory(unacknowledged), may_go)
+            && self.remove_record_if(shard, slot, hash, LossCause::Memory(unacknowledged), may_go)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Active expiry: incrementally finds expired values that are not being read.
 
-use super::layout::due::Due;
-use super::layout::shard::Place;
+use super::layout::due::DueTime;
+use super::layout::shard::ScanPlace;
 use super::{ExpiryStatus, SHARDS, Store};
 use crate::caching::tracked_keys::Cause;
 
@@ -9,7 +9,7 @@ use crate::caching::tracked_keys::Cause;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ExpiryCursor {
     shard: usize,
-    place: Place,
+    place: ScanPlace,
 }
 
 impl Store {
@@ -24,8 +24,8 @@ impl Store {
         now_ms: u64,
         agreed_ms: u64,
     ) -> usize {
-        let now = Due { local_ms: now_ms, agreed_ms: agreed_ms.min(now_ms) };
-        while cursor.place == Place::default()
+        let now = DueTime { local_ms: now_ms, agreed_ms: agreed_ms.min(now_ms) };
+        while cursor.place == ScanPlace::default()
             && !self.lock_shard_for_read(cursor.shard).due.is_any_reached(now)
         {
             cursor.shard = (cursor.shard + 1) % SHARDS;
@@ -44,7 +44,7 @@ impl Store {
         );
         *cursor = match next {
             Some(place) => ExpiryCursor { place, ..*cursor },
-            None => ExpiryCursor { shard: (cursor.shard + 1) % SHARDS, place: Place::default() },
+            None => ExpiryCursor { shard: (cursor.shard + 1) % SHARDS, place: ScanPlace::default() },
         };
         drop(shard);
         self.keep_within_limit();

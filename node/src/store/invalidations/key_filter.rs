@@ -4,13 +4,13 @@ use super::Scope;
 
 /// A filter that accepts every key covered by some prefixes and patterns. Patterns cause false positives.
 #[derive(Debug)]
-pub(crate) struct KeyFilter {
+pub(crate) struct ScopeFilter {
     /// Sorted, and none starts with another, so only the last one at or before a key can be its prefix.
     prefixes: Vec<Box<[u8]>>,
     first_bytes: [bool; 256],
 }
 
-impl KeyFilter {
+impl ScopeFilter {
     pub(crate) fn new(scopes: &[Scope]) -> Self {
         let mut prefixes: Vec<Box<[u8]>> = scopes.iter().map(|scope| scope.literal_prefix().into()).collect();
         prefixes.sort_unstable();
@@ -55,7 +55,7 @@ mod tests {
     const KEYS: [&str; 8] = ["", "a", "page:1", "user", "user:", "user:41", "user:5", "users"];
 
     fn selected(scopes: &[Scope]) -> Vec<&'static str> {
-        KeyFilter::new(scopes).select(KEYS.iter(), |key| key.as_bytes()).copied().collect()
+        ScopeFilter::new(scopes).select(KEYS.iter(), |key| key.as_bytes()).copied().collect()
     }
 
     #[test]

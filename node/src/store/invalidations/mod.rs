@@ -22,7 +22,7 @@ use rumour_crdt::{Hlc, Parent, Stamp, Tags};
 
 use crate::base::database::RESERVED;
 use by_key::Noted;
-pub(crate) use key_filter::KeyFilter;
+pub(crate) use key_filter::ScopeFilter;
 pub(crate) use pace::{SweepPace, SweepWork};
 pub(crate) use schedule::{Backlog, SendSchedule};
 pub(crate) use scope::{Basis, Invalidation, Scope, hash_of, tag_of_key};

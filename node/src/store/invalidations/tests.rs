@@ -63,8 +63,11 @@ fn soft_invalidation_hides_and_keeps_the_hard_stamp() {
     assert_eq!([9, 10, 19, 20].map(seen), [(true, true), (true, false), (true, false), (false, false)]);
     assert_eq!(all.note([tag("a", 15)], at(1)), 1, "a hard one below it is news");
     assert_eq!([14, 15, 19].map(seen), [(true, true), (true, false), (true, false)]);
-    let (told, _) = all.after(0, 9);
-    assert_eq!(told, [Invalidation { scope: Scope::Tag(hash_of(b"a")), stamp: stamp(20), hard: stamp(15) }]);
+    let (recorded, _) = all.after(0, 9);
+    assert_eq!(
+        recorded,
+        [Invalidation { scope: Scope::Tag(hash_of(b"a")), stamp: stamp(20), hard: stamp(15) }]
+    );
 }
 
 #[test]

@@ -36,7 +36,7 @@ struct Region {
 struct Regions(HashTable<Region>);
 
 /// The regions that one round empties, and the allocations that it holds in them.
-struct Round {
+struct CompactionRound {
     regions: Regions,
     /// These are freed only when the round ends, so that no moved record takes their place.
     records: Vec<Record>,
@@ -132,7 +132,7 @@ impl Regions {
     }
 }
 
-impl Round {
+impl CompactionRound {
     fn has_work(&self, slot: &Slot) -> bool {
         self.regions.has_table_of(slot) || slot.records().any(|record| self.regions.has_part_of(record))
     }
@@ -171,7 +171,7 @@ impl Store {
     pub(crate) fn compact(&self) -> usize {
         let budget = (self.memory_use().used_bytes as usize / ROUNDS_PER_STORE).max(REGION_BYTES);
         let regions = self.regions().emptiest(budget);
-        let mut round = Round { regions, records: Vec::new(), tables: Vec::new() };
+        let mut round = CompactionRound { regions, records: Vec::new(), tables: Vec::new() };
         for slot in 0..SHARDS * SLOTS_PER_SHARD {
             let mut shard = self.lock(slot / SLOTS_PER_SHARD);
             let index = slot % SLOTS_PER_SHARD;

@@ -15,7 +15,7 @@ pub(in crate::store) struct DatabaseCounts {
 /// Record counts and memory usage of one shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(C)]
-pub(in crate::store) struct Counts {
+pub(in crate::store) struct ShardCounts {
     /// Number of records with visible data.
     pub(in crate::store) live: usize,
     /// Number of live records with an expiry.
@@ -40,7 +40,7 @@ pub(in crate::store) struct Counts {
     pub(in crate::store) databases: [DatabaseCounts; DATABASES as usize],
 }
 
-impl Counts {
+impl ShardCounts {
     /// Returns whether any record or element has an expiry.
     pub(in crate::store) fn has_expiring(&self) -> bool {
         self.expiring + self.expiring_elements > 0

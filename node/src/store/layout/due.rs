@@ -11,7 +11,7 @@ pub(super) const ELEMENT_EXPIRY_INTERVAL_MS: u64 = 4_000;
 
 /// A moment by two clocks. They are separate because the agreed one stands still while a member is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::store) struct Due {
+pub(in crate::store) struct DueTime {
     /// This node's time, by which values expire and expired fields are reported.
     pub(in crate::store) local_ms: u64,
     /// The time up to which every owner has all writes, by which fields and entries on disk are removed.
@@ -20,17 +20,17 @@ pub(in crate::store) struct Due {
 
 /// The times of one shard.
 pub(in crate::store) struct DueTimes {
-    slots: Box<[Due]>,
+    slots: Box<[DueTime]>,
     /// No slot is due before this.
-    earliest: Due,
+    earliest: DueTime,
     /// The slot that is being read, possibly over several acquisitions of the lock, and its time so far.
     reading: usize,
-    found: Due,
+    found: DueTime,
     /// Bitmap of the slots that may have spent shares.
     spent: u64,
 }
 
-impl Due {
+impl DueTime {
     const NEVER: Self = Self { local_ms: u64::MAX, agreed_ms: u64::MAX };
 
     /// Returns when a record is due, if its fields that expire before `reported_ms` have been reported.
@@ -60,10 +60,10 @@ impl Due {
 impl DueTimes {
     pub(super) fn new(slots: usize) -> Self {
         Self {
-            slots: vec![Due::NEVER; slots].into(),
-            earliest: Due::NEVER,
+            slots: vec![DueTime::NEVER; slots].into(),
+            earliest: DueTime::NEVER,
             reading: 0,
-            found: Due::NEVER,
+            found: DueTime::NEVER,
             spent: 0,
         }
     }
@@ -71,7 +71,7 @@ impl DueTimes {
     /// Records the background work that a new or changed record needs.
     #[inline]
     pub(super) fn note_record(&mut self, slot: usize, record: &Record) {
-        self.note(slot, Due::of(record, 0));
+        self.note(slot, DueTime::of(record, 0));
         self.spent |= u64::from(record.has_spent_shares()) << slot;
     }
 
@@ -86,8 +86,8 @@ impl DueTimes {
 
     /// Records that something in a slot is due at this time.
     #[inline]
-    pub(in crate::store) fn note(&mut self, slot: usize, due: Due) {
-        if due != Due::NEVER {
+    pub(in crate::store) fn note(&mut self, slot: usize, due: DueTime) {
+        if due != DueTime::NEVER {
             self.slots[slot] = self.slots[slot].min(due);
             self.earliest = self.earliest.min(due);
             if slot == self.reading {
@@ -105,12 +105,12 @@ impl DueTimes {
         }
     }
 
-    pub(in crate::store) fn is_any_reached(&self, now: Due) -> bool {
+    pub(in crate::store) fn is_any_reached(&self, now: DueTime) -> bool {
         self.earliest.is_reached(now)
     }
 
     /// Returns the first slot at or after `from` that is due.
-    pub(super) fn next_reached(&self, from: usize, now: Due) -> Option<usize> {
+    pub(super) fn next_reached(&self, from: usize, now: DueTime) -> Option<usize> {
         (from..self.slots.len()).find(|slot| self.slots[*slot].is_reached(now))
     }
 
@@ -118,10 +118,10 @@ impl DueTimes {
     /// before [`end_slot`](Self::end_slot).
     pub(super) fn begin_slot(&mut self, slot: usize) {
         self.reading = slot;
-        self.found = Due::NEVER;
+        self.found = DueTime::NEVER;
     }
 
-    pub(super) fn note_found(&mut self, due: Due) {
+    pub(super) fn note_found(&mut self, due: DueTime) {
         self.found = self.found.min(due);
     }
 
@@ -131,11 +131,11 @@ impl DueTimes {
 
     /// Updates the shard's time after its due slots have been read.
     pub(super) fn end_shard(&mut self) {
-        self.earliest = self.slots.iter().copied().fold(Due::NEVER, Due::min);
+        self.earliest = self.slots.iter().copied().fold(DueTime::NEVER, DueTime::min);
     }
 
     /// Returns whether the slot will be read no later than `due`.
-    pub(super) fn covers(&self, slot: usize, due: Due) -> bool {
+    pub(super) fn covers(&self, slot: usize, due: DueTime) -> bool {
         [self.slots[slot], self.earliest].into_iter().all(|known| known.min(due) == known)
     }
 }

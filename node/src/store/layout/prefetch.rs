@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use rumour_crdt::reconcile::Position;
 
-use super::counts::Counts;
+use super::counts::ShardCounts;
 use super::record::Record;
-use super::shard::{Place, Shard};
+use super::shard::{ScanPlace, Shard};
 use super::slots::Slot;
 use super::table_place::TablePlace;
 use crate::store::{SLOTS_PER_SHARD, Store};
@@ -27,7 +27,8 @@ const LINE: usize = 64;
 /// rest by itself.
 const RECORD_LINES: usize = 6;
 /// The start of a shard that holds its lock and the fields that every change uses.
-const SHARD_BYTES: usize = align_of::<Shard>() + offset_of!(Shard, counts) + offset_of!(Counts, databases);
+const SHARD_BYTES: usize =
+    align_of::<Shard>() + offset_of!(Shard, counts) + offset_of!(ShardCounts, databases);
 /// The start of a record that holds its access bits, a key of common length, and its expiry.
 const HEAD_BYTES: usize = 48;
 /// Maximum number of consecutive buckets prefetched at once. About half of them hold a record.
@@ -123,7 +124,7 @@ impl Store {
 }
 
 /// Prefetches the heads of the records in this many consecutive buckets of a shard, which may span several slots.
-pub(super) fn prefetch_run(slots: &[Slot], tables: &[TablePlace], from: Place, buckets: usize) {
+pub(super) fn prefetch_run(slots: &[Slot], tables: &[TablePlace], from: ScanPlace, buckets: usize) {
     let mut left = buckets;
     let spans = (from.slot..slots.len()).map_while(move |index| {
         let first = if index == from.slot { from.bucket } else { 0 };

@@ -9,8 +9,8 @@ use hashbrown::hash_table::{Entry as TableEntry, VacantEntry};
 use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
 
 use super::actors::Actors;
-use super::counts::Counts;
-use super::due::{Due, DueTimes};
+use super::counts::ShardCounts;
+use super::due::{DueTime, DueTimes};
 use super::record::Record;
 use super::table_place::TablePlace;
 use crate::base::database::database_of;
@@ -40,7 +40,7 @@ pub(in crate::store) struct SlotMut<'a> {
     pub(in crate::store) tombstone_queue: &'a mut TombstoneQueue,
     pub(in crate::store) digest_key: &'a DigestKey,
     pub(in crate::store) sum: &'a mut Cell,
-    pub(in crate::store) counts: &'a mut Counts,
+    pub(in crate::store) counts: &'a mut ShardCounts,
     pub(in crate::store) actors: &'a mut Actors,
     pub(in crate::store) usage: &'a mut Usage,
     pub(in crate::store) tags: &'a ShardTags,
@@ -245,7 +245,7 @@ impl SlotMut<'_> {
 
     /// Adds an entry to the disk index.
     pub(in crate::store) fn list(&mut self, on_disk: OnDisk) {
-        self.due.note(self.index, Due::on_disk(&on_disk));
+        self.due.note(self.index, DueTime::on_disk(&on_disk));
         self.slot.cell.insert(self.digest_key, on_disk.hash, on_disk.version);
         match self.slot.on_disk.insert(on_disk) {
             None => self.counts.on_disk += 1,
@@ -331,7 +331,7 @@ struct Open<'a> {
     cell: &'a mut Cell,
     on_disk: &'a mut DiskIndex,
     digest_key: &'a DigestKey,
-    counts: &'a mut Counts,
+    counts: &'a mut ShardCounts,
     actors: &'a mut Actors,
 }
 

@@ -92,9 +92,9 @@ impl Writer {
         let replies = client.say_all(commands);
         let is_acknowledged = !replies.iter().any(has_error);
         if is_acknowledged {
-            self.checks.extend(checks)
+            self.checks.extend(checks);
         } else {
-            self.failures.push(format!("{commands:?}: {replies:?}"))
+            self.failures.push(format!("{commands:?}: {replies:?}"));
         }
         is_acknowledged
     }

@@ -31,7 +31,7 @@ fn founding_vote_is_binding_until_its_candidacy_is_abandoned() {
     ] {
         let mut voter = founder(2, &[0, 1]);
         assert_eq!([2, 1, 2].map(|round| consents(&mut voter, 0, round)), [true, false, true]);
-        voter.candidacy.heard(node, Campaign { round, stands });
+        voter.candidacy.handle_campaign(node, Campaign { round, stands });
         assert_eq!(consents(&mut voter, 1, 2), is_free, "n{node}, round {round}, stands: {stands}");
     }
 }
@@ -43,8 +43,11 @@ fn first_name_founds_the_cluster_with_the_votes_of_its_current_round() {
     assert_eq!([(); 2].map(|()| first.electors()), [(); 2].map(|()| Some((current, members(1..3)))));
     assert!(!first.consent(&name(1), Candidacy { founder: 1, round: 1 }));
     let votes = [(1, 1, true), (1, 2, false), (0, 2, true), (1, 2, true)];
-    let heard = votes.map(|(round, by, yes)| first.consented(Candidacy { round, ..current }, by, yes, 1));
-    assert_eq!(heard, [Heard::Nothing, Heard::Nothing, Heard::Nothing, Heard::News]);
+    let outcome = votes.map(|(round, by, yes)| first.consented(Candidacy { round, ..current }, by, yes, 1));
+    assert_eq!(
+        outcome,
+        [ConfigOutcome::Nothing, ConfigOutcome::Nothing, ConfigOutcome::Nothing, ConfigOutcome::News]
+    );
     assert!(first.has_caught_up() && first.electors().is_none());
 }
 

@@ -101,7 +101,7 @@ async fn loss_timer_starts_when_maintenance_ends() {
         is_lost: false,
     };
     cluster.learn(&three.amended(suspension), 1);
-    cluster.maintenance.say(name(2), 900_000, 1);
+    cluster.maintenance.set_window(name(2), 900_000, 1);
     let deadlines = [1_000, 900_000].map(|now_ms| {
         cluster.note_loss_timer(Instant::now(), now_ms);
         cluster.membership_status(now_ms).suspended.unwrap().accept_loss_at_ms

@@ -185,7 +185,7 @@ async fn departing_member_does_not_wait_for_a_stopped_or_crashed_member() {
         if has_crashed {
             world.stop(0);
         } else {
-            world.say_goodbye(0, false);
+            world.send_goodbye(0, false);
         }
         assert!(world.cluster(1).depart());
         world.pass(within);
@@ -412,7 +412,11 @@ async fn only_one_of_two_mutually_forgotten_nodes_continues() {
     world.pass(SOON);
     let (of_first, of_second) = (world.standing(0, 1), world.standing(1, 0));
     let forgotten = [world.cluster(1).met(of_first, 1), world.cluster(0).met(of_second, 1)];
-    assert_eq!(forgotten.iter().filter(|heard| **heard == Heard::Forgotten).count(), 1, "{forgotten:?}");
+    assert_eq!(
+        forgotten.iter().filter(|outcome| **outcome == ConfigOutcome::Forgotten).count(),
+        1,
+        "{forgotten:?}"
+    );
 }
 
 /// Two sides that are unaware of each other recover the same generation.
@@ -447,7 +451,7 @@ async fn joiner_follows_first_node_back_to_its_cluster() {
 fn peers_report_the_end_of_an_unseen_member() {
     let with = founded(Replicas::All, members(1..=5));
     let without = with.followed_by(members(1..=4)).expect("it is one");
-    for (told, ended) in [(false, BTreeSet::new()), (true, BTreeSet::from([5]))] {
+    for (is_notified, ended) in [(false, BTreeSet::new()), (true, BTreeSet::from([5]))] {
         let mut cluster = ClusterConfig::new(member(4, 4), settings());
         for peer in 1..=3 {
             let standing = Standing {
@@ -468,7 +472,7 @@ fn peers_report_the_end_of_an_unseen_member() {
             };
             cluster.met(standing, 1);
         }
-        assert_eq!(cluster.catch_up(|_| Hlc::MAX), told);
+        assert_eq!(cluster.catch_up(|_| Hlc::MAX), is_notified);
         assert_eq!(cluster.standing(&name(3), 3).ended, ended);
     }
 }

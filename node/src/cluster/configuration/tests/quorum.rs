@@ -78,7 +78,7 @@ impl Clients {
 
     fn read(&mut self, world: &mut World, node: usize) {
         let slot = slot_of(world.rng.random_range(0..SLOTS_WRITTEN));
-        let mut told = BTreeMap::new();
+        let mut reported = BTreeMap::new();
         let mut read = world.held(node);
         for other in 0..world.nodes.len() {
             let Some(incarnation) = world.incarnation(other).filter(|_| world.reaches(node, other)) else {
@@ -90,9 +90,9 @@ impl Clients {
             let (progress, clock) = (world.cluster(other).progress(), world.clock());
             read.extend(&world.held(other));
             world.cluster(node).reported(incarnation, progress, clock);
-            told.insert(incarnation, progress);
+            reported.insert(incarnation, progress);
         }
-        if world.cluster(node).tally_read(Consistency::Quorum, slot, &told, true, 0).is_reached() {
+        if world.cluster(node).tally_read(Consistency::Quorum, slot, &reported, true, 0).is_reached() {
             self.reads += 1;
             let missed = self.acknowledged.missing_in(&read, slot);
             assert!(missed.is_empty(), "{} read without {missed:?}", name(node));

@@ -245,11 +245,11 @@ impl World {
     }
 
     pub(super) fn leave(&mut self, node: usize) {
-        self.say_goodbye(node, true);
+        self.send_goodbye(node, true);
     }
 
     /// Stops a node gracefully, notifying the others whether it leaves permanently.
-    pub(super) fn say_goodbye(&mut self, node: usize, for_good: bool) {
+    pub(super) fn send_goodbye(&mut self, node: usize, for_good: bool) {
         let incarnation = self.incarnation(node).expect("it runs");
         self.stop(node);
         for other in self.nodes.iter_mut().filter_map(|node| node.cluster.as_mut()) {
@@ -311,18 +311,18 @@ impl World {
     /// belongs to another cluster.
     pub(super) fn exchange(&mut self, a: usize, b: usize) -> bool {
         self.send_standing(a, b).is_some()
-            && self.send_standing(b, a).is_some_and(|heard| heard != Heard::Foreign)
+            && self.send_standing(b, a).is_some_and(|outcome| outcome != ConfigOutcome::Foreign)
     }
 
     /// Returns what `to` makes of the standing of `from`, or `None` if the message is lost.
-    fn send_standing(&mut self, from: usize, to: usize) -> Option<Heard> {
+    fn send_standing(&mut self, from: usize, to: usize) -> Option<ConfigOutcome> {
         if self.is_lost() {
             return None;
         }
         let (standing, now_ms) = (self.standing(from, to), self.now_ms);
-        let heard = self.cluster(to).met(standing, now_ms);
-        self.heard(to, heard);
-        Some(heard)
+        let outcome = self.cluster(to).met(standing, now_ms);
+        self.handle_outcome(to, outcome);
+        Some(outcome)
     }
 
     pub(super) fn standing(&mut self, from: usize, to: usize) -> Standing {
@@ -338,12 +338,12 @@ impl World {
         }
     }
 
-    pub(super) fn heard(&mut self, node: usize, heard: Heard) {
-        self.foreign += u32::from(heard == Heard::Foreign);
+    pub(super) fn handle_outcome(&mut self, node: usize, outcome: ConfigOutcome) {
+        self.foreign += u32::from(outcome == ConfigOutcome::Foreign);
         let Some(latest) = self.cluster(node).configuration().cloned() else { return };
         let known = self.seen.entry((latest.lineage(), latest.epoch())).or_insert_with(|| latest.clone());
         assert_eq!(*known, latest, "one configuration of each epoch");
-        if heard == Heard::News {
+        if outcome == ConfigOutcome::News {
             self.exchange_with_peers(node);
         }
     }
@@ -356,14 +356,14 @@ impl World {
                 continue;
             }
             let (proposer, now_ms) = (self.incarnation(from).expect("it runs"), self.now_ms);
-            let (reply, heard) = self.cluster(to).answer(proposer, &request, now_ms);
-            self.heard(to, heard);
+            let (reply, outcome) = self.cluster(to).answer(proposer, &request, now_ms);
+            self.handle_outcome(to, outcome);
             if self.is_lost() {
                 continue;
             }
             let cluster = self.nodes[from].cluster.as_mut().expect("it runs");
-            let (next, heard) = cluster.hear(&request, reply, self.now, now_ms, &mut self.rng);
-            self.heard(from, heard);
+            let (next, outcome) = cluster.handle_reply(&request, reply, self.now, now_ms, &mut self.rng);
+            self.handle_outcome(from, outcome);
             requests.extend(next);
         }
     }
@@ -396,8 +396,8 @@ impl World {
         let alive = (0..self.nodes.len()).filter(|other| self.reaches(node, *other));
         let alive: BTreeSet<u64> = alive.filter_map(|other| self.incarnation(other)).collect();
         let cluster = self.nodes[node].cluster.as_mut().expect("it runs");
-        let (requests, heard) = cluster.tick(&alive, self.now, self.now_ms, &mut self.rng);
-        self.heard(node, heard);
+        let (requests, outcome) = cluster.tick(&alive, self.now, self.now_ms, &mut self.rng);
+        self.handle_outcome(node, outcome);
         self.send(node, requests);
     }
 
@@ -437,8 +437,8 @@ impl World {
             let yes = self.cluster(to).consent(&name(node), candidacy);
             if !self.is_lost() {
                 let now_ms = self.now_ms;
-                let heard = self.cluster(node).consented(candidacy, elector.incarnation, yes, now_ms);
-                self.heard(node, heard);
+                let outcome = self.cluster(node).consented(candidacy, elector.incarnation, yes, now_ms);
+                self.handle_outcome(node, outcome);
             }
         }
     }

@@ -124,7 +124,7 @@ struct Peer {
     alive: bool,
     /// Whether gossip has ever shown the peer as alive. That takes two heartbeats, and until then the
     /// connection alone decides liveness.
-    heard_in_gossip: bool,
+    seen_in_gossip: bool,
     reported: Reported,
     redis: Option<RedisAddr>,
     sentinel: Option<RedisAddr>,
@@ -274,9 +274,9 @@ impl MembershipView {
 
     /// Returns the addresses of connected peers that gossip has not shown yet. If the first gossip message
     /// between two nodes is lost, they do not discover each other on their own.
-    pub(crate) fn unheard(&self) -> impl Iterator<Item = SocketAddr> {
-        let unheard = |peer: &&Peer| peer.connected && !peer.heard_in_gossip;
-        self.peers.values().filter(unheard).map(|peer| peer.info.addr)
+    pub(crate) fn unseen_in_gossip(&self) -> impl Iterator<Item = SocketAddr> {
+        let unseen_in_gossip = |peer: &&Peer| peer.connected && !peer.seen_in_gossip;
+        self.peers.values().filter(unseen_in_gossip).map(|peer| peer.info.addr)
     }
 
     fn observe_peer(&mut self, seen: &Seen, events: &mut Vec<ViewEvent>) {
@@ -297,7 +297,7 @@ impl MembershipView {
         let peer = self.adopt(&seen.info, seen.reported, events);
         peer.alive = seen.alive;
         peer.report(seen.reported);
-        peer.heard_in_gossip |= seen.alive;
+        peer.seen_in_gossip |= seen.alive;
         peer.redis.clone_from(&seen.redis);
         peer.sentinel.clone_from(&seen.sentinel);
     }
@@ -342,7 +342,7 @@ impl Peer {
             info,
             state: MemberState::Joining,
             alive: false,
-            heard_in_gossip: false,
+            seen_in_gossip: false,
             reported,
             redis: None,
             sentinel: None,
@@ -357,7 +357,7 @@ impl Peer {
     }
 
     fn is_quiet(&self) -> bool {
-        !self.connected || (self.heard_in_gossip && !self.alive)
+        !self.connected || (self.seen_in_gossip && !self.alive)
     }
 
     fn target_state(&self, now: Instant, suspicion: Duration) -> MemberState {

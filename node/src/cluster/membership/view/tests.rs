@@ -105,13 +105,13 @@ async fn dead_nodes_that_gossip_remembers_are_not_listed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connected_peer_is_unheard_until_gossip_shows_it() {
+async fn connected_peer_is_unseen_until_gossip_shows_it() {
     let (mut view, t0) = (view(), Instant::now());
     view.connected(&info("b", 2), t0);
     view.observe(&[seen("c", 3, true)], t0);
-    assert_eq!(view.unheard().collect::<Vec<_>>(), [info("b", 2).addr]);
+    assert_eq!(view.unseen_in_gossip().collect::<Vec<_>>(), [info("b", 2).addr]);
     view.observe(&[seen("b", 2, true), seen("c", 3, true)], t0);
-    assert_eq!(view.unheard().count(), 0);
+    assert_eq!(view.unseen_in_gossip().count(), 0);
 }
 
 #[tokio::test(start_paused = true)]

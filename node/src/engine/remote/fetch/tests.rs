@@ -5,7 +5,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::engine::SetOptions;
 use crate::engine::testing::{engine_at, engine_within, engines, evict};
 use crate::progress::evidence::{DirectAccess, OwnerView};
-use crate::progress::{Copy, Evidence, Verdict};
+use crate::progress::{OwnerCopy, RecallAnswers, RecallVerdict};
 use crate::store::{Copies, Delivery, Found};
 
 /// Copies a key's state from one engine to another.
@@ -37,10 +37,12 @@ fn with_evicted_counter() -> (Arc<Replica>, Engine) {
 fn recall_from(from: &Replica, to: &Arc<Replica>, key: &[u8]) {
     let mut pinned = PinGuard::new(to, vec![Bytes::copy_from_slice(key)]);
     send(from, to, key);
-    let copy = |version| Copy { owner: ActorId::new(from.incarnation), read: Hlc::MAX, version };
-    let evidence =
-        Evidence { copies: Vec::from_iter(from.store.version(key).map(copy)), ..Evidence::default() };
-    if to.store.conclude(key, &evidence, 0) != Verdict::Held {
+    let copy = |version| OwnerCopy { owner: ActorId::new(from.incarnation), read: Hlc::MAX, version };
+    let evidence = RecallAnswers {
+        copies: Vec::from_iter(from.store.version(key).map(copy)),
+        ..RecallAnswers::default()
+    };
+    if to.store.conclude(key, &evidence, 0) != RecallVerdict::Held {
         let absent = [Bytes::copy_from_slice(key)].into_iter().collect();
         let recalled = Fetched { absent, ..Fetched::default() };
         to.engine().apply_fetched(&mut pinned, recalled, Intent::Write);

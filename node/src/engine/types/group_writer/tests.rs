@@ -4,7 +4,7 @@ use super::commands::{IN_PLACE_ENTRIES_LIMIT, IN_PLACE_NAME_BYTES_LIMIT};
 use super::*;
 use crate::engine::Engine;
 use crate::engine::testing::engines;
-use crate::groups::{ConsumerId, Position};
+use crate::groups::{ConsumerId, WriterPosition};
 use crate::services::replication::testing::Wire;
 
 const KEY: &[u8] = b"jobs";
@@ -34,7 +34,8 @@ fn deliver(engine: &Engine, ids: &[StreamId]) {
     write(engine, |key| ids.iter().try_for_each(|id| key.stream()?.add(*id, b"job")));
     change(engine, |writer| {
         let stream = writer.group().stream;
-        let due = Vec::from_iter(writer.cursor.undelivered(stream).map(|entry| Position::of(stream, entry)));
+        let due =
+            Vec::from_iter(writer.cursor.undelivered(stream).map(|entry| WriterPosition::of(stream, entry)));
         for position in due {
             writer.cursor.advance(position);
             let consumer = ConsumerId::of(b"ada");

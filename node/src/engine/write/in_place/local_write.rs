@@ -4,9 +4,9 @@ use rumour_crdt::{Draft, PayloadRef, SoleWriter, Stamp, WriteRecord};
 
 use super::RECORD;
 use crate::engine::Engine;
-use crate::engine::write::Written;
+use crate::engine::write::WriteEffect;
 use crate::replica::Replica;
-use crate::replica::outbox::Change;
+use crate::replica::outbox::OutboundChange;
 use crate::store::{InPlaceChange, Rewrite, SmallRecord};
 
 /// A write that needs no draft if the key is small and only this node has written it.
@@ -70,9 +70,9 @@ impl Engine {
         if let Some(slot) = slot {
             self.looked(key, || !matches!(outcome, Rewritten::ByDraft { was_visible: false, .. }));
             let written = match (local.record, outcome) {
-                (Some(record), _) => Written::Record { slot, record },
-                (None, Rewritten::ByDraft { has_changed: false, .. }) => Written::Change(None),
-                (None, _) => Written::Change(Some(Change::Whole)),
+                (Some(record), _) => WriteEffect::Record { slot, record },
+                (None, Rewritten::ByDraft { has_changed: false, .. }) => WriteEffect::Change(None),
+                (None, _) => WriteEffect::Change(Some(OutboundChange::Whole)),
             };
             self.finish_write(key, written, changing);
         }

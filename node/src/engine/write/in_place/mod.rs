@@ -12,7 +12,7 @@ use std::cell::Cell;
 use bytes::Bytes;
 use rumour_crdt::{Dot, ExpiryPolicy, Kind, PayloadRef, Stamp, ValueType, WriteRecord};
 
-use super::Written;
+use super::WriteEffect;
 use super::editor::Editor;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Engine, Ttl};
@@ -268,7 +268,7 @@ impl Engine {
         let is_set = record.is_some();
         if let Some(record) = record {
             self.looked(key, || false);
-            self.finish_write(key, Written::Unstored { slot, record, routing }, changing);
+            self.finish_write(key, WriteEffect::Unstored { slot, record, routing }, changing);
         }
         RECORD.set(buffer);
         is_set

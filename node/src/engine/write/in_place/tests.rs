@@ -6,7 +6,7 @@ use super::*;
 use crate::engine::SetExpiry;
 use crate::engine::testing::engine_at;
 use crate::replica::Replica;
-use crate::store::{Applied, Delivery, Sender};
+use crate::store::{Applied, Delivery, EntrySender};
 
 const NOW_MS: u64 = 1_000_000;
 const KEYS: [(&[u8], Kind); 5] = [
@@ -106,7 +106,7 @@ fn overwritten_values_equal_those_of_a_writer() {
         if rng.random_ratio(1, 20) {
             set(&peer.engine()).expect("it serves");
             let entry = peer.store.copy(&key, NOW_MS, Bytes::copy_from_slice).expect("it was written");
-            let brought = Delivery::ByReplication(Sender { actor: peer.store.actor(), read: Hlc::MAX });
+            let brought = Delivery::ByReplication(EntrySender { actor: peer.store.actor(), read: Hlc::MAX });
             assert_eq!(quick.apply(&key, entry.clone(), brought), slow.apply(&key, entry, brought));
         } else {
             assert_eq!(quick.engine().put(&key, &value, at_ms, || value.clone()), set(&slow.engine()));
@@ -169,7 +169,7 @@ fn records_merged_in_place_equal_their_entries() {
         let (writer, other) = if rng.random() { (&one, &two) } else { (&two, &one) };
         let (key, kind) = KEYS[rng.random_range(0..KEYS.len())];
         let actor = writer.store.actor();
-        let brought = Delivery::ByReplication(Sender { actor, read: Hlc::MAX });
+        let brought = Delivery::ByReplication(EntrySender { actor, read: Hlc::MAX });
         let send_whole = |to: &Replica| {
             let whole = writer.store.copy(key, NOW_MS, Bytes::copy_from_slice);
             whole.into_iter().for_each(|whole| _ = to.apply(key, whole, brought));

@@ -13,7 +13,7 @@ use crate::caching::namespace::KeyRules;
 use crate::engine::{PAYLOAD_BYTES_LIMIT, SetExpiry, View};
 use crate::error::CacheError;
 use crate::replica::clock::NodeClock;
-use crate::replica::outbox::Change;
+use crate::replica::outbox::OutboundChange;
 use crate::store::{Held, ReplacedDots, Store};
 pub(in crate::engine) use counters::{float_amount, integer_total};
 
@@ -71,7 +71,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the change to send to peers, or `None` if nothing changed.
-    pub(crate) fn finish(mut self) -> Option<Change> {
+    pub(crate) fn finish(mut self) -> Option<OutboundChange> {
         self.drop_own_shares();
         if self.needs_end && self.kind().is_some() {
             self.set_expiry(None);
@@ -80,9 +80,9 @@ impl<'a> Writer<'a> {
         }
         let entry = self.state.as_ref()?;
         match self.delta {
-            _ if self.whole => Some(Change::Whole),
-            Some(_) if self.omits_delta => Some(Change::Whole),
-            Some(contents) => Some(Change::contributed(entry.with_contents(contents))),
+            _ if self.whole => Some(OutboundChange::Whole),
+            Some(_) if self.omits_delta => Some(OutboundChange::Whole),
+            Some(contents) => Some(OutboundChange::contributed(entry.with_contents(contents))),
             None => None,
         }
     }

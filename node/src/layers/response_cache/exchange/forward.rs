@@ -6,12 +6,12 @@ use axum::http::{Response, StatusCode, header};
 use futures_util::future::BoxFuture;
 use tokio::time::timeout_at;
 
-use super::{Answer, CACHE_TAG, Entry, Exchange, Handler, Loading, MISS, is_always_revalidated};
+use super::{Answer, CACHE_TAG, CacheLookup, Exchange, Handler, Loading, MISS, is_always_revalidated};
 use crate::engine::{Access, LoadTurn, tags_of};
 use crate::layers::response_cache::answer::is_unmodified;
 use crate::layers::response_cache::claim::Claim;
 use crate::layers::response_cache::key::Target;
-use crate::layers::response_cache::recording::{Draft, record};
+use crate::layers::response_cache::recording::{PendingResponse, record};
 use crate::layers::response_cache::rules::{self, Verdict};
 use crate::layers::response_cache::stored::{self, Stored};
 use crate::layers::response_cache::{fields, revalidation};
@@ -25,7 +25,7 @@ impl Exchange {
     /// Calls the handler, and updates the entry with its response.
     pub(super) async fn forward<E>(
         &self,
-        entry: Entry,
+        entry: CacheLookup,
         turn: Option<Box<LoadTurn>>,
         handler: Handler<E>,
     ) -> Result<Answer, E> {
@@ -117,7 +117,7 @@ impl Exchange {
                     fields::list(&parts.headers, header::CONTENT_LENGTH).find_map(fields::number);
                 match head.zip(basis.ok()) {
                     Some((head, basis)) => {
-                        let draft = Draft { claim, head, basis, until_ms, declared_bytes };
+                        let draft = PendingResponse { claim, head, basis, until_ms, declared_bytes };
                         body = record(draft, body, rules.body_bytes_limit).await;
                     }
                     None => claim.mark_unshared().await,

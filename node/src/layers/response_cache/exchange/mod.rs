@@ -22,8 +22,8 @@ use super::rules::{Rules, StaleWindows};
 use super::stored::{self, Marker, Stored};
 use crate::base::consistency::Consistency;
 use crate::cache::Cache;
-use crate::caching::loads::Outcome;
-use crate::engine::{Engine, Wanted};
+use crate::caching::loads::LoadOutcome;
+use crate::engine::{Engine, LoadAttempt};
 
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
@@ -63,7 +63,7 @@ struct Exchange {
 }
 
 /// What the cache holds for a request.
-struct Entry {
+struct CacheLookup {
     /// The key of the URL, or of the request's variant.
     key: Bytes,
     value: Option<Bytes>,
@@ -121,7 +121,7 @@ impl Shared {
     }
 }
 
-impl Entry {
+impl CacheLookup {
     fn marker(&self) -> Option<Marker> {
         Marker::decode(self.value.as_ref()?)
     }
@@ -168,7 +168,7 @@ impl Exchange {
     }
 
     /// Returns what the cache holds now, without waiting for a load.
-    async fn look_up(&self) -> Entry {
+    async fn look_up(&self) -> CacheLookup {
         self.select(self.url.clone(), self.cached(&self.url).await).await
     }
 
@@ -177,7 +177,7 @@ impl Exchange {
     }
 
     /// Returns the entry for the request, given the value of `key`. That may point to the key of another variant.
-    async fn select(&self, mut key: Bytes, mut value: Option<Bytes>) -> Entry {
+    async fn select(&self, mut key: Bytes, mut value: Option<Bytes>) -> CacheLookup {
         let headers = &self.request.headers;
         let mut response = value.as_ref().and_then(Stored::decode);
         if let Some(variant) = response.as_ref().and_then(|stored| stored.other_variant(headers)) {
@@ -186,10 +186,10 @@ impl Exchange {
             response =
                 value.as_ref().and_then(Stored::decode).filter(|it| it.other_variant(headers).is_none());
         }
-        Entry { key, value, response }
+        CacheLookup { key, value, response }
     }
 
-    fn answer_if_fresh(&self, entry: &mut Entry) -> Option<Response<Body>> {
+    fn answer_if_fresh(&self, entry: &mut CacheLookup) -> Option<Response<Body>> {
         let now_ms = self.engine().now_ms();
         let is_usable = |stored: &mut Stored| {
             stored.freshness.stale_for_ms(now_ms).is_none() && stored.freshness.satisfies(self.asked, now_ms)
@@ -198,7 +198,11 @@ impl Exchange {
     }
 
     /// Returns the answer from a response that has expired less than `window` ago.
-    fn answer_if_stale(&self, entry: &Entry, window: fn(StaleWindows) -> u64) -> Option<Response<Body>> {
+    fn answer_if_stale(
+        &self,
+        entry: &CacheLookup,
+        window: fn(StaleWindows) -> u64,
+    ) -> Option<Response<Body>> {
         let stored = entry.response.as_ref()?;
         let now_ms = self.engine().now_ms();
         let is_usable = stored.freshness.stale_for_ms(now_ms)? < window(StaleWindows::of(&stored.headers))
@@ -208,7 +212,7 @@ impl Exchange {
         Some(response)
     }
 
-    fn revalidate_in_background<E: Send + 'static>(mut self, entry: Entry, handler: Handler<E>) {
+    fn revalidate_in_background<E: Send + 'static>(mut self, entry: CacheLookup, handler: Handler<E>) {
         let Ok(within) = self.engine().load_within(&entry.key) else { return };
         let mut running = self.shared.revalidating.lock();
         if running.len() >= BACKGROUND_LIMIT || !running.insert(entry.key.clone()) {
@@ -228,7 +232,7 @@ impl Exchange {
     }
 
     /// Answers with the result of a load, which is this request's own or that of a concurrent one.
-    async fn load<E>(self, mut entry: Entry, handler: Handler<E>) -> Result<Answer, E> {
+    async fn load<E>(self, mut entry: CacheLookup, handler: Handler<E>) -> Result<Answer, E> {
         // A load that is already running may be older than a reload allows.
         let is_reload = self.asked.no_cache || self.asked.max_age_ms == Some(0);
         let mut turn = None;
@@ -237,11 +241,11 @@ impl Exchange {
                 break;
             }
             match self.wait(&entry).await {
-                Some(Wanted::Loads(own)) => {
+                Some(LoadAttempt::Loads(own)) => {
                     turn = Some(own);
                     break;
                 }
-                Some(Wanted::Ended(Outcome::Value(value) | Outcome::Stale(value)))
+                Some(LoadAttempt::Ended(LoadOutcome::Value(value) | LoadOutcome::Stale(value)))
                     if value != stored::UNSHARED =>
                 {
                     entry = self.select(entry.key, Some(value)).await;
@@ -257,11 +261,11 @@ impl Exchange {
 
     /// Waits for the turn to replace an entry, or for the result of another request. Returns `None` if the cache is
     /// unavailable, or if one load after the other is abandoned.
-    async fn wait(&self, entry: &Entry) -> Option<Wanted> {
+    async fn wait(&self, entry: &CacheLookup) -> Option<LoadAttempt> {
         let waiting = async {
             loop {
                 match self.engine().turn_to_replace(&entry.key, entry.value.as_ref()).await {
-                    Ok(Wanted::Ended(Outcome::Lost)) => {}
+                    Ok(LoadAttempt::Ended(LoadOutcome::Lost)) => {}
                     wanted => return wanted.ok(),
                 }
             }

@@ -12,7 +12,7 @@ use rumour_crdt::{ActorId, Hlc};
 use serde::{Deserialize, Serialize};
 
 use super::doubt::Doubt;
-use super::key_filter::{EvictedWrite, KeyFilter};
+use super::key_filter::{EvictedWrite, KeyHashFilter};
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::confirmations::Confirmations;
 
@@ -22,7 +22,7 @@ const CREDITORS_LIMIT: usize = 256;
 /// Keys of which one owner, the creditor, may hold stale copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Debt {
-    pub(crate) keys: KeyFilter,
+    pub(crate) keys: KeyHashFilter,
     slots: SlotSet,
     /// The time of the earliest evicted write.
     oldest: Hlc,

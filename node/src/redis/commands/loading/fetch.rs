@@ -6,8 +6,8 @@ use bytes::Bytes;
 use rand::RngExt;
 use tokio::time::{Instant, timeout_at};
 
-use crate::caching::loads::Outcome;
-use crate::engine::{Access, LoadTurn, Wanted};
+use crate::caching::loads::LoadOutcome;
+use crate::engine::{Access, LoadAttempt, LoadTurn};
 use crate::error::CacheError;
 use crate::redis::protocol::{CommandError, Reply};
 use crate::redis::session::Session;
@@ -52,24 +52,26 @@ pub(super) async fn fetch(
             loop {
                 match timeout_at(until, engine.turn_to_load(key)).await {
                     // The loading client gave up, so try again.
-                    Ok(Ok(Wanted::Ended(Outcome::Lost))) => {}
+                    Ok(Ok(LoadAttempt::Ended(LoadOutcome::Lost))) => {}
                     Ok(wanted) => break wanted?,
-                    Err(_) => break Wanted::Ended(Outcome::Lost),
+                    Err(_) => break LoadAttempt::Ended(LoadOutcome::Lost),
                 }
             }
         }
     };
     session.invalidate_now(key);
     Ok(match wanted {
-        Wanted::Ended(Outcome::Value(value)) => fetched(Some(value), "fresh"),
-        Wanted::Ended(Outcome::Stale(value)) => {
+        LoadAttempt::Ended(LoadOutcome::Value(value)) => fetched(Some(value), "fresh"),
+        LoadAttempt::Ended(LoadOutcome::Stale(value)) => {
             engine.count_stale(key);
             fetched(Some(value), "stale")
         }
-        Wanted::Ended(Outcome::Nothing) => fetched(None, "fresh"),
-        Wanted::Ended(Outcome::Lost) => fetched(None, "wait"),
-        Wanted::Ended(Outcome::Failed(reason)) => return Err(CacheError::LoadFailed { reason }.into()),
-        Wanted::Loads(turn) => Fetched { token: give(session, turn), ..fetched(None, "load") },
+        LoadAttempt::Ended(LoadOutcome::Nothing) => fetched(None, "fresh"),
+        LoadAttempt::Ended(LoadOutcome::Lost) => fetched(None, "wait"),
+        LoadAttempt::Ended(LoadOutcome::Failed(reason)) => {
+            return Err(CacheError::LoadFailed { reason }.into());
+        }
+        LoadAttempt::Loads(turn) => Fetched { token: give(session, turn), ..fetched(None, "load") },
     })
 }
 

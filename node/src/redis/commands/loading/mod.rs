@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::base::database::{RESERVED, database_of, key_in};
-use crate::caching::loads::{Keep, Lifetime, Outcome};
+use crate::caching::loads::{Keep, Lifetime, LoadOutcome};
 use crate::engine::{DatabaseTags, LoadTurn, SetExpiry, SetOptions, beginning, matching};
 use crate::error::CacheError;
 use crate::redis::commands::arguments::{integer, text};
@@ -78,7 +78,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     };
     let turn = session.server.load_turns.take(token, key).ok_or(CommandError::NoSuchToken)?;
     let keep = Keep { lifetime, basis };
-    end_load(session, turn, Outcome::Value(value), keep);
+    end_load(session, turn, LoadOutcome::Value(value), keep);
     Ok(())
 }
 
@@ -157,10 +157,10 @@ pub(crate) fn release(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
         (None, ..) => None,
         (Some(word), Some(ms), 6) if word.eq_ignore_ascii_case(b"nothing") => {
             let ms = u64::try_from(integer(ms)?).map_err(|_| CommandError::Syntax)?;
-            Some((Outcome::Nothing, Lifetime::Millis(ms)))
+            Some((LoadOutcome::Nothing, Lifetime::Millis(ms)))
         }
         (Some(word), Some(reason), 6) if word.eq_ignore_ascii_case(b"failed") => {
-            Some((Outcome::Failed(text(reason)), Lifetime::Not))
+            Some((LoadOutcome::Failed(text(reason)), Lifetime::Not))
         }
         _ => return Err(CommandError::Syntax),
     };
@@ -175,15 +175,15 @@ pub(crate) fn release(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 }
 
 /// Delivers the outcome of a load, and replies whether it was cached, or with a stale value that stands in.
-fn end_load(session: &mut Session, turn: Box<LoadTurn>, outcome: Outcome, keep: Keep) {
+fn end_load(session: &mut Session, turn: Box<LoadTurn>, outcome: LoadOutcome, keep: Keep) {
     session.defer(move |_, reply| {
         Box::pin(async move {
-            let has_failed = matches!(outcome, Outcome::Failed(_));
+            let has_failed = matches!(outcome, LoadOutcome::Failed(_));
             match turn.end(outcome, keep).await {
-                (Outcome::Stale(value), _) => reply.bulk(value),
+                (LoadOutcome::Stale(value), _) => reply.bulk(value),
                 // The client reported the failure itself.
-                (Outcome::Failed(_), _) if has_failed => reply.null(),
-                (Outcome::Failed(reason), _) => return Err(CacheError::LoadFailed { reason }.into()),
+                (LoadOutcome::Failed(_), _) if has_failed => reply.null(),
+                (LoadOutcome::Failed(reason), _) => return Err(CacheError::LoadFailed { reason }.into()),
                 (_, true) => reply.ok(),
                 (_, false) => reply.null(),
             }

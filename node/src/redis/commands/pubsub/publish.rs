@@ -4,7 +4,7 @@ use crate::engine::{check_name, check_value};
 use crate::redis::commands::arguments::owned;
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
-use crate::services::pubsub::{Audience, Message};
+use crate::services::pubsub::{Audience, PublishedMessage};
 
 pub(crate) fn publish(
     audience: Audience,
@@ -16,6 +16,9 @@ pub(crate) fn publish(
     let payload = args.at(2);
     check_name(channel.len())?;
     check_value(payload.len())?;
-    session.publish_message(Message { audience, channel: owned(channel), payload: owned(payload) }, reply);
+    session.publish_message(
+        PublishedMessage { audience, channel: owned(channel), payload: owned(payload) },
+        reply,
+    );
     Ok(())
 }

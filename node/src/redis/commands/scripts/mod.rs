@@ -8,7 +8,7 @@ use crate::redis::commands::arguments::{integer, owned};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::scripting::Script;
 use crate::redis::session::Session;
-use crate::services::scripts::{Origin, ScriptId};
+use crate::services::scripts::{ScriptId, ScriptOrigin};
 
 /// Parses the hexadecimal SHA-1 of a script, in either case.
 pub(crate) fn script_id(sha: &[u8]) -> Option<ScriptId> {
@@ -24,7 +24,11 @@ pub(crate) fn cached(session: &Session, sha: &[u8]) -> Result<Script, CommandErr
 }
 
 /// Compiles and caches a source. Only scripts that compile are cached.
-pub(crate) fn compiled(session: &Session, source: &[u8], origin: Origin) -> Result<Script, CommandError> {
+pub(crate) fn compiled(
+    session: &Session,
+    source: &[u8],
+    origin: ScriptOrigin,
+) -> Result<Script, CommandError> {
     let script = Script::new(owned(source));
     session.server.interpret(|interpreter| interpreter.compile(&script))?;
     let scripts = session.server.engine.scripts();
@@ -36,12 +40,12 @@ pub(crate) fn compiled(session: &Session, source: &[u8], origin: Origin) -> Resu
 /// its peers, so the client's later `EVALSHA` works with any primary. Errors are reported when the request runs.
 pub(crate) fn keep_source(session: &Session, command: &Command, args: Args<'_>) {
     if command.has(flag::LOADS_SCRIPT) {
-        let _ = compiled(session, args.at(2), Origin::Loaded);
+        let _ = compiled(session, args.at(2), ScriptOrigin::Loaded);
     } else if matches!(command.action, Some(Action::Script))
         && !command.has(flag::BY_SHA | flag::CALLS_FUNCTION)
         && let Some(source) = args.get(1).filter(|source| !session.engine.scripts().has_recent(source))
     {
-        let _ = compiled(session, source, Origin::Evaluated);
+        let _ = compiled(session, source, ScriptOrigin::Evaluated);
     }
 }
 
@@ -55,7 +59,7 @@ pub(crate) fn key_count(args: Args<'_>) -> Result<usize, CommandError> {
 }
 
 pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.bulk(compiled(session, args.at(2), Origin::Loaded)?.sha);
+    reply.bulk(compiled(session, args.at(2), ScriptOrigin::Loaded)?.sha);
     Ok(())
 }
 

@@ -18,7 +18,7 @@ use super::forwardable::forwardable;
 use super::pipeline::Pipeline;
 use crate::base::consistency::Consistency;
 use crate::base::worker;
-use crate::engine::{Engine, Intent, Outcome, PinGuard};
+use crate::engine::{Engine, ForwardedOutcome, Intent, PinGuard};
 use crate::error::CacheError;
 use crate::redis::command::{Command, KeyUse, category, flag};
 use crate::redis::command_table::COMMANDS;
@@ -47,7 +47,7 @@ const JOB_BACKLOG_WAIT: Duration = Duration::from_millis(500);
 const UPDATE_QUEUES: usize = 16;
 
 /// The outcome of each command of a pipeline, and all replies.
-type Outcomes = (Vec<Option<Outcome>>, Bytes);
+type Outcomes = (Vec<Option<ForwardedOutcome>>, Bytes);
 
 /// Executes commands for other nodes, on the engine of this node and without a connection.
 #[derive(Debug)]
@@ -245,7 +245,7 @@ fn read(
     patience: Patience,
     output: &mut BytesMut,
     room: usize,
-) -> Option<Outcome> {
+) -> Option<ForwardedOutcome> {
     let takes_long = executor.takes_long(command, args);
     let engine = &executor.session.engine;
     if command.has(flag::WRITE) || !engine.is_serving() || takes_long && patience == Patience::Short {
@@ -269,7 +269,7 @@ fn update(
     key: &[u8],
     args: Args<'_>,
     output: &mut BytesMut,
-) -> Option<Outcome> {
+) -> Option<ForwardedOutcome> {
     let takes_long = executor.takes_long(command, args);
     let engine = &executor.session.engine;
     let takes_elements_out = command.categories & category::COLLECTIONS != 0
@@ -302,7 +302,7 @@ fn call(
     args: Args<'_>,
     output: &mut BytesMut,
     room: usize,
-) -> (Outcome, Option<CommandError>) {
+) -> (ForwardedOutcome, Option<CommandError>) {
     let start = output.len();
     let mut reply = Reply::new(output, executor.session.protocol).within(room);
     executor.stats.lookups().count_next(1);
@@ -313,7 +313,7 @@ fn call(
         reply.error(&error.to_string());
     }
     let (hits, _) = executor.stats.lookups().take();
-    (Outcome { reply_bytes: (output.len() - start) as u32, is_hit: hits > 0 }, error)
+    (ForwardedOutcome { reply_bytes: (output.len() - start) as u32, is_hit: hits > 0 }, error)
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@ use rumour_crdt::Stamp;
 
 use super::*;
 use crate::engine::testing::{engine_at, engine_within, evict};
-use crate::engine::{Query, SetOptions, VALUE_BYTES_LIMIT};
+use crate::engine::{ForwardedQuery, SetOptions, VALUE_BYTES_LIMIT};
 use crate::redis::execution::forwardable::query_for_owner;
 
 /// Returns the query that would be forwarded to an owner for `request`, if any.
-fn query(request: &str) -> Option<Query> {
+fn query(request: &str) -> Option<ForwardedQuery> {
     let (mut parser, mut input) = (Parser::default(), BytesMut::from(format!("{request}\r\n").as_bytes()));
     let args = parser.next(&mut input, true).expect("it is one").expect("it is whole");
     query_for_owner(args, &mut BytesMut::new())

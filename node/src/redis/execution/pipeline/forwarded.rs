@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use super::Pipeline;
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
-use crate::engine::{Access, Answer, ForwardedCommands};
+use crate::engine::{Access, ForwardedAnswer, ForwardedCommands};
 use crate::redis::command::{Command, flag};
 use crate::redis::execution::authorization::is_permitted;
 use crate::redis::execution::databases::in_database;
@@ -174,7 +174,7 @@ impl Pipeline {
     #[inline(never)]
     fn relay_answer(&mut self, step: Step, index: usize, args: Args<'_>, output: &mut BytesMut) -> bool {
         let Some(answer) = self.window.forwarded.answer(index) else { return false };
-        if let Answer::Reply { owner, .. } = answer
+        if let ForwardedAnswer::Reply { owner, .. } = answer
             && step.command.has(flag::WRITE)
         {
             self.executor.session.forwarded_writes.note(owner);

@@ -75,7 +75,7 @@ pub(crate) struct Pipeline {
     blocked: Option<Box<blocking::Blocked>>,
     /// The fingerprint of the latest blocking request, if it has found nothing.
     timed_out: Option<u64>,
-    turns: turns::Turns,
+    turns: turns::WaiterTurns,
     /// Whether the peers were asked for the scripts of the next request.
     pub(super) has_fetched_scripts: bool,
     /// Whether the latest batch deferred a kill to the peers.
@@ -96,7 +96,7 @@ impl Pipeline {
             routing: routed::Routing::default(),
             blocked: None,
             timed_out: None,
-            turns: turns::Turns::default(),
+            turns: turns::WaiterTurns::default(),
             has_fetched_scripts: false,
             #[cfg(feature = "scripts")]
             is_killing: false,

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::Pipeline;
 use crate::base::route::Route;
-use crate::caching::waiters::{HOLD_STEP, Held, Interest, Ticket, Visit, Visitor};
+use crate::caching::waiters::{HOLD_STEP, HeldCommand, Interest, Ticket, Visit, Visitor};
 use crate::engine::End;
 use crate::redis::command::{Command, Control, Repeatable, category, flag};
 use crate::redis::command_table::COMMANDS;
@@ -13,12 +13,12 @@ use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::Args;
 
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct WaiterTurns {
     /// Set while the requests are attempts of a waiter.
     pub(super) ticket: Option<Ticket>,
     /// The keys with waiters that the current request uses.
     pub(super) visit: Option<Visit>,
-    held: Option<Held>,
+    held: Option<HeldCommand>,
     held_since: Option<Instant>,
     /// The latest turn that a held request must follow, if it does not name its keys.
     horizon: Option<u64>,
@@ -26,7 +26,7 @@ pub(super) struct Turns {
     may_be_overtaken: bool,
 }
 
-impl Turns {
+impl WaiterTurns {
     #[inline]
     pub(super) fn end_batch(&mut self) {
         self.visit = None;

@@ -36,7 +36,7 @@ pub(crate) struct Skew {
 
 /// One reading of a peer's clock. The send and receive times are in this node's steady milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct SkewSample {
     /// When the request was sent.
     pub(crate) sent_ms: u64,
     /// When the response was received.
@@ -125,7 +125,7 @@ impl Skew {
 
     /// Records a reading of a peer's clock. Returns `false` if it is unusable, for example because the round
     /// trip took too long.
-    pub(crate) fn read(&mut self, peer: &NodeId, incarnation: u64, reading: Reading) -> bool {
+    pub(crate) fn read(&mut self, peer: &NodeId, incarnation: u64, reading: SkewSample) -> bool {
         let round_trip_ms = reading.received_ms.saturating_sub(reading.sent_ms);
         if round_trip_ms > self.limit_ms.saturating_mul(2) || reading.wall_ms > WALL_MS_MAX {
             return false;

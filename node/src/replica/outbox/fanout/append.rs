@@ -9,7 +9,7 @@ use super::{Fanout, PeerQueue, Rank};
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::replica::outbox::routing::Routing;
-use crate::replica::outbox::{AckTracker, Buffer, Change, KeyWrite, Payload, Priority};
+use crate::replica::outbox::{AckTracker, Buffer, ChangePayload, KeyWrite, OutboundChange, Priority};
 
 /// One record of a buffer, for one peer.
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ impl Fanout {
     pub(crate) fn enqueue(
         &self,
         key: &[u8],
-        change: &Change,
+        change: &OutboundChange,
         priority: Priority,
         tracker: Option<&Arc<AckTracker>>,
     ) -> bool {
@@ -50,7 +50,7 @@ impl Fanout {
         }
         let write = KeyWrite { key, slot, is_foreign: false, priority, tracker };
         // Without a writer, a delta is encoded as a general entry.
-        buffer.push(write, Payload::Change(change), ActorId::new(0));
+        buffer.push(write, ChangePayload::Change(change), ActorId::new(0));
         self.append(&buffer, false);
         buffer.unlogged().next().is_none()
     }

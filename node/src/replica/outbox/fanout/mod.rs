@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ack_tracker::AckTracker;
-use super::peer::{Behind, Next, Outbox, Priority, Window};
+use super::peer::{Behind, LinkStep, Outbox, Priority, SendWindow};
 use super::routing::Routing;
 use crate::base::counters::Counters;
 use crate::base::lock_order::{self, Ranked, RankedMutex};
@@ -101,7 +101,7 @@ impl PeerQueue {
     }
 
     /// Returns the next step of a link, which must ask after each of its own changes of the outbox.
-    pub(crate) fn poll(&self, link: u64, window: Window) -> Next {
+    pub(crate) fn poll(&self, link: u64, window: SendWindow) -> LinkStep {
         let mut outbox = self.outbox.lock();
         self.publish(&outbox);
         outbox.poll(link, window)

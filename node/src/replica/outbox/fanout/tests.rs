@@ -5,7 +5,7 @@ use crate::base::consistency::Consistency;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
 use crate::progress::Mark;
-use crate::replica::outbox::{Change, HandoffStatus};
+use crate::replica::outbox::{HandoffStatus, OutboundChange};
 
 /// Returns a fanout of node 3 with room for one key per peer, and its queues for nodes 1 and 2.
 fn routed(routes: Routes) -> (Fanout, [Arc<PeerQueue>; 2]) {
@@ -25,7 +25,7 @@ fn enqueue_requires_room_for_every_connected_owner() {
     let owners = Arc::new(Owners::of(&founded(copies(2), members(1..=3))));
     let key = key_where(|slot| owners.now(slot) == [0, 1]);
     let (fanout, [_, b]) = routed(Routes { owners, former: vec![false; 3] });
-    let enqueue = || fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None);
+    let enqueue = || fanout.enqueue(key.as_bytes(), &OutboundChange::Whole, Priority::Normal, None);
     assert_eq!(fanout.stranded(&[]), 0);
     b.outbox.lock().push_key(b"other", Priority::Normal);
     assert!(enqueue(), "it gets this from the other when it is back");
@@ -40,7 +40,7 @@ fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     let owners = Arc::new(Owners::of(&latest.expect("it is one")));
     let key = key_where(|slot| (owners.before(slot), owners.now(slot)) == (&[0], &[1]));
     let (fanout, [a, b]) = routed(Routes { owners, former: vec![true; 2] });
-    let enqueue = || fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None);
+    let enqueue = || fanout.enqueue(key.as_bytes(), &OutboundChange::Whole, Priority::Normal, None);
     b.outbox.lock().push_key(b"other", Priority::Normal);
     assert!(!enqueue());
     assert!(a.outbox.lock().holds(key.as_bytes()), "the former owner gets it all the same");
@@ -68,7 +68,7 @@ fn owner_whose_queue_overflowed_while_it_was_away_lacks_the_keys_that_wait_for_o
     let (fanout, [_, b]) = routed(Routes { owners, former: vec![false; 3] });
     b.outbox.lock().mark_all_waiting();
     b.outbox.lock().push_key(b"other", Priority::Normal);
-    assert!(fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None));
+    assert!(fanout.enqueue(key.as_bytes(), &OutboundChange::Whole, Priority::Normal, None));
     b.outbox.lock().connected(2);
     fanout.begin_repair(&name(2));
     fanout.finish_repair(&name(2));
@@ -193,7 +193,7 @@ fn foreign_key_waits_for_its_owners_whether_or_not_they_stay_connected() {
 
     let released = || [false, true].map(|counts_absent| fanout.released_until(counts_absent));
     assert_eq!(released(), [Hlc::MAX; 2]);
-    assert!(fanout.enqueue(&key, &Change::Whole, Priority::Normal, None));
+    assert!(fanout.enqueue(&key, &OutboundChange::Whole, Priority::Normal, None));
     assert_eq!((released(), fanout.stranded(&[])), ([Hlc::ZERO; 2], 1));
     let waiting = [0, 1].map(|limit| fanout.waiting_for_owners(limit, |_| true));
     assert_eq!(waiting, [None, Some(BTreeSet::from([key.clone()]))]);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use rumour_crdt::Hlc;
 
 use super::Fanout;
-use crate::replica::outbox::{Buffer, Record, Records};
+use crate::replica::outbox::{Buffer, LogRecord, Records};
 
 /// A peer that has not acknowledged a write of this age needs records by key, which coalesce.
 const BACKLOG_MS_MAX: u64 = 500;
@@ -62,7 +62,7 @@ impl Fanout {
 
     /// Calls `store` with each unstored record, once for each log that has it. When this returns, such calls on other
     /// threads have ended too.
-    pub(crate) fn take_unstored(&self, store: &mut dyn FnMut(Record<'_>)) {
+    pub(crate) fn take_unstored(&self, store: &mut dyn FnMut(LogRecord<'_>)) {
         if self.latest_unstored.load(SeqCst) == 0 {
             return;
         }

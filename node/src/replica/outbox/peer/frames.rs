@@ -46,7 +46,7 @@ pub(super) enum WakeOn {
 
 /// The state of a link's connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Window {
+pub(crate) struct SendWindow {
     /// The maximum number of frames in flight, and the maximum if the next frame is full.
     pub(crate) frames: usize,
     pub(crate) full_frames: usize,
@@ -57,7 +57,7 @@ pub(crate) struct Window {
 
 /// The next step of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum LinkStep {
     Frame,
     /// Let more records accumulate.
     Gather,
@@ -105,7 +105,7 @@ pub(crate) struct FrameEnd {
 }
 
 /// A peer's answer to the frame that ends at the offset `end`.
-pub(crate) struct Answer<'a> {
+pub(crate) struct FrameAnswer<'a> {
     pub(crate) end: u64,
     /// Whether it has refused nothing.
     pub(crate) is_complete: bool,
@@ -129,21 +129,21 @@ pub(crate) struct Acknowledged {
 
 impl Outbox {
     /// Returns the next step of the link. [`wakes`](Self::wakes) reports to a writer when that has changed.
-    pub(crate) fn poll(&mut self, link: u64, window: Window) -> Next {
+    pub(crate) fn poll(&mut self, link: u64, window: SendWindow) -> LinkStep {
         if link != self.link {
-            return Next::Wait;
+            return LinkStep::Wait;
         }
         let is_full = self.log.fills_frame();
         // A quorum that does not need this peer would otherwise cost it a frame for each write.
         let is_busy = self.is_busy || !self.awaited.is_empty();
         let (next, wake_on) = if !self.has_unsent() {
-            (Next::Wait, WakeOn::Any)
+            (LinkStep::Wait, WakeOn::Any)
         } else if self.frames.len() >= if is_full { window.full_frames } else { window.frames } {
-            (Next::Wait, if is_full { WakeOn::Nothing } else { WakeOn::Full })
+            (LinkStep::Wait, if is_full { WakeOn::Nothing } else { WakeOn::Full })
         } else if window.may_gather && is_busy && !is_full && !self.is_urgent() {
-            (Next::Gather, WakeOn::UrgentOrFull)
+            (LinkStep::Gather, WakeOn::UrgentOrFull)
         } else {
-            (Next::Frame, WakeOn::Nothing)
+            (LinkStep::Frame, WakeOn::Nothing)
         };
         self.wake_on = wake_on;
         self.rtt = window.rtt;
@@ -293,7 +293,7 @@ impl Outbox {
     }
 
     /// Removes a frame's records from the log. Returns `None` if it is not the oldest frame in flight.
-    pub(crate) fn acknowledge(&mut self, link: u64, answer: &Answer<'_>) -> Option<Acknowledged> {
+    pub(crate) fn acknowledge(&mut self, link: u64, answer: &FrameAnswer<'_>) -> Option<Acknowledged> {
         let mut frame = self.frames.pop_front_if(|frame| link == self.link && frame.end == answer.end)?;
         if !answer.is_complete {
             self.progress.handle_dropped_write();

@@ -22,12 +22,12 @@ use super::awaited::Awaited;
 use super::key_index::{KeyIndex, WholeKeys};
 use super::lag::Lag;
 use super::log::{Log, Pending};
-use super::record::{Form, Record};
+use super::record::{LogRecord, PayloadForm};
 use crate::config::HANDED_KEYS_LIMIT;
 use crate::progress::LogProgress;
-pub(crate) use frames::{Answer, FrameEnd, FrameStart, Next, Taken, Window};
 use frames::{Flight, WakeOn};
-use units::Units;
+pub(crate) use frames::{FrameAnswer, FrameEnd, FrameStart, LinkStep, SendWindow, Taken};
+use units::OutboxUnits;
 
 /// The maximum size of a log. Beyond it, as beyond the limit of keys, changes are left to sync.
 const BYTES_LIMIT: usize = if cfg!(test) { 4 } else { 64 } * 1024 * 1024;
@@ -55,7 +55,7 @@ pub(crate) struct Outbox {
     awaited: Awaited,
     /// The records before this offset are sent without delay.
     urgent_until: u64,
-    units: Units,
+    units: OutboxUnits,
     /// Whether a sync session has delivered the writes that the peer missed before this log tracked them.
     acquainted: bool,
     /// Whether this log has tracked all of this node's own writes, because it had made none before.
@@ -138,7 +138,8 @@ impl Outbox {
     /// `follows` the last record, both are sent in one frame.
     #[inline]
     pub(super) fn push(&mut self, pending: Pending<'_>, priority: Priority, follows: bool) -> Option<u64> {
-        let fits = self.log.bytes() + pending.weight() <= PAYLOADS_BYTES_LIMIT && pending.form() != Form::Key;
+        let fits =
+            self.log.bytes() + pending.weight() <= PAYLOADS_BYTES_LIMIT && pending.form() != PayloadForm::Key;
         if fits && self.linked.is_some() && self.refused.is_empty() && self.log.records() < self.keys_limit {
             return Some(self.log.append(pending, follows));
         }
@@ -196,7 +197,7 @@ impl Outbox {
 
     fn append_key(&mut self, key: &[u8], follows: bool) -> u64 {
         let mut bytes = Vec::with_capacity(key.len() + 8);
-        Record::by_key(key).put(&mut bytes);
+        LogRecord::by_key(key).put(&mut bytes);
         let offset = self.log.append(Pending { bytes: &bytes, time: Hlc::MAX, shared: None }, follows);
         self.whole.insert(key, offset);
         offset

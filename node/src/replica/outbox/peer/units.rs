@@ -13,7 +13,7 @@ use crate::replica::outbox::log::Pending;
 pub(super) const REJECTIONS_LIMIT: u8 = 2;
 
 /// An outbox's state about units.
-pub(super) struct Units {
+pub(super) struct OutboxUnits {
     /// The end of the last unit.
     pub(super) end: u64,
     /// The number of frames that the peer has rejected since it last acknowledged one.
@@ -25,7 +25,7 @@ pub(super) struct Units {
     pub(super) delivered_flush: Stamp,
 }
 
-impl Default for Units {
+impl Default for OutboxUnits {
     fn default() -> Self {
         Self {
             end: 0,

@@ -58,9 +58,9 @@ pub(super) fn time_for(bytes: usize) -> Duration {
 
 /// The time of the last evidence that the group can commit, or is on its way to that.
 #[derive(Debug)]
-pub(super) struct Progress(Mutex<Instant>);
+pub(super) struct CommitProgress(Mutex<Instant>);
 
-impl Progress {
+impl CommitProgress {
     pub(super) fn new() -> Self {
         Self(Mutex::new(Instant::now()))
     }
@@ -92,7 +92,7 @@ pub(super) struct Voter {
     pub(super) group: u64,
     raft: Raft<Types, Storage>,
     storage: Storage,
-    progress: Arc<Progress>,
+    progress: Arc<CommitProgress>,
     quiet: Quiet,
     /// The number and the parts of the snapshot that is being received.
     incoming: Mutex<(u64, Vec<Bytes>)>,
@@ -103,7 +103,7 @@ impl Voter {
     /// Starts a node that keeps about `log_entries` applied entries for followers that lag.
     pub(super) async fn start(
         peers: &Arc<Peers>,
-        progress: &Arc<Progress>,
+        progress: &Arc<CommitProgress>,
         group: u64,
         log_entries: u64,
     ) -> io::Result<Self> {

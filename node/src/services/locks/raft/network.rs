@@ -18,7 +18,7 @@ use rumour_transport::Peer;
 use tokio::time::timeout;
 
 use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
-use super::{Progress, Types, time_for};
+use super::{CommitProgress, Types, time_for};
 use crate::consensus::Image;
 use crate::peers::{Peers, Rpc};
 
@@ -31,7 +31,7 @@ const COMMIT_DELAY: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub(super) struct Link {
     peers: Arc<Peers>,
-    progress: Arc<Progress>,
+    progress: Arc<CommitProgress>,
     group: u64,
     to: u64,
     peer: Option<Peer>,
@@ -39,7 +39,7 @@ pub(super) struct Link {
 
 impl Link {
     /// Returns the link that the others are copied from.
-    pub(super) fn factory(peers: Arc<Peers>, progress: Arc<Progress>, group: u64) -> Self {
+    pub(super) fn factory(peers: Arc<Peers>, progress: Arc<CommitProgress>, group: u64) -> Self {
         Self { peers, progress, group, to: 0, peer: None }
     }
 

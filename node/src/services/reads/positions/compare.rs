@@ -14,9 +14,9 @@ use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of, unavailable};
 use crate::replica::Replica;
 use crate::services::reads::request::LargeKeys;
 use crate::services::reads::respond::await_units;
-use crate::services::reads::{ANSWER_TIMEOUT, Key, ReadService, Wanted};
+use crate::services::reads::{ANSWER_TIMEOUT, ReadKey, ReadService, Wanted};
 use crate::store::Delivery;
-use crate::store::compared_keys::Comparison;
+use crate::store::compared_keys::KeyComparison;
 
 /// A request for the parts of a large key that differ from the sender's.
 #[derive(Debug, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ impl ReadService {
     pub(super) async fn compare(
         &self,
         peer: &Peer,
-        key: &Key,
+        key: &ReadKey,
         is_late: bool,
         deadline: Instant,
     ) -> Result<(), PeerError> {
@@ -117,7 +117,7 @@ impl ReadService {
             }
         }
         if let Some(Positions { baseline, .. }) = positions {
-            self.note_compared(key, actor_of(peer), Comparison { baseline, asked });
+            self.note_compared(key, actor_of(peer), KeyComparison { baseline, asked });
         }
         Ok(())
     }

@@ -21,12 +21,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::{ANSWER_TIMEOUT, Key, ReadService};
+use super::{ANSWER_TIMEOUT, ReadKey, ReadService};
 use crate::cluster::membership::MemberState;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of};
 use crate::replica::Replica;
 use crate::store::LargeKey;
-use crate::store::compared_keys::Comparison;
+use crate::store::compared_keys::KeyComparison;
 
 pub(crate) use compare::CompareRequest;
 pub(crate) use share::PullRequest;
@@ -49,7 +49,7 @@ pub(crate) struct Positions {
 #[derive(Debug, Clone)]
 pub(super) struct Lag {
     pub(super) positions: Positions,
-    /// The [number](Comparison::asked) of the request.
+    /// The [number](KeyComparison::asked) of the request.
     pub(super) asked: u64,
 }
 
@@ -67,7 +67,7 @@ impl Rpc for Prompt {
 }
 
 /// A lock for each owner and key that reads are comparing, so that they share one comparison.
-pub(super) type Turns = BTreeMap<(ActorId, u64), Weak<Mutex<()>>>;
+pub(super) type ComparisonLocks = BTreeMap<(ActorId, u64), Weak<Mutex<()>>>;
 
 impl Positions {
     /// Returns the version and the positions of a large key that this node holds completely.
@@ -108,7 +108,7 @@ impl Lag {
     /// comparison with that owner.
     fn is_over(
         &self,
-        compared: Option<Comparison>,
+        compared: Option<KeyComparison>,
         me: ActorId,
         merged_through: impl Fn(ActorId) -> Hlc,
     ) -> bool {
@@ -125,7 +125,7 @@ impl ReadService {
     pub(super) async fn catch_up(
         &self,
         peer: &Peer,
-        key: &Key,
+        key: &ReadKey,
         lag: &Lag,
         deadline: Instant,
     ) -> Result<(), PeerError> {
@@ -152,7 +152,7 @@ impl ReadService {
         }
     }
 
-    fn turns_of(&self, owner: ActorId, key: &Key) -> Arc<Mutex<()>> {
+    fn turns_of(&self, owner: ActorId, key: &ReadKey) -> Arc<Mutex<()>> {
         let mut turns = self.turns.lock();
         turns.get(&(owner, key.at.hash)).and_then(Weak::upgrade).unwrap_or_else(|| {
             let fresh = Arc::default();
@@ -163,7 +163,7 @@ impl ReadService {
     }
 
     /// Records that this node has all of an owner's copy, unless it has evicted the key since.
-    pub(super) fn note_compared(&self, key: &Key, owner: ActorId, comparison: Comparison) {
+    pub(super) fn note_compared(&self, key: &ReadKey, owner: ActorId, comparison: KeyComparison) {
         self.replica.store.compared.note(key.at.hash, owner, comparison);
         if !self.replica.store.is_large_at(key.at) {
             self.replica.store.compared.forget(key.at.hash);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::base::consistency::Consistency;
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{Rpc, Serve, VERSION_4, unavailable};
-use crate::services::reads::{ANSWER_TIMEOUT, Key, Keys, ReadService, Wanted};
+use crate::services::reads::{ANSWER_TIMEOUT, ReadKey, ReadKeys, ReadService, Wanted};
 use crate::store::Pinned;
 
 /// Asks an owner to read a large key from the sender. The reply is the owner's configuration progress afterwards.
@@ -34,7 +34,7 @@ impl Rpc for PullRequest {
 impl ReadService {
     /// Returns whether this node has merged all that `peer` now has of these large keys, which both own.
     pub(crate) async fn pull(self: &Arc<Self>, peer: &Peer, keys: &[Bytes]) -> bool {
-        let keys = Key::locate_all(&self.replica.store, keys);
+        let keys = ReadKey::locate_all(&self.replica.store, keys);
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         let given = timeout_at(deadline, self.fetch_batched(peer, &keys, Wanted::Latest, deadline)).await;
         matches!(given, Ok(Ok(given)) if given.is_whole())
@@ -43,7 +43,7 @@ impl ReadService {
     /// Returns whether as many owners as `level` requires have merged this node's current copy of a large key.
     pub(crate) async fn share(&self, key: &Bytes, level: Consistency) -> bool {
         let replica = &self.replica;
-        let keys = Key::locate_all(&self.replica.store, [key]);
+        let keys = ReadKey::locate_all(&self.replica.store, [key]);
         // The other half of the time is left for sending the key whole.
         let limit = ANSWER_TIMEOUT.min(replica.consistency_patience / 2);
         let holders = self.connected_holders(&keys).into_iter();
@@ -71,7 +71,7 @@ impl Serve<PullRequest> for ReadService {
     ) -> Result<ConfigProgress, RequestRefused> {
         let replica = &self.replica;
         let store = &self.replica.store;
-        let key = Key::new(store, key);
+        let key = ReadKey::new(store, key);
         let peer = self.peers.sender(from).map_err(unavailable)?;
         let at = key.at;
         let caught_up = replica.cluster.lock().progress().caught_up;
@@ -85,7 +85,7 @@ impl Serve<PullRequest> for ReadService {
             }
         };
         check_held()?;
-        let keys = Keys::from([key]);
+        let keys = ReadKeys::from([key]);
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         let given = timeout_at(deadline, self.fetch_batched(&peer, &keys, Wanted::Latest, deadline)).await;
         if !given

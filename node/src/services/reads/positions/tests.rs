@@ -32,7 +32,7 @@ fn lag_is_over_only_under_the_same_baseline_with_every_other_writer_merged() {
     let writes = [(me, 90), (other, 50), (third, 70)].map(|(writer, time)| (writer, Hlc::from_bits(time)));
     let lag = Lag { positions: Positions { baseline: 7, writes: writes.to_vec() }, asked: 5 };
     let is_over = |compared: Option<(u64, u64)>, through: u64| {
-        let compared = compared.map(|(baseline, asked)| Comparison { baseline, asked });
+        let compared = compared.map(|(baseline, asked)| KeyComparison { baseline, asked });
         lag.is_over(compared, me, |_| Hlc::from_bits(through))
     };
     assert!(is_over(Some((7, 1)), 70));
@@ -63,7 +63,7 @@ fn delta_moves_a_position_and_a_merged_state_ends_the_baseline() {
         Positions { baseline: before.baseline, writes: vec![(actor(&a), latest.newest().time)] }
     );
 
-    let (hash, comparison) = (b.store.position(KEY).hash, Comparison { baseline: 1, asked: 1 });
+    let (hash, comparison) = (b.store.position(KEY).hash, KeyComparison { baseline: 1, asked: 1 });
     b.store.compared.note(hash, actor(&a), comparison);
     b.apply(KEY, latest, Delivery::AsHeld).expect("not in the future");
     assert_eq!(positions(&b), Some(after), "the state brought nothing");
@@ -90,7 +90,7 @@ fn eviction_ends_the_comparisons_of_a_key() {
     let (a, owner) = (engine_within(1, 1_000_000, 400_000), ActorId::new(2));
     a.engine().add_members(KEY, 0..400);
     let hash = a.store.position(KEY).hash;
-    a.store.compared.note(hash, owner, Comparison { baseline: 1, asked: 1 });
+    a.store.compared.note(hash, owner, KeyComparison { baseline: 1, asked: 1 });
     evict(&a.engine(), KEY);
     assert_eq!(a.store.compared.comparison(hash, owner), None);
 }

@@ -15,7 +15,7 @@ use rumour_crdt::ActorId;
 use rumour_transport::Peer;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{ANSWER_TIMEOUT, Listed, ReadService};
+use super::{ANSWER_TIMEOUT, ListedPage, ReadService};
 use crate::cluster::membership::MemberState;
 use crate::error::CacheError;
 use crate::peers::{Jobs, Rpc, actor_of};
@@ -59,7 +59,7 @@ impl ReadService {
         self: &Arc<Self>,
         mut selection: KeySelection,
         scope: ScanScope,
-    ) -> BoxFuture<'_, Result<Listed, CacheError>> {
+    ) -> BoxFuture<'_, Result<ListedPage, CacheError>> {
         Box::pin(async move {
             let deadline = Instant::now() + CALL_TIME_LIMIT;
             selection.count = selection.count.clamp(1, COUNT_LIMIT);

@@ -114,7 +114,7 @@ pub(crate) struct Search {
 
 /// The nodes that may hold a key.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sources {
+pub(crate) struct KeySources {
     /// Reachable owners, best first.
     pub(crate) owners: Vec<NodeId>,
     /// All other reachable nodes. They may have accepted writes in place of the owners.
@@ -130,15 +130,15 @@ struct KeySearch {
     /// The nodes that were asked and have not answered yet.
     asked: Vec<Asked>,
     /// Whether an owner has answered.
-    heard: bool,
+    has_owner_reply: bool,
     /// Whether an owner that may be alive failed to answer.
-    unheard: bool,
+    lacks_owner_reply: bool,
 }
 
 impl KeySearch {
     /// Returns whether an owner may hold writes to the key that no answer contained.
     fn is_in_doubt(&self) -> bool {
-        self.unheard || !self.heard
+        self.lacks_owner_reply || !self.has_owner_reply
     }
 
     /// Returns whether all owners have answered and only non-owners are outstanding. Non-owners are awaited
@@ -165,12 +165,15 @@ pub(crate) struct Next {
 }
 
 impl Search {
-    pub(crate) fn add(&mut self, key: Bytes, sources: Sources, paces: &PeerLatencies, now: Instant) {
-        let Sources { mut owners, others, out_of_sight } = sources;
+    pub(crate) fn add(&mut self, key: Bytes, sources: KeySources, paces: &PeerLatencies, now: Instant) {
+        let KeySources { mut owners, others, out_of_sight } = sources;
         paces.sort(&mut owners, now);
         let owners = owners.into();
         let asked = Vec::new();
-        self.keys.insert(key, KeySearch { owners, others, asked, heard: false, unheard: out_of_sight });
+        self.keys.insert(
+            key,
+            KeySearch { owners, others, asked, has_owner_reply: false, lacks_owner_reply: out_of_sight },
+        );
     }
 
     /// Asks for each key first the owner that `preferred` returns.
@@ -256,7 +259,7 @@ impl Search {
             return self.keys.remove(key).is_some();
         }
         let Some(sought) = self.keys.get_mut(key) else { return false };
-        sought.heard |= sought.asked.iter().any(|asked| asked.is_owner && asked.node == *by);
+        sought.has_owner_reply |= sought.asked.iter().any(|asked| asked.is_owner && asked.node == *by);
         sought.asked.retain(|asked| asked.node != *by);
         true
     }
@@ -265,7 +268,7 @@ impl Search {
     /// is in doubt.
     pub(crate) fn unanswered(&mut self, by: &NodeId, key: &[u8], within_reach: bool) {
         if let Some(sought) = self.keys.get_mut(key) {
-            sought.unheard |=
+            sought.lacks_owner_reply |=
                 within_reach && sought.asked.iter().any(|asked| asked.is_owner && asked.node == *by);
             sought.asked.retain(|asked| asked.node != *by);
         }

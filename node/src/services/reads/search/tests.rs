@@ -26,7 +26,7 @@ impl Looking {
     }
 
     fn begin(&mut self, owners: &str, others: &str) {
-        let sources = Sources { owners: nodes(owners), others: nodes(others), ..Sources::default() };
+        let sources = KeySources { owners: nodes(owners), others: nodes(others), ..KeySources::default() };
         self.search.add(Bytes::from_static(KEY), sources, &self.paces, self.now);
     }
 
@@ -85,7 +85,7 @@ fn hedged_requests_are_limited_to_a_tenth() {
     let (mut asked, mut twice, mut now) = (0, 0, Instant::now());
     for n in 0..1_000 {
         let mut search = Search::default();
-        let sources = Sources { owners: nodes("a b"), ..Sources::default() };
+        let sources = KeySources { owners: nodes("a b"), ..KeySources::default() };
         search.add(Bytes::from(n.to_string()), sources, &paces, now);
         asked += search.next(&mut paces, now).questions.len();
         now += DELAY_MAX;
@@ -125,7 +125,7 @@ fn key_is_in_doubt_if_owners_are_silent_or_absent() {
     looking.search.unanswered(&node("a"), KEY, false);
     assert!(looking.ends(), "nobody has answered");
     let mut looking = Looking::at("a", "");
-    let sources = Sources { owners: nodes("a"), out_of_sight: true, ..Sources::default() };
+    let sources = KeySources { owners: nodes("a"), out_of_sight: true, ..KeySources::default() };
     looking.search.add(Bytes::from_static(KEY), sources, &looking.paces, looking.now);
     assert_eq!(looking.asks(0), ["a"]);
     looking.search.answered(&node("a"), KEY, false);

@@ -16,7 +16,7 @@ use rumour_transport::codec::{CodecError, Pieces};
 use super::log_frame::{Flags, LogHeader};
 use crate::base::worker;
 use crate::replica::limits::PAYLOAD_BYTES_LIMIT;
-use crate::replica::outbox::{Form, Record, Records};
+use crate::replica::outbox::{LogRecord, PayloadForm, Records};
 
 /// The maximum size of a piece in bytes. It is about one ordinary batch, so that responses on a slow link are
 /// frequent enough.
@@ -113,7 +113,7 @@ impl Outgoing {
         for item in &self.items {
             match item {
                 Item::Entry(key, entry) => {
-                    Record::of_entry(key, entry, self.writer, &mut payload)?.put(&mut body);
+                    LogRecord::of_entry(key, entry, self.writer, &mut payload)?.put(&mut body);
                 }
                 Item::Logged(bytes) => body.extend_from_slice(bytes),
             }
@@ -161,7 +161,7 @@ impl Cut {
                     for (_, record) in Records::new(0, bytes).changes() {
                         pieces.encode(&bytes.slice_ref(record.key))?;
                         match record.form() {
-                            Form::Entry => pieces.append(record.payload)?,
+                            PayloadForm::Entry => pieces.append(record.payload)?,
                             _ => pieces.encode(&record.to_entry(batch.writer)?)?,
                         }
                     }

@@ -24,7 +24,7 @@ fn outgoing(batch: &Batch) -> Outgoing {
         0 => Item::Entry(key, Arc::new(entry)),
         _ => {
             let mut bytes = Vec::new();
-            Record::of_entry(&key, &entry, writer, &mut Vec::new()).unwrap().put(&mut bytes);
+            LogRecord::of_entry(&key, &entry, writer, &mut Vec::new()).unwrap().put(&mut bytes);
             Item::Logged(bytes.into())
         }
     };

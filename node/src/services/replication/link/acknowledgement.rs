@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::cluster::slot::slot_of;
 use crate::replica::Replica;
-use crate::replica::outbox::{Answer, PeerQueue, Segment};
+use crate::replica::outbox::{FrameAnswer, PeerQueue, Segment};
 use crate::services::replication::messages::{Ack, ChannelError};
 
 /// The minimum delay before a refused write is retried. The delay is longer if the write's stamp is further
@@ -28,7 +28,7 @@ pub(super) fn acknowledge(
     replica.follow(ack.clock, Stamp::ZERO);
     let retries = if ack.refused.is_empty() { Vec::new() } else { retries_of(replica, queue, &ack.refused) };
     let is_complete = ack.complete && ack.refused.is_empty();
-    let answer = Answer {
+    let answer = FrameAnswer {
         end: ack.number,
         is_complete,
         refused: &retries,

@@ -12,7 +12,9 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
 use crate::base::fault_points::Limit;
 use crate::replica::Replica;
-use crate::replica::outbox::{Form, FrameStart, INLINE_BYTES_LIMIT, PeerQueue, Record, Segment, Taken};
+use crate::replica::outbox::{
+    FrameStart, INLINE_BYTES_LIMIT, LogRecord, PayloadForm, PeerQueue, Segment, Taken,
+};
 use crate::services::replication::fragmentation::{Item, Outgoing};
 use crate::services::replication::log_frame::LogHeader;
 use crate::store::{Copies, PREFETCH_LIMIT};
@@ -205,7 +207,8 @@ impl<'a> Builder<'a> {
     }
 
     fn add_records(&mut self, segment: &Segment, is_fresh: bool, has_units: bool) {
-        let is_plain = |record: Record<'_>| is_fresh && record.form().is_inline() || record.is_attachment();
+        let is_plain =
+            |record: LogRecord<'_>| is_fresh && record.form().is_inline() || record.is_attachment();
         let mut records = segment.records();
         let mut plain = segment.start..segment.start;
         let mut stale = BTreeMap::new();
@@ -264,7 +267,7 @@ impl<'a> Builder<'a> {
     fn add_stale(
         &mut self,
         segment: &Segment,
-        record: Record<'_>,
+        record: LogRecord<'_>,
         shared: Option<&Arc<Entry>>,
         joined: &mut Stale,
     ) {
@@ -274,7 +277,7 @@ impl<'a> Builder<'a> {
         }
         self.bytes += record.key.len() + shared.map_or(record.payload.len(), |shared| shared.payload_bytes());
         joined.join(match record.form() {
-            Form::Shared => shared.cloned(),
+            PayloadForm::Shared => shared.cloned(),
             _ => record.to_entry(ActorId::new(self.replica.incarnation)).ok().map(Arc::new),
         });
     }

@@ -27,7 +27,7 @@ use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
 use crate::replica::Replica;
-use crate::replica::outbox::{Next, PeerQueue, Window};
+use crate::replica::outbox::{LinkStep, PeerQueue, SendWindow};
 use acknowledgement::acknowledge;
 use frame::{FRAME_BYTES_LIMIT, FRESH_AGE_MAX, Frame, next_frame};
 use gathering::{GATHERING_MIN, Gathering};
@@ -117,7 +117,7 @@ impl SendLoop<'_> {
             let window = self.window(gathers_until.is_some());
             let next = queue.poll(link, window);
             let wakes_at = match next {
-                Next::Frame => {
+                LinkStep::Frame => {
                     if let Some(frame) = next_frame(replica, queue, link, peer).await {
                         self.gathering.sent(
                             began,
@@ -128,14 +128,14 @@ impl SendLoop<'_> {
                     }
                     continue;
                 }
-                Next::Gather => gathers_until,
-                Next::Wait => self.answers.due.map(|_| began + GATHERING_MIN),
+                LinkStep::Gather => gathers_until,
+                LinkStep::Wait => self.answers.due.map(|_| began + GATHERING_MIN),
             };
             tokio::select! {
                 biased;
                 taken = self.answers.take() => taken?,
                 () = sleep_until(wakes_at.unwrap_or(began)), if wakes_at.is_some() => {
-                    if next == Next::Wait && self.answers.due.take_if(|due| replica.logged_until() >= *due).is_some() {
+                    if next == LinkStep::Wait && self.answers.due.take_if(|due| replica.logged_until() >= *due).is_some() {
                         queue.outbox.lock().follow_up();
                     }
                 }
@@ -151,12 +151,12 @@ impl SendLoop<'_> {
         }
     }
 
-    fn window(&self, may_gather: bool) -> Window {
+    fn window(&self, may_gather: bool) -> SendWindow {
         let faults = self.answers.replica.store.fault_points();
         let rtt = self.peer.rtt();
         let full_frames = faults.limit(Limit::BatchesInFlight, FRAMES_IN_FLIGHT);
         let frames = if rtt < NEAR { full_frames.min(FRAMES_IN_FLIGHT_NEAR) } else { full_frames };
-        Window { frames, full_frames, may_gather, rtt }
+        SendWindow { frames, full_frames, may_gather, rtt }
     }
 
     async fn send_frame(

@@ -9,7 +9,7 @@ use super::{Encoded, encode};
 use crate::replica::Replica;
 use crate::replica::outbox::PeerQueue;
 use crate::services::replication::fragmentation::{Piece, TRANSFER_BYTES_LIMIT};
-use crate::services::replication::log_frame::LogProgress;
+use crate::services::replication::log_frame::ChannelProgress;
 use crate::services::replication::merge::apply;
 use crate::services::replication::reassembly::{Incoming, Reassembler};
 
@@ -23,13 +23,13 @@ pub(crate) struct Wire<'a> {
     from: &'a Replica,
     to: &'a Replica,
     link: u64,
-    progress: LogProgress,
+    progress: ChannelProgress,
 }
 
 impl<'a> Wire<'a> {
     pub(crate) fn connect(from: &'a Replica, to: &'a Replica) -> Self {
         let link = from.link_queue(&from.fanout.queue(&to.node), to.incarnation);
-        Self { from, to, link, progress: LogProgress::default() }
+        Self { from, to, link, progress: ChannelProgress::default() }
     }
 
     /// Delivers the next frame, if there is one. Returns the number of bytes and pieces sent.
@@ -64,7 +64,7 @@ impl<'a> Wire<'a> {
             Some(ack) => acknowledge(from, &queue, self.link, peer, &ack, &wanted).expect("in order"),
             None => {
                 self.link = queue.outbox.lock().reject(self.link, &wanted).expect("it is the latest");
-                self.progress = LogProgress::default();
+                self.progress = ChannelProgress::default();
             }
         }
         Some((bytes, pieces))

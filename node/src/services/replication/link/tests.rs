@@ -7,7 +7,7 @@ use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
 use crate::progress::evidence::{DirectAccess, OwnerView};
-use crate::replica::outbox::{AckTracker, Change, Priority};
+use crate::replica::outbox::{AckTracker, OutboundChange, Priority};
 use crate::services::replication::reassembly::Reassembler;
 use crate::store::{Delivery, ExpiryCursor};
 
@@ -225,7 +225,7 @@ fn write_evicted_before_sending_is_not_acknowledged() {
     a.fanout.queue(&b.node);
     let [kept, lost] = [b"kept", KEY].map(|key| {
         let tracker = Arc::<AckTracker>::default();
-        a.fanout.enqueue(key, &Change::Whole, Priority::Awaited, Some(&tracker));
+        a.fanout.enqueue(key, &OutboundChange::Whole, Priority::Awaited, Some(&tracker));
         tracker
     });
     carry(&a, &b);

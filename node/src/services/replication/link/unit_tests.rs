@@ -15,7 +15,7 @@ use super::tests::versions;
 use crate::base::execution_lock::{Buffering, WriteBuffers};
 use crate::engine::testing::{engine_at, engines};
 use crate::replica::Replica;
-use crate::replica::outbox::{Change, Priority};
+use crate::replica::outbox::{OutboundChange, Priority};
 
 /// Values that fit into a log frame, and that need a batch.
 const SIZES: [usize; 2] = [10, 300_000];
@@ -69,7 +69,7 @@ async fn frame_that_has_read_a_key_waits_for_a_running_unit() {
     let [a, b] = engines();
     let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
     let link = queue.outbox.lock().connected(b.incarnation);
-    a.fanout.enqueue(b"a", &Change::Whole, Priority::Normal, None);
+    a.fanout.enqueue(b"a", &OutboundChange::Whole, Priority::Normal, None);
     let mut frame = pin!(next_frame(&a, &queue, link, ActorId::new(b.incarnation)));
     a.as_unit(|| {
         here.set_plain("a", "half");
@@ -168,7 +168,7 @@ async fn refused_unit_is_refused_and_retried_whole() {
         });
         wire.carry();
         assert!(there.is_empty());
-        a.fanout.enqueue(b"early", &Change::Whole, Priority::Normal, None);
+        a.fanout.enqueue(b"early", &OutboundChange::Whole, Priority::Normal, None);
         wire.carry();
         assert!(there.is_empty(), "the key that is written again takes the others along");
         a.fanout.requeue_refused(Instant::now() + Duration::from_secs(60));

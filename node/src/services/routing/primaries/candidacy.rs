@@ -12,7 +12,7 @@ use crate::services::routing::Capability;
 
 /// What a node announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Candidacy {
+pub(crate) struct PrimaryCandidacy {
     /// Orders the candidacies of one incarnation, because requests and replies overtake each other.
     pub(super) sequence: u64,
     pub(super) capability: Capability,
@@ -55,7 +55,7 @@ pub(super) struct Side {
     pub(super) writes: u64,
 }
 
-impl Candidacy {
+impl PrimaryCandidacy {
     fn lacks(&self, node: &NodeId) -> bool {
         !self.connected.contains(node)
     }
@@ -63,13 +63,13 @@ impl Candidacy {
 
 impl Primaries {
     /// Returns this node's candidacy, for one member.
-    pub(crate) fn candidacy_for(&mut self, recipient: &NodeId) -> Candidacy {
+    pub(crate) fn candidacy_for(&mut self, recipient: &NodeId) -> PrimaryCandidacy {
         self.sequence += 1;
         let theirs = self.candidacy_of(recipient);
         let distant = self.members.keys().filter(|node| {
             *node != recipient && self.is_needed && theirs.is_some_and(|theirs| theirs.lacks(node))
         });
-        Candidacy {
+        PrimaryCandidacy {
             sequence: self.sequence,
             capability: self.capability,
             offers: self.offers.clone(),
@@ -89,7 +89,7 @@ impl Primaries {
     }
 
     /// Records a member's candidacy, and stops leading wherever another candidate precedes this node.
-    pub(crate) fn handle_candidacy(&mut self, from: &NodeId, on: Connection, theirs: Candidacy) {
+    pub(crate) fn handle_candidacy(&mut self, from: &NodeId, on: Connection, theirs: PrimaryCandidacy) {
         let Some(member) = self.members.get_mut(from).filter(|member| member.connection == on) else {
             return;
         };
@@ -152,14 +152,14 @@ impl Primaries {
         self.needs_majority && self.continuing.contains_key(node)
     }
 
-    pub(super) fn candidacy_of(&self, node: &NodeId) -> Option<&Candidacy> {
+    pub(super) fn candidacy_of(&self, node: &NodeId) -> Option<&PrimaryCandidacy> {
         self.members.get(node)?.candidacy.as_ref()
     }
 
     /// Describes a member for those that cannot reach it.
     fn describe(&self, node: &NodeId) -> Option<Distant> {
         let theirs = self.candidacy_of(node).filter(|_| !self.ignores(node))?;
-        let Candidacy { capability, offers, .. } = theirs;
+        let PrimaryCandidacy { capability, offers, .. } = theirs;
         (!offers.is_empty() || !theirs.holds.is_empty()).then(|| Distant {
             capability: *capability,
             offers: offers.clone(),

@@ -28,7 +28,7 @@ use crate::cluster::configuration::Voters;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot_set::SlotSet;
 use crate::report::status::routing::outgrown;
-pub(super) use candidacy::Candidacy;
+pub(super) use candidacy::PrimaryCandidacy;
 use candidacy::{Distant, Side};
 pub(super) use choice::Choice;
 use grants::Grant;
@@ -56,7 +56,7 @@ pub(super) struct Surroundings {
 
 struct Member {
     connection: Connection,
-    candidacy: Option<Candidacy>,
+    candidacy: Option<PrimaryCandidacy>,
     /// This node's side while it was disconnected from the member.
     own_side: Side,
     /// Whether this node must complete a sync session with the member before it offers slots.

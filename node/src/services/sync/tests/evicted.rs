@@ -20,7 +20,7 @@ fn full_and_large() -> (Arc<Replica>, Arc<Replica>) {
     (full.clone(), large.clone())
 }
 
-fn run_scoped(from: &Replica, to: &Replica, scope: Scope) -> Report {
+fn run_scoped(from: &Replica, to: &Replica, scope: SyncScope) -> Report {
     let mut session = SyncSession::new(to.node.clone(), actor(to), 99, false).with_scope(scope);
     loop {
         match next(&mut session, from) {
@@ -39,7 +39,7 @@ fn repair_sends_a_full_node_only_unconfirmed_writes() {
         let (full, large) = full_and_large();
         set(&large, "unconfirmed", "value");
         let (from, to) = if begun_by_large { (&large, &full) } else { (&full, &large) };
-        run_scoped(from, to, Scope::List);
+        run_scoped(from, to, SyncScope::List);
         assert_eq!(large.counters.sync_entries_sent.get(), 1, "begun by {}", from.node);
         assert_eq!(full.engine().get(b"unconfirmed"), Some("value".into()));
     }
@@ -48,10 +48,10 @@ fn repair_sends_a_full_node_only_unconfirmed_writes() {
 #[test]
 fn routine_session_of_idle_nodes_lists_nothing() {
     let (full, large) = full_and_large();
-    let report = run_scoped(&large, &full, Scope::Routine(None));
+    let report = run_scoped(&large, &full, SyncScope::Routine(None));
     assert!(report.round_trips <= 2 && !report.shown, "{report:?}");
     assert_eq!((report.listed, report.sent, report.received), (0, 0, 0));
-    assert_eq!(run_scoped(&large, &full, Scope::Routine(Some(3))).listed, 64);
+    assert_eq!(run_scoped(&large, &full, SyncScope::Routine(Some(3))).listed, 64);
 }
 
 #[test]
@@ -60,13 +60,15 @@ fn routine_sessions_list_the_groups_of_slots_in_turn() {
     for (turn, sent) in [(own_turn, 1), (own_turn + 1, 0), (own_turn + SLOTS / 64, 1)] {
         let [a, b] = engines();
         set(&a, "k", "v");
-        assert_eq!(run_scoped(&a, &b, Scope::Routine(Some(turn))).sent, sent, "turn {turn}");
+        assert_eq!(run_scoped(&a, &b, SyncScope::Routine(Some(turn))).sent, sent, "turn {turn}");
     }
 }
 
 #[test]
 fn routine_session_neither_fills_a_node_nor_shows_its_data() {
-    for (scope, is_whole) in [(Scope::Compare, true), (Scope::List, true), (Scope::Routine(Some(0)), false)] {
+    for (scope, is_whole) in
+        [(SyncScope::Compare, true), (SyncScope::List, true), (SyncScope::Routine(Some(0)), false)]
+    {
         let [a, b] = engines();
         introduce(&a, &b);
         let is_shown = run_scoped(&a, &b, scope).shown;
@@ -85,7 +87,7 @@ fn write_that_replication_should_have_delivered_causes_a_repair_with_the_other_o
         here.progress().owners().confirmations.track(&[OwnerView { actor: third, is_connected: true }], met);
         here.progress().handle_repaired(third, repaired);
         set(&there, "k", "v");
-        merge(&here, Sender { actor: actor(&there), read: Hlc::MAX }, there.export().into_iter());
+        merge(&here, EntrySender { actor: actor(&there), read: Hlc::MAX }, there.export().into_iter());
         assert_eq!(here.progress().needs_repair(third), needs_repair);
     }
 }
@@ -108,7 +110,7 @@ fn collection_that_sync_extends_is_passed_on_where_keys_are_evicted() {
         }
         there.engine().add_members("set", 1..2);
         here.fanout.queue(&third.node);
-        let sender = Sender { actor: actor(&there), read: Hlc::MAX };
+        let sender = EntrySender { actor: actor(&there), read: Hlc::MAX };
         assert_eq!(merge(&here, sender, there.export().into_iter()).changed, 1, "case {case}");
         assert_eq!(here.fanout.holds(b"set"), evicts && is_held && is_filled, "case {case}");
     }
@@ -131,7 +133,7 @@ fn merge_across_epochs_is_passed_on_before_the_first_eviction() {
             confirmations.set_capacity(actor(&there), capacity);
         }
         here.fanout.queue(&there.node);
-        let sender = Sender { actor: actor(&there), read: Hlc::MAX };
+        let sender = EntrySender { actor: actor(&there), read: Hlc::MAX };
         assert_eq!(merge(&here, sender, there.export().into_iter()).changed, 1);
         assert_eq!(here.fanout.holds(b"set"), is_limited || is_peer_limited);
     }

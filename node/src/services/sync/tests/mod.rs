@@ -57,8 +57,8 @@ fn answer(node: &Replica, asker: &Replica, request: SyncRequest) -> Result<SyncR
     let mut answer = respond(node, &asker.node, actor(asker), request, Instant::now())?;
     loop {
         match answer {
-            Answer::Ready(reply) => return Ok(reply),
-            Answer::Working(comparing) => answer = comparing.step(node),
+            SyncAnswer::Ready(reply) => return Ok(reply),
+            SyncAnswer::Working(comparing) => answer = comparing.step(node),
         }
     }
 }
@@ -192,7 +192,7 @@ fn invalid_requests_and_replies_change_nothing() {
         assert!(answer(&a, &b, request.clone()).is_err(), "{request:?}");
     }
     let begin = || SyncSession::new(b.node.clone(), actor(&b), 1, true);
-    let root = |compared| SyncReply::Root { clock: Hlc::ZERO, given: None, told: None, compared };
+    let root = |compared| SyncReply::Root { clock: Hlc::ZERO, given: None, repeated: None, compared };
     for reply in
         [SyncReply::Compare { compared: vec![0].into() }, SyncReply::Done, root(vec![1, 2, 3].into())]
     {

@@ -18,9 +18,9 @@ fn acquainted_and_idle() -> (Arc<Replica>, Arc<Replica>) {
 fn tables(a: &Replica, b: &Replica) -> [bool; 3] {
     let mut tables = [false; 3];
     run_with(a, b, true, |request, reply| match (request, reply) {
-        (SyncRequest::Root { terms, .. }, SyncReply::Root { told, .. }) => {
-            tables[0] = matches!(terms, Terms::Told { .. });
-            tables[1] = told.is_some();
+        (SyncRequest::Root { terms, .. }, SyncReply::Root { repeated, .. }) => {
+            tables[0] = matches!(terms, Terms::Full { .. });
+            tables[1] = repeated.is_some();
         }
         (SyncRequest::Done { owners, .. }, _) => tables[2] = !owners.rows.is_empty(),
         _ => {}
@@ -78,7 +78,7 @@ fn session_aborts_if_configurations_differ() {
     let (mut session, number) = begin();
     let moved_on = terms(Common { answerer_moved_on: true, ..Common::default() });
     assert_eq!(session.reply(&a, number, moved_on.clone(), Instant::now()), Ok(()));
-    let Ok((number, SyncRequest::Root { terms: Terms::Told { common, .. }, .. })) = next(&mut session, &a)
+    let Ok((number, SyncRequest::Root { terms: Terms::Full { common, .. }, .. })) = next(&mut session, &a)
     else {
         panic!("it begins again")
     };

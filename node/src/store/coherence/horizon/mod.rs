@@ -10,7 +10,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
-use crate::progress::{Copy, Doubt, EvictedWrite, Evidence, Verdict};
+use crate::progress::{Doubt, EvictedWrite, OwnerCopy, RecallAnswers, RecallVerdict};
 use crate::store::apply::Located;
 use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::USES;
@@ -25,7 +25,7 @@ const CONFIRMATION_MS: u64 = 750;
 
 /// Why an entry leaves memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::store) enum Cause {
+pub(in crate::store) enum LossCause {
     /// Its memory is needed. The flag says whether its latest change is still queued for a peer.
     Memory(bool),
     /// It is a foreign copy that only disconnected owners lack.
@@ -34,7 +34,7 @@ pub(in crate::store) enum Cause {
     Stale,
 }
 
-impl Cause {
+impl LossCause {
     fn is_queued(self) -> bool {
         matches!(self, Self::Memory(true) | Self::Delivered)
     }
@@ -137,7 +137,7 @@ impl Store {
 
     /// Evaluates the owners' answers about a pinned key, and stores the merge of their copies if it is
     /// current.
-    pub(crate) fn conclude(&self, key: &[u8], evidence: &Evidence, now_ms: u64) -> Verdict {
+    pub(crate) fn conclude(&self, key: &[u8], evidence: &RecallAnswers, now_ms: u64) -> RecallVerdict {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         let mut copies = evidence.copies.clone();
@@ -150,7 +150,7 @@ impl Store {
         }
         let held = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
         let epoch = match held {
-            Some(record) if !self.may_drop(slot, record) => return Verdict::Held,
+            Some(record) if !self.may_drop(slot, record) => return RecallVerdict::Held,
             Some(record) => {
                 // No write is sent to a node that does not serve the slot. If no owner has a copy, this one is as old as its latest write.
                 let is_served = self.served.contains(slot);
@@ -158,7 +158,7 @@ impl Store {
                 let read =
                     if is_served { Hlc::MAX } else { record.look(shard.actors(), |held| held.newest().time) };
                 if is_served || copies.is_empty() {
-                    copies.push(Copy { owner: self.actor, read, version });
+                    copies.push(OwnerCopy { owner: self.actor, read, version });
                 }
                 Some(record.stamp(shard.actors()).time)
             }
@@ -168,13 +168,13 @@ impl Store {
                 let is_missing =
                     |pin: &mut Pin| copies.iter().any(|copy| pin.removed.contains(&copy.version));
                 if self.pins.with(hash, is_missing) == Some(true) {
-                    return Verdict::Stale;
+                    return RecallVerdict::Stale;
                 }
                 doubts.extend(self.doubts(&shard, slot, hash));
                 let kept = |entry: &Entry| (entry.is_delta(), entry.stamp().time);
                 match self.pins.with(hash, |pin| pin.unproven.as_ref().map(|it| kept(&it.merged))).flatten() {
                     // Only a delta has arrived. Its writer holds the rest of the key, or did a moment ago.
-                    Some((true, _)) => return Verdict::Stale,
+                    Some((true, _)) => return RecallVerdict::Stale,
                     kept => kept.map(|(_, epoch)| epoch),
                 }
             }
@@ -191,9 +191,9 @@ impl Store {
             };
             let was_owed = || self.progress.doubt_from_debts(hash).is_some();
             return if doubts.iter().any(is_missed) || was_owed() {
-                Verdict::StaleElsewhere
+                RecallVerdict::StaleElsewhere
             } else {
-                Verdict::Absent
+                RecallVerdict::Absent
             };
         };
         let is_concurrent = |doubt: &Doubt| doubt.is_delta && doubt.write.time > evidence.until;
@@ -201,16 +201,16 @@ impl Store {
         if !doubts.is_empty() {
             let is_overdue = doubts.iter().any(|doubt| self.is_overdue(doubt, &copies, evidence.until));
             tracing::trace!(?doubts, ?copies, is_overdue, "the copies of a key may be stale");
-            return if is_overdue { Verdict::Overdue } else { Verdict::Stale };
+            return if is_overdue { RecallVerdict::Overdue } else { RecallVerdict::Stale };
         }
         self.admit_unproven(&mut shard, Located { slot, hash, key }, now_ms, |_| true);
         drop(shard);
         self.keep_within_limit();
-        Verdict::Held
+        RecallVerdict::Held
     }
 
     /// Returns whether no confirmation will resolve a doubt soon: its write is old at `now`, and it needs a sync.
-    fn is_overdue(&self, doubt: &Doubt, copies: &[Copy], now: Hlc) -> bool {
+    fn is_overdue(&self, doubt: &Doubt, copies: &[OwnerCopy], now: Hlc) -> bool {
         doubt.write.time.millis() + CONFIRMATION_MS <= now.millis()
             && self.progress.needs_sync_to_resolve(doubt, copies)
     }
@@ -249,7 +249,7 @@ impl Store {
     pub(crate) fn drop_stale(&self, key: &[u8]) {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        self.remove_record_if(&mut shard, slot, hash, Cause::Stale, |record, _| record.key() == key);
+        self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |record, _| record.key() == key);
         self.pins.with(hash, |pin| pin.unproven = None);
     }
 
@@ -264,13 +264,13 @@ impl Store {
         shard: &mut Shard,
         slot: usize,
         hash: u64,
-        cause: Cause,
+        cause: LossCause,
         may_go: impl Fn(&Record, &crate::store::Actors) -> bool,
     ) -> bool {
         let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         let Some(record) = open.take(hash, may_go) else { return false };
         let disk =
-            self.disk().filter(|_| cause != Cause::Stale && record.is_live() && self.held.contains(slot));
+            self.disk().filter(|_| cause != LossCause::Stale && record.is_live() && self.held.contains(slot));
         if let Some(disk) = disk {
             let entry = record.to_entry(open.actors);
             // Other policies count no uses.
@@ -304,11 +304,11 @@ impl Store {
     }
 
     /// Raises the horizon, and remembers the writes in a record until every owner has confirmed them.
-    fn note_lost(&self, shard: &mut Shard, slot: usize, hash: u64, record: &Record, cause: Cause) {
+    fn note_lost(&self, shard: &mut Shard, slot: usize, hash: u64, record: &Record, cause: LossCause) {
         let stamp = record.stamp(shard.actors());
         let floor = self.floor_time();
         let is_queued = cause.is_queued();
-        let may_be_undelivered = cause != Cause::Delivered && !self.held.contains(slot);
+        let may_be_undelivered = cause != LossCause::Delivered && !self.held.contains(slot);
         let contributed = record.with_writes(shard.actors(), |entry, writes| {
             self.note_contributions(entry);
             if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {

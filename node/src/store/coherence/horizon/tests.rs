@@ -8,7 +8,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::progress::evidence::{DirectAccess, OwnerView};
 use crate::progress::{Capacity, Confirmed};
 use crate::store::tests::{at, get, store_with, write};
-use crate::store::{Applied, Delivery, MemoryLimit, Purged, Sender, SlotContents};
+use crate::store::{Applied, Delivery, EntrySender, MemoryLimit, Purged, SlotContents};
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
@@ -28,7 +28,8 @@ fn value(text: &'static str, ms: u64) -> Entry {
 }
 
 fn send(store: &Store, entry: Entry, actor: ActorId, read_ms: u64) -> Applied {
-    store.apply(KEY, entry, 0, Delivery::ByReplication(Sender { actor, read: at(read_ms) }), |_, _| false)
+    store
+        .apply(KEY, entry, 0, Delivery::ByReplication(EntrySender { actor, read: at(read_ms) }), |_, _| false)
 }
 
 fn confirm(store: &Store, until_ms: u64, clock_ms: u64) {
@@ -77,7 +78,7 @@ fn copy_that_was_read_before_the_write_is_discarded_after_an_early_review() {
 /// Both owners have the delete, but one of them has not acknowledged the write that it replaced.
 #[test]
 fn key_does_not_start_afresh_while_a_deleted_write_may_be_in_flight() {
-    for (until_ms, verdict) in [(50, Verdict::StaleElsewhere), (250, Verdict::Absent)] {
+    for (until_ms, verdict) in [(50, RecallVerdict::StaleElsewhere), (250, RecallVerdict::Absent)] {
         let store = store_of(ME, EvictionPolicy::AllKeysLru);
         let stamp = Stamp { time: at(200), actor: OTHER, seq: 1 };
         send(&store, Entry::tombstone(stamp, Some(&value("old", 100))), OTHER, 200);
@@ -85,7 +86,8 @@ fn key_does_not_start_afresh_while_a_deleted_write_may_be_in_flight() {
         store.progress().handle_report(OTHER, &delete, at(300));
         confirm(&store, until_ms, 300);
         store.drop_stale(KEY);
-        let evidence = Evidence { answered: vec![WRITER, OTHER], until: at(5_000), ..Evidence::default() };
+        let evidence =
+            RecallAnswers { answered: vec![WRITER, OTHER], until: at(5_000), ..RecallAnswers::default() };
         assert_eq!(store.conclude(KEY, &evidence, 0), verdict);
     }
 }
@@ -94,16 +96,17 @@ fn key_does_not_start_afresh_while_a_deleted_write_may_be_in_flight() {
 #[test]
 fn entry_that_is_removed_during_a_recall_is_requested_again() {
     let (store, new, old) = (store_of(ME, EvictionPolicy::AllKeysLru), value("new", 200), value("old", 100));
-    let copy = |owner, entry: &Entry| Copy { owner, read: at(300), version: entry.version() };
+    let copy = |owner, entry: &Entry| OwnerCopy { owner, read: at(300), version: entry.version() };
     let copies = vec![copy(WRITER, &new), copy(OTHER, &old)];
     send(&store, new.clone(), WRITER, 200);
     store.pin(&[Bytes::from_static(KEY)]);
     store.drop_stale(KEY);
     store.apply(KEY, old, 0, Delivery::AsHeld, |_, _| false);
-    let evidence = Evidence { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(300) };
-    assert_eq!(store.conclude(KEY, &evidence, 0), Verdict::Stale);
+    let evidence =
+        RecallAnswers { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(300) };
+    assert_eq!(store.conclude(KEY, &evidence, 0), RecallVerdict::Stale);
     store.apply(KEY, new, 0, Delivery::AsHeld, |_, _| false);
-    assert_eq!(store.conclude(KEY, &evidence, 0), Verdict::Held);
+    assert_eq!(store.conclude(KEY, &evidence, 0), RecallVerdict::Held);
     assert_eq!(get(&store, KEY, 0), Some("new".into()));
 }
 
@@ -180,17 +183,17 @@ fn recalled_copy_counts_only_if_its_owner_has_the_evicted_write() {
     let pinned = [Bytes::from_static(KEY)];
     store.pin(&pinned);
     let recall = |entry: Entry, owner| {
-        let copies = vec![Copy { owner, read: at(400), version: entry.version() }];
+        let copies = vec![OwnerCopy { owner, read: at(400), version: entry.version() }];
         store.apply(KEY, entry, 0, Delivery::AsHeld, |_, _| false);
         assert_eq!(get(&store, KEY, 0), None);
-        store.conclude(KEY, &Evidence { copies, answered: vec![owner], ..Evidence::default() }, 0)
+        store.conclude(KEY, &RecallAnswers { copies, answered: vec![owner], ..RecallAnswers::default() }, 0)
     };
     assert_eq!(
-        store.conclude(KEY, &Evidence { answered: vec![WRITER], ..Evidence::default() }, 0),
-        Verdict::StaleElsewhere
+        store.conclude(KEY, &RecallAnswers { answered: vec![WRITER], ..RecallAnswers::default() }, 0),
+        RecallVerdict::StaleElsewhere
     );
-    assert_eq!(recall(value("old", 100), OTHER), Verdict::Stale);
-    assert_eq!(recall(value("new", 200), WRITER), Verdict::Held);
+    assert_eq!(recall(value("old", 100), OTHER), RecallVerdict::Stale);
+    assert_eq!(recall(value("new", 200), WRITER), RecallVerdict::Held);
     assert_eq!(get(&store, KEY, 0), Some("new".into()));
 }
 
@@ -201,11 +204,15 @@ fn recall_waits_for_a_confirmation_but_not_for_a_purge() {
     let verdict = |ms| {
         store.review_evictions(at(ms), None);
         store.apply(KEY, old.clone(), 0, Delivery::AsHeld, |_, _| false);
-        let copies = vec![Copy { owner: OTHER, read: at(ms + 1), version: old.version() }];
-        let evidence = Evidence { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(ms) };
+        let copies = vec![OwnerCopy { owner: OTHER, read: at(ms + 1), version: old.version() }];
+        let evidence =
+            RecallAnswers { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(ms) };
         store.conclude(KEY, &evidence, 0)
     };
-    assert_eq!([300, 2_000, 2_300].map(verdict), [Verdict::Stale, Verdict::Stale, Verdict::Overdue]);
+    assert_eq!(
+        [300, 2_000, 2_300].map(verdict),
+        [RecallVerdict::Stale, RecallVerdict::Stale, RecallVerdict::Overdue]
+    );
 }
 
 #[test]

@@ -25,13 +25,13 @@ pub(super) struct Ring {
     file: File,
     size_bytes: u64,
     /// Held for a whole write, and locked before `index`.
-    writer: Mutex<Writer>,
+    writer: Mutex<RingWriter>,
     /// Never held while waiting for the disk.
     index: Mutex<Index>,
 }
 
 #[derive(Default)]
-struct Writer {
+struct RingWriter {
     next_position: u64,
     /// The `(number, position)` of each record, oldest first. Includes records that have since been removed
     /// or rewritten.
@@ -123,7 +123,7 @@ impl Ring {
 
     /// Drops the oldest records until the new ones fit. Returns the old records to rewrite along with the new
     /// ones.
-    fn make_room(&self, writer: &mut Writer, new_records: usize, new_bytes: u64) -> Vec<(u64, Bytes)> {
+    fn make_room(&self, writer: &mut RingWriter, new_records: usize, new_bytes: u64) -> Vec<(u64, Bytes)> {
         writer.credit_bytes = CREDIT_BYTES_MAX.min(writer.credit_bytes + CREDIT_PER_BYTE * new_bytes);
         let mut kept = Vec::new();
         let mut left_bytes = self.size_bytes - new_bytes;
@@ -175,7 +175,7 @@ impl Ring {
     }
 }
 
-impl Writer {
+impl RingWriter {
     fn advance(&mut self, number: u64, record: &[u8]) -> Place {
         let position = self.next_position;
         self.next_position += record.len() as u64;

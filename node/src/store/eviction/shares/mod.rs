@@ -197,7 +197,7 @@ pub(in crate::store) fn weight(record: &Record) -> u64 {
 /// frequently used values, are evicted first.
 pub(in crate::store) fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64 {
     let changed_ms = record.newest(shard.actors()).time.millis();
-    match shard.usage().told(record.access(), changed_ms, now_ms) {
+    match shard.usage().key_use(record.access(), changed_ms, now_ms) {
         KeyUse::Idle(idle) => now_ms.saturating_sub(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX)),
         KeyUse::Frequency(frequency) => frequency.into(),
     }

@@ -22,7 +22,7 @@ use rumour_crdt::{Body, Dot, Entry, Header, Hlc, Stamp, VersionVector, varint};
 use smallvec::SmallVec;
 
 use super::packed::Packed;
-use super::{Register, allocated};
+use super::{InlineRegister, allocated};
 use crate::store::layout::actors::Actors;
 
 /// Maximum length of a value in a compact record. Longer values are stored separately, so that reads do not
@@ -199,11 +199,11 @@ impl Compact {
 
     /// Returns the register, or `None` if it is deleted or marked as expired.
     #[inline(always)]
-    pub(super) fn register(&self, actors: &Actors) -> Option<Register<'_>> {
+    pub(super) fn register(&self, actors: &Actors) -> Option<InlineRegister<'_>> {
         let parts = self.parts();
         let value = parts.value;
         let stamp = stamp(&parts, actors);
-        self.is_live().then_some(Register { value, stamp, expires_at_ms: parts.expires_at_ms })
+        self.is_live().then_some(InlineRegister { value, stamp, expires_at_ms: parts.expires_at_ms })
     }
 
     /// Decodes the entry, using `copy` to copy the value.

@@ -60,14 +60,14 @@ enum Form<'a> {
 /// A borrowed view of a key's state in the store.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Held<'a> {
-    Register(Register<'a>),
+    Register(InlineRegister<'a>),
     Packed(&'a LazyEntry<'a>),
     Entry(&'a Entry),
 }
 
 /// A value that is stored inline with its key.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Register<'a> {
+pub(crate) struct InlineRegister<'a> {
     pub(crate) value: &'a [u8],
     pub(crate) stamp: Stamp,
     pub(crate) expires_at_ms: Option<u64>,

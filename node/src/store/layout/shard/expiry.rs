@@ -2,9 +2,9 @@
 
 use rumour_crdt::{DigestKey, Entry};
 
-use super::{Place, Shard};
+use super::{ScanPlace, Shard};
 use crate::store::disk_index::OnDisk;
-use crate::store::layout::due::{Due, ELEMENT_EXPIRY_INTERVAL_MS};
+use crate::store::layout::due::{DueTime, ELEMENT_EXPIRY_INTERVAL_MS};
 use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
 
 /// Number of records that expiry reads in the time that it takes to expire one.
@@ -21,19 +21,19 @@ impl Shard {
     pub(in crate::store) fn expire_from(
         &mut self,
         digest_key: &DigestKey,
-        from: Place,
+        from: ScanPlace,
         looks: usize,
-        now: Due,
+        now: DueTime,
         mut expire: impl FnMut(&[u8], &mut Entry) -> bool,
         field_expired: impl Fn(&[u8]),
-    ) -> (Option<Place>, usize) {
+    ) -> (Option<ScanPlace>, usize) {
         let mut at = from;
         let mut seen = 0;
-        let Due { local_ms: now_ms, agreed_ms } = now;
+        let DueTime { local_ms: now_ms, agreed_ms } = now;
         let elements_ms = agreed_ms / ELEMENT_EXPIRY_INTERVAL_MS * ELEMENT_EXPIRY_INTERVAL_MS;
         while let Some(index) = self.due.next_reached(at.slot, now) {
             if index > at.slot {
-                at = Place { slot: index, bucket: 0 };
+                at = ScanPlace { slot: index, bucket: 0 };
             }
             if seen >= looks {
                 return (Some(at), seen);
@@ -60,7 +60,7 @@ impl Shard {
                 if is_due || record.has_due_elements(elements_ms) {
                     due.push((Box::<[u8]>::from(record.key()), is_due));
                 } else {
-                    self.due.note_found(Due::of(record, now_ms.saturating_add(1)));
+                    self.due.note_found(DueTime::of(record, now_ms.saturating_add(1)));
                 }
             }
             let is_read = at.bucket >= buckets;
@@ -79,7 +79,7 @@ impl Shard {
             if !is_read {
                 return (Some(at), seen);
             }
-            at = Place { slot: index + 1, bucket: 0 };
+            at = ScanPlace { slot: index + 1, bucket: 0 };
         }
         self.due.end_shard();
         (None, seen)
@@ -87,7 +87,7 @@ impl Shard {
 
     /// Returns the entries on disk whose values have expired by `now_ms`.
     pub(in crate::store) fn expired_on_disk(&self, now_ms: u64) -> impl Iterator<Item = &OnDisk> {
-        let reached = move |from| self.due.next_reached(from, Due { local_ms: 0, agreed_ms: now_ms + 1 });
+        let reached = move |from| self.due.next_reached(from, DueTime { local_ms: 0, agreed_ms: now_ms + 1 });
         let slots = std::iter::successors(reached(0), move |slot| reached(slot + 1));
         slots.flat_map(|slot| self.slots[slot].on_disk.all()).filter(move |it| it.ends_at_ms() <= now_ms)
     }
@@ -98,14 +98,20 @@ impl Shard {
             self.slot_mut(digest_key, slot).unlist_where(|on_disk| on_disk.ends_at_ms() < agreed_ms);
         }
         self.due.begin_slot(slot);
-        self.slots[slot].on_disk.all().iter().for_each(|on_disk| self.due.note_found(Due::on_disk(on_disk)));
+        self.slots[slot]
+            .on_disk
+            .all()
+            .iter()
+            .for_each(|on_disk| self.due.note_found(DueTime::on_disk(on_disk)));
     }
 
     /// Returns whether active expiry will find everything in time, which it does unless there is a bug.
     pub(in crate::store) fn knows_due_times(&self) -> bool {
         self.occupied().all(|(index, slot)| {
-            let records = slot.records().map(|record| Due::of(record, u64::MAX));
-            records.chain(slot.on_disk.all().iter().map(Due::on_disk)).all(|due| self.due.covers(index, due))
+            let records = slot.records().map(|record| DueTime::of(record, u64::MAX));
+            records
+                .chain(slot.on_disk.all().iter().map(DueTime::on_disk))
+                .all(|due| self.due.covers(index, due))
         })
     }
 }

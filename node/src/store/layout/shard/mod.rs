@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rumour_crdt::{Cell, DigestKey, Stamp};
 
 use super::actors::Actors;
-use super::counts::Counts;
+use super::counts::ShardCounts;
 use super::due::DueTimes;
 use super::record::Held;
 use super::slots::{Slot, SlotMut};
@@ -37,7 +37,7 @@ pub(in crate::store) struct Shard {
     pub(in crate::store) tombstone_queue: TombstoneQueue,
     /// Hashes of keys that a command has found present and is about to change. They are evicted last.
     pub(in crate::store) reserved: [Option<u64>; RESERVED_LIMIT],
-    pub(super) counts: Counts,
+    pub(super) counts: ShardCounts,
     /// Bitmap of the slots that are not [vacant](Slot::is_vacant). In a small cache most slots are vacant,
     /// and scans skip them.
     occupied: u64,
@@ -47,7 +47,7 @@ pub(in crate::store) struct Shard {
     pub(in crate::store) due: DueTimes,
     pub(in crate::store) recent: RecentEvictions,
     /// The position where the next search for eviction candidates starts.
-    hand: Place,
+    hand: ScanPlace,
     /// The slot whose disk index is trimmed next.
     version_hand: usize,
 }
@@ -55,7 +55,7 @@ pub(in crate::store) struct Shard {
 /// A position in a shard's tables. Use it to resume a scan, not to find a record: records move when a table
 /// grows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::store) struct Place {
+pub(in crate::store) struct ScanPlace {
     pub(in crate::store) slot: usize,
     pub(in crate::store) bucket: usize,
 }
@@ -86,7 +86,7 @@ impl Shard {
             tables: (0..slots).map(|_| TablePlace::default()).collect(),
             cell: Cell::default(),
             flushed: Stamp::ZERO,
-            counts: Counts::default(),
+            counts: ShardCounts::default(),
             actors: Actors::default(),
             usage,
             tags,
@@ -94,7 +94,7 @@ impl Shard {
             recent: RecentEvictions::default(),
             tombstone_queue: TombstoneQueue::default(),
             reserved: [None; RESERVED_LIMIT],
-            hand: Place::default(),
+            hand: ScanPlace::default(),
             version_hand: 0,
         }
     }
@@ -145,7 +145,7 @@ impl Shard {
         &self.usage
     }
 
-    pub(in crate::store) fn counts(&self) -> &Counts {
+    pub(in crate::store) fn counts(&self) -> &ShardCounts {
         &self.counts
     }
 
@@ -285,10 +285,10 @@ impl Shard {
     }
 
     /// Recomputes the counts. The result equals [`Self::counts`] unless there is a bug.
-    pub(in crate::store) fn rebuilt_counts(&self) -> Counts {
-        let Counts { expired, .. } = self.counts;
+    pub(in crate::store) fn rebuilt_counts(&self) -> ShardCounts {
+        let ShardCounts { expired, .. } = self.counts;
         let bytes = self.actors.bytes() + self.tombstone_queue.bytes() + self.usage.bytes();
-        let mut counts = Counts { bytes, expired, ..Counts::default() };
+        let mut counts = ShardCounts { bytes, expired, ..ShardCounts::default() };
         for (_, slot) in self.occupied() {
             slot.records.iter().for_each(|record| counts.add(record));
             counts.on_disk += slot.on_disk.all().len();

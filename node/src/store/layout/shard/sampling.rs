@@ -3,7 +3,7 @@
 use rumour_crdt::DigestKey;
 use rumour_crdt::reconcile::Position;
 
-use super::{Candidate, Place, Shard};
+use super::{Candidate, ScanPlace, Shard};
 use crate::store::eviction::access::settled;
 use crate::store::eviction::hints::Hint;
 use crate::store::eviction::newcomers::Newcomer;
@@ -58,7 +58,7 @@ impl Shard {
         let start = self.hand;
         let mut slots_passed = 0;
         while seen < looks {
-            let Place { slot: index, bucket } = self.hand;
+            let ScanPlace { slot: index, bucket } = self.hand;
             // A round ends in the slot where it started, at the starting bucket. That slot's table may have
             // shrunk since.
             if slots_passed == self.slots.len() && bucket >= start.bucket || slots_passed > self.slots.len() {
@@ -68,7 +68,7 @@ impl Shard {
                 let next = self.next_occupied(index + 1).unwrap_or(self.slots.len());
                 // Do not skip past the slot where the round ends.
                 let step = (next - index).min(self.slots.len() - slots_passed).max(1);
-                self.hand = Place { slot: (index + step) % self.slots.len(), bucket: 0 };
+                self.hand = ScanPlace { slot: (index + step) % self.slots.len(), bucket: 0 };
                 slots_passed += step;
             } else {
                 if prefetched == 0 {

@@ -9,7 +9,7 @@ use rumour_crdt::{Body, Entry, Hlc};
 
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
 use crate::base::env::Removal;
-use crate::store::coherence::horizon::Cause;
+use crate::store::coherence::horizon::LossCause;
 use crate::store::eviction::DEAD_SHARE;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::record::{Held, Record};
@@ -28,7 +28,7 @@ const KEPT_LIMIT: usize = 1_000_000;
 
 /// Selects dead records by the local time of their deletion or expiry.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Rule {
+pub(crate) struct CollectionRule {
     /// Every member has the records from before this time, and no older copy is in flight.
     pub(crate) complete: Hlc,
     /// Later records from before this time go only if older copies of their keys would be recognised.
@@ -89,7 +89,7 @@ impl Store {
     /// a foreign key. Both are also called under a shard's lock.
     pub(crate) fn collect(
         &self,
-        rule: Rule,
+        rule: CollectionRule,
         limit: usize,
         now: impl Fn() -> Hlc,
         before_removal: &dyn Fn(),
@@ -144,7 +144,7 @@ impl Store {
         shard: &mut Shard,
         slot: usize,
         queued: QueuedTombstone,
-        rule: Rule,
+        rule: CollectionRule,
         before_removal: &dyn Fn(),
         is_delivered: &dyn Fn(&[u8]) -> bool,
     ) -> Option<Removal> {
@@ -173,7 +173,7 @@ impl Store {
             self.note_removed(slot, hash, &permit.entry);
         }
         if permit.needs_debt {
-            _ = self.remove_record_if(shard, slot, hash, Cause::Memory(false), is_it);
+            _ = self.remove_record_if(shard, slot, hash, LossCause::Memory(false), is_it);
         } else {
             _ = self.remove(shard, index, hash, permit.why, |_, entry| entry.version() == queued.version);
         }
@@ -190,7 +190,7 @@ impl Store {
         slot: usize,
         record: &Record,
         queued: QueuedTombstone,
-        rule: Rule,
+        rule: CollectionRule,
         is_delivered: &dyn Fn(&[u8]) -> bool,
     ) -> Result<RemovalPermit, Retention> {
         let key = record.key();
@@ -352,7 +352,7 @@ impl Store {
                     spared = Some(queued);
                 } else {
                     has_gone =
-                        self.remove_record_if(&mut shard, slot, queued.hash, Cause::Memory(false), is_it);
+                        self.remove_record_if(&mut shard, slot, queued.hash, LossCause::Memory(false), is_it);
                 }
             }
             spared.into_iter().for_each(|queued| shard.tombstone_queue.requeue_unstamped(queued));

@@ -15,7 +15,7 @@ fn write(store: &Store, minter: &mut Minter, key: &[u8], value: Option<&str>) {
 
 /// Removes the records that every member has from before `floor`, at the local time `now`. Returns their number.
 fn collect(store: &Store, floor: Hlc, limit: usize, now: Hlc) -> u64 {
-    let rule = Rule { complete: floor, until: floor, lacks_members: false, forces: false };
+    let rule = CollectionRule { complete: floor, until: floor, lacks_members: false, forces: false };
     store.collect(rule, limit, || now, &|| (), &|_| false).collected
 }
 
@@ -122,7 +122,7 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
         store.apply(b"k", Entry::value("v".into(), None, stamp, None), 1, Delivery::AsHeld, |_, _| false);
     }
     write(&store, &mut minter, b"k", None);
-    let rule = Rule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
+    let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
     for writer in [1, 5, 4, 3, 2] {
         assert_eq!(store.collect(rule, 100, || at(500), &|| (), &|_| false).forced, 0, "without {writer}");
         assert_eq!(store.kept_tombstones(), 1);
@@ -228,7 +228,7 @@ fn outdated_queue_items_that_use_up_the_limit_ask_for_another_call() {
     let keys = Vec::from_iter((0..25).map(|number| format!("{{slot}}{number}")));
     keys.iter().for_each(|key| write(&store, &mut minter, key.as_bytes(), None));
     keys[..24].iter().for_each(|key| write(&store, &mut minter, key.as_bytes(), Some("again")));
-    let rule = Rule { complete: at(501), until: at(501), lacks_members: false, forces: false };
+    let rule = CollectionRule { complete: at(501), until: at(501), lacks_members: false, forces: false };
     let call = |_| store.collect(rule, 10, || at(500), &|| (), &|_| false).is_complete;
     assert_eq!(([1, 2, 3].map(call), store.tombstones()), ([false, false, true], 0));
 }

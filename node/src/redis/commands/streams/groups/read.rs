@@ -10,7 +10,7 @@ use super::{group_of, note_request, notify_new_consumer, write_entries_with};
 use crate::base::database::name_of;
 use crate::caching::waiters::Interest;
 use crate::engine::{GroupWriter, stream_entry_words};
-use crate::groups::{ConsumerId, Pending, Position};
+use crate::groups::{ConsumerId, Pending, WriterPosition};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::streams::entries::write_entry;
 use crate::redis::commands::streams::error::GroupError;
@@ -137,11 +137,11 @@ impl Part<'_> {
         let usual = count.min(ENTRIES_USUAL);
         let stream = group.stream;
         let mut entries = Vec::with_capacity(usual);
-        let mut delivered = Vec::<Position>::with_capacity(usual);
+        let mut delivered = Vec::<WriterPosition>::with_capacity(usual);
         // Entries are pending already only after `SETID` or a merge. One search usually rules that out for all.
         let mut may_be_pending = false;
         for entry in writer.cursor.undelivered(stream).take(count) {
-            let position = Position::of(stream, entry);
+            let position = WriterPosition::of(stream, entry);
             may_be_pending |= match delivered.last() {
                 Some(previous) => previous.id == position.id,
                 None => group.has_delivery_from(position.id),

@@ -83,7 +83,7 @@ fn lag_is_the_wait_of_the_oldest_unacknowledged_record() {
     let at = |second: u64| start + Duration::from_secs(second);
     let seconds = |outbox: &Outbox| [outbox.lag(at(5)), outbox.delay(at(5))].map(|it| Some(it?.as_secs()));
     outbox.deliver();
-    outbox.poll(outbox.link, Window { rtt: Duration::from_secs(1), ..WINDOW });
+    outbox.poll(outbox.link, SendWindow { rtt: Duration::from_secs(1), ..WINDOW });
     let [first, second] = [0, 2].map(|second| {
         outbox.write("a");
         outbox.sample_lag(at(second));
@@ -166,7 +166,7 @@ fn unit_is_admitted_only_if_all_its_new_keys_have_room() {
     ] {
         let mut outbox = holding(2, &["a"]);
         let mut encoded = vec![Vec::new(); keys.len()];
-        keys.iter().zip(&mut encoded).for_each(|(key, bytes)| Record::by_key(key.as_bytes()).put(bytes));
+        keys.iter().zip(&mut encoded).for_each(|(key, bytes)| LogRecord::by_key(key.as_bytes()).put(bytes));
         let records = encoded.iter().map(|bytes| (Pending { bytes, time: WRITTEN, shared: None }, priority));
         assert_eq!((outbox.admit_unit(records), outbox.overflowed()), (expected, !expected), "{keys:?}");
     }

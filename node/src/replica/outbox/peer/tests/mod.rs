@@ -9,7 +9,7 @@ use crate::progress::Mark;
 use crate::replica::outbox::log::FULL_RECORDS;
 use crate::replica::outbox::record::DELTA;
 
-const WINDOW: Window = Window { frames: 2, full_frames: 8, may_gather: true, rtt: Duration::ZERO };
+const WINDOW: SendWindow = SendWindow { frames: 2, full_frames: 8, may_gather: true, rtt: Duration::ZERO };
 const PEER: u64 = 1;
 const WRITTEN: Hlc = Hlc::from_bits(100);
 
@@ -25,7 +25,8 @@ impl Outbox {
         follows: bool,
     ) -> Option<u64> {
         let mut bytes = Vec::new();
-        Record { tag: Form::Write as u8 | flags, key: key.as_ref(), payload: &[0; 100] }.put(&mut bytes);
+        LogRecord { tag: PayloadForm::Write as u8 | flags, key: key.as_ref(), payload: &[0; 100] }
+            .put(&mut bytes);
         self.push(Pending { bytes: &bytes, time: WRITTEN, shared: None }, priority, follows)
     }
 
@@ -62,7 +63,7 @@ impl Outbox {
                 break;
             }
             let key = String::from_utf8_lossy(record.key);
-            keys.push(if record.form() == Form::Key { key.to_uppercase() } else { key.into_owned() });
+            keys.push(if record.form() == PayloadForm::Key { key.to_uppercase() } else { key.into_owned() });
         }
         (self.finish_frame(self.link).expect("it was begun").end, keys)
     }
@@ -74,8 +75,14 @@ impl Outbox {
     fn answer_with(&mut self, link: u64, end: u64, is_complete: bool, wanted: &[&'static str]) -> bool {
         let wanted = wanted.iter().map(|key| Bytes::from(*key)).collect();
         let progress = ConfigProgress::default();
-        let answer =
-            Answer { end, is_complete, refused: &[], wanted: &wanted, overtaken: &BTreeSet::new(), progress };
+        let answer = FrameAnswer {
+            end,
+            is_complete,
+            refused: &[],
+            wanted: &wanted,
+            overtaken: &BTreeSet::new(),
+            progress,
+        };
         let Some(frame) = self.acknowledge(link, &answer) else { return false };
         frame.waiters.into_iter().for_each(|waiter| waiter.notify(PEER, progress));
         true
@@ -169,34 +176,34 @@ fn frame_is_delayed_until_full_or_urgent() {
     let mut outbox = holding(FULL_RECORDS, &[]);
     let poll = |outbox: &mut Outbox| outbox.poll(outbox.link, WINDOW);
     for records in [1_u8, 4] {
-        assert_eq!(poll(&mut outbox), Next::Wait);
+        assert_eq!(poll(&mut outbox), LinkStep::Wait);
         (0..records).for_each(|key| _ = outbox.write([key]));
         assert!(outbox.wakes() && !outbox.wakes());
-        assert_eq!(poll(&mut outbox), Next::Frame, "few are written");
+        assert_eq!(poll(&mut outbox), LinkStep::Frame, "few are written");
         outbox.deliver();
     }
     outbox.write("a");
-    assert_eq!(poll(&mut outbox), Next::Gather);
+    assert_eq!(poll(&mut outbox), LinkStep::Gather);
     (0..3).for_each(|_| _ = outbox.write("b"));
     assert!(!outbox.wakes(), "the link looks again by itself");
     let _tracker = outbox.await_everything();
     assert!(outbox.wakes());
-    assert_eq!(poll(&mut outbox), Next::Frame);
+    assert_eq!(poll(&mut outbox), LinkStep::Frame);
     outbox.deliver();
     for key in 0..FULL_RECORDS {
-        assert!(key == 0 || poll(&mut outbox) == Next::Gather);
+        assert!(key == 0 || poll(&mut outbox) == LinkStep::Gather);
         outbox.write(key.to_le_bytes());
     }
     assert!(outbox.wakes());
-    assert_eq!(poll(&mut outbox), Next::Frame);
+    assert_eq!(poll(&mut outbox), LinkStep::Frame);
 }
 
 #[test]
 fn awaited_write_is_delayed_for_a_peer_that_its_quorum_does_not_need() {
     let mut outbox = holding(10, &[]);
     let _tracker = outbox.write_awaited("a");
-    assert_eq!(outbox.poll(outbox.link, WINDOW), Next::Gather);
-    assert_eq!(outbox.poll(outbox.link, Window { may_gather: false, ..WINDOW }), Next::Frame);
+    assert_eq!(outbox.poll(outbox.link, WINDOW), LinkStep::Gather);
+    assert_eq!(outbox.poll(outbox.link, SendWindow { may_gather: false, ..WINDOW }), LinkStep::Frame);
 }
 
 #[test]
@@ -210,11 +217,11 @@ fn only_a_full_frame_may_exceed_the_usual_window() {
         assert!(!outbox.wakes());
         outbox.write("a");
         if outbox.log.unsent_records() < FULL_RECORDS {
-            assert_eq!(outbox.poll(outbox.link, WINDOW), Next::Wait);
+            assert_eq!(outbox.poll(outbox.link, WINDOW), LinkStep::Wait);
         }
     }
     assert!(outbox.wakes());
-    assert_eq!(outbox.poll(outbox.link, WINDOW), Next::Frame);
+    assert_eq!(outbox.poll(outbox.link, WINDOW), LinkStep::Frame);
 }
 
 #[test]
@@ -432,7 +439,7 @@ async fn refused_write_never_counts_as_delivered() {
     let ((end, _), refused) = (outbox.send(), [(Bytes::from("a"), Instant::now())]);
     assert_eq!(outbox.oldest_frame().len(), 1);
     let (wanted, overtaken, progress) = (&BTreeSet::new(), &BTreeSet::new(), ConfigProgress::default());
-    let answer = Answer { end, is_complete: false, refused: &refused, wanted, overtaken, progress };
+    let answer = FrameAnswer { end, is_complete: false, refused: &refused, wanted, overtaken, progress };
     assert!(outbox.acknowledge(outbox.link, &answer).is_some());
     assert!(outbox.holds(b"a") && !outbox.is_all_queued());
     assert_eq!(outbox.confirmed(WRITTEN), Some((PEER, Hlc::ZERO)));
