@@ -10,16 +10,17 @@
 //! | [confirmations] | writers' reports, repairs | Does *another owner* have this write? | eviction, tombstones |
 //! | [merged writes](merged_writes) | reports, sync, watermarks | Did *this node* ever have this write? | merges, tombstones |
 //! | logged times | frames of a log | Do I have a writer's writes up to this time? | forwarding, large reads |
-//! | [watermarks] | sync | Do *all members* have everything up to this time? | debts, sources, slot moves |
+//! | [watermarks] | sync | Do *all members* have everything up to this time? | debts, sources, tombstones |
 //! | [evictions] | missing confirmations | Which owners may lack a write that I evicted? | recalls, purges |
 //!
 //! Every answer may claim too little, which costs time or memory. None may claim too much, which would lose a write or
 //! bring back deleted data.
 //!
 //! **A tombstone may go** once every member has it and no older copy of its key is left in flight or at a non-owner.
-//! It may go without an absent member, after `accept_loss_after` or when it needs its room, if the merged writes
-//! cover all that it removed: that member's copies are then recognised as dead. `replica/progress/round.rs` finds
-//! the times for both cases, and `Store::may_tombstone_go` applies them to each record.
+//! Under memory pressure it need not wait for messages in flight. Under pressure or after `accept_loss_after`, it need
+//! not wait for an absent member. In those cases late copies must be recognisable as dead: the merged writes cover all
+//! that it removed, without a gap, or a debt guards an evictable key. Only a node that stays overfull waives that.
+//! `replica/progress/round.rs` finds the times, and `Store::may_tombstone_go` decides for each record.
 //!
 //! This module does no I/O. Other modules use the [questions] and [inputs] of [`Progress`]. Only `replica/progress/`,
 //! which combines the evidence with the configuration and the outboxes, may import [evidence].

@@ -143,9 +143,10 @@ impl Progress {
         self.owners.lock().confirmations.met_at(owner)
     }
 
-    /// Returns whether the writes to a slot are sent to this owner.
-    pub(crate) fn receives_slot(&self, owner: ActorId, slot: u16) -> bool {
-        self.owners.lock().confirmations.owns(owner, slot)
+    /// Keeps the items of the slots whose writes are sent to this owner.
+    pub(crate) fn retain_owned<T>(&self, owner: ActorId, items: &mut Vec<T>, slot: impl Fn(&T) -> u16) {
+        let confirmations = &self.owners.lock().confirmations;
+        items.retain(|item| confirmations.owns(owner, slot(item)));
     }
 
     pub(crate) fn capacity_of(&self, owner: ActorId) -> Capacity {

@@ -18,23 +18,12 @@ pub(crate) struct Doubt {
 }
 
 /// An owner's copy of a key.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OwnerCopy {
     pub(crate) owner: ActorId,
     /// The owner's clock before it read the copy.
     pub(crate) read: Hlc,
     pub(crate) version: u64,
-}
-
-/// Trace logs show this type as `Copy`.
-impl std::fmt::Debug for OwnerCopy {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Copy")
-            .field("owner", &self.owner)
-            .field("read", &self.read)
-            .field("version", &self.version)
-            .finish()
-    }
 }
 
 /// The owners' answers about one key.

@@ -71,8 +71,8 @@ impl EvictionService {
         store.collect_hints(!limited.is_empty() && store.is_near_eviction());
         let hints = store.take_hints();
         for peer in limited.into_iter().filter(|_| !hints.is_empty()) {
-            let is_owned = |hint: &&Hint| store.progress().receives_slot(actor_of(peer), hint.at.slot);
-            let owned: Vec<Hint> = hints.iter().filter(is_owned).copied().collect();
+            let mut owned = hints.clone();
+            store.progress().retain_owned(actor_of(peer), &mut owned, |hint| hint.at.slot);
             if owned.is_empty() {
                 continue;
             }

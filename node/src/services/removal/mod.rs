@@ -1,5 +1,5 @@
-//! Runs the rounds that remove tombstones, and the sweeps of spent shares. [`progress`](crate::progress) decides what
-//! may go.
+//! Runs the rounds that remove tombstones, and the sweeps of spent shares. [`progress`](crate::replica::progress) decides
+//! what may go.
 
 mod member_versions;
 mod spent_shares;

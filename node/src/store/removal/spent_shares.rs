@@ -1,5 +1,5 @@
 //! Finds and drops the shares that removed increments leave in live keys.
-//! [`removal`](crate::replica::progress) decides which of them may go.
+//! [`progress`](crate::replica::progress) decides which of them may go.
 
 use std::sync::atomic::Ordering::Relaxed;
 

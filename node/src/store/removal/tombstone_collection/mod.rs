@@ -1,6 +1,6 @@
 //! Removes tombstones and expired entries in the order in which they were deleted or expired on this node.
 //!
-//! This module knows nothing about peers. [`removal`](crate::replica::progress) decides up to which time removal is
+//! This module knows nothing about peers. [`progress`](crate::replica::progress) decides up to which time removal is
 //! safe.
 
 use std::sync::atomic::Ordering::Relaxed;
