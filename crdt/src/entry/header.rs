@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::expiry::record_replaced_expiry;
 use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryRegister, NEVER, fingerprint_of};
 use crate::packing::{Packer, Unpacker};
-use crate::{Contents, Dot, Kind, Stamp, VersionVector, varint};
+use crate::{ActorId, Contents, Dot, Kind, Stamp, VersionVector, varint};
 
 // The flags that packed entries and write records share. The commonest are in the low seven bits, which take one byte.
 /// The position of the contents' type in `KINDS` plus one, or zero if there are no contents.
@@ -154,25 +154,28 @@ impl<'a> Header<'a> {
         self.expires_at_ms = at_ms.filter(|at_ms| *at_ms != NEVER);
     }
 
-    /// Returns whether a new expiry would push a writer out of the version vector.
+    /// Returns whether a new expiry by `writer` would push another writer out of the version vector.
     #[inline]
-    pub fn is_pruned_by_expiry(&self) -> bool {
+    pub fn is_pruned_by_expiry(&self, writer: ActorId) -> bool {
         self.seen.len() >= ENTRY_DOTS_LIMIT
             && self
                 .expiry_stamp
+                .filter(|replaced| replaced.actor != writer)
                 .is_some_and(|replaced| self.seen.iter().all(|dot| dot.actor != replaced.actor))
     }
 
     /// Returns whether a [join](Self::join) would push a writer out of the version vector.
     fn is_pruned_by(&self, other: &Header<'_>) -> bool {
-        let has_one_expiry = self.expiry_stamp == other.expiry_stamp;
-        if self.seen.len() + other.seen.len() < ENTRY_DOTS_LIMIT || has_one_expiry && self.seen == other.seen
+        // An expiry stands for the earlier ones of its writer.
+        let writer = |header: &Header<'_>| header.expiry_stamp.map(|stamp| stamp.dot().actor);
+        let has_one_writer = writer(self) == writer(other);
+        if self.seen.len() + other.seen.len() < ENTRY_DOTS_LIMIT || has_one_writer && self.seen == other.seen
         {
             return false;
         }
         let mut seen = self.seen.clone();
         seen.join(&other.seen);
-        if !has_one_expiry && let Some(replaced) = self.expiry_stamp.min(other.expiry_stamp) {
+        if !has_one_writer && let Some(replaced) = self.expiry_stamp.min(other.expiry_stamp) {
             seen.insert(replaced.dot());
         }
         seen.len() > ENTRY_DOTS_LIMIT

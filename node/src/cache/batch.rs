@@ -14,6 +14,9 @@ use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Levels, PinGuard, SetExpiry, SetOptions, tags_of};
 use crate::error::CacheError;
 
+/// The keys that are deleted between two waits for room.
+const DELETES_PER_STEP: usize = 1024;
+
 /// A batch of writes created by [`Cache::set_many`]. Set options, then await it; nothing is written until
 /// then.
 #[must_use = "nothing is written until it is awaited"]
@@ -109,13 +112,23 @@ impl Cache {
         }
         let mut removed = 0;
         for (level, keys) in by_level(&self.engine, Access::Write, keys.iter().map(AsRef::as_ref)) {
-            let mut own = self.engine.at(self.engine.levels());
-            let _kept = own.prepare(keys.iter().copied(), Access::Read, level).await?;
-            for key in keys {
-                removed += usize::from(own.delete(key)?);
+            for keys in keys.chunks(DELETES_PER_STEP) {
+                removed += self.remove_at(level, keys).await?;
             }
-            own.confirm().await?;
         }
+        Ok(removed)
+    }
+
+    /// Deletes keys. If some were absent, it then waits until there is room for more tombstones.
+    async fn remove_at(&self, level: Consistency, keys: &[&[u8]]) -> Result<usize, CacheError> {
+        let mut removed = 0;
+        let mut own = self.engine.at(self.engine.levels());
+        let pins = own.prepare(keys.iter().copied(), Access::Read, level).await?;
+        for key in keys {
+            removed += usize::from(own.delete(key)?);
+        }
+        own.confirm().await?;
+        drop(pins);
         if removed < keys.len() {
             self.engine.await_room_for_tombstones().await;
         }

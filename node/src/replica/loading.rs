@@ -12,6 +12,7 @@ use crate::caching::namespace::LOAD_LIMIT;
 use crate::caching::stale_values::StaleValue;
 use crate::progress::Transfer;
 use crate::replica::outbox::{OutboundChange, Priority};
+use crate::store::Changing;
 use crate::store::Held;
 use crate::store::invalidations::Basis;
 
@@ -275,17 +276,12 @@ impl Replica {
                 return Kept::No;
             }
             let loaded = Entry::value(value.clone(), ends_at_ms, stamp, present.as_ref()).tagged(tags);
-            *present = Some(self.namespaces.now().key_rules(key).stored(loaded));
+            self.store.replace_entry(key, present, self.namespaces.now().key_rules(key).stored(loaded));
             Kept::Yes
         });
-        if kept == Kept::Yes && !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
-            self.keep_unsent(key);
-        }
         if kept == Kept::Yes {
-            self.on_change(key, ChangeCause::Load { stamp });
+            self.finish_load(key, stamp, changing);
         }
-        drop(changing);
-        self.store.keep_within_limit();
         kept
     }
 
@@ -299,18 +295,25 @@ impl Replica {
         let dropped = self.store.modify(key, self.clock.now_ms(), |present, _| {
             let is_older = present.as_ref().is_some_and(|entry| entry.is_visible() && entry.newest() < stamp);
             if is_older {
-                *present = Some(Entry::tombstone(stamp, present.as_ref()));
+                let tombstone = Entry::tombstone(stamp, present.as_ref());
+                self.store.replace_entry(key, present, tombstone);
             }
             is_older
         });
         if dropped {
-            if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
-                self.keep_unsent(key);
-            }
-            self.on_change(key, ChangeCause::Load { stamp });
+            self.finish_load(key, stamp, changing);
         }
-        drop(changing);
         dropped
+    }
+
+    /// Ends the write of a load. It has no client, so nothing waits for the other owners to acknowledge it.
+    fn finish_load(&self, key: &Bytes, stamp: Stamp, changing: Changing<'_>) {
+        if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
+            self.keep_unsent(key);
+        }
+        self.on_change(key, ChangeCause::Load { stamp });
+        drop(changing);
+        self.store.keep_within_limit();
     }
 
     /// Drops loads that are no longer renewed, and other expired load state.

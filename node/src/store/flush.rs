@@ -49,7 +49,7 @@ impl Store {
         shard.slot_mut(&self.digest_key, slot).modify(hash, key, watermark.time.millis(), |present| {
             let Some(entry) = present else { return };
             let before = self.observer.is_some().then(|| entry.clone());
-            entry.remove_before(watermark);
+            self.change_entry(key, entry, |entry| entry.remove_before(watermark));
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &Entry::tombstone(watermark, None), entry);
             }

@@ -7,7 +7,7 @@ use rumour_crdt::{Entry, Stamp, Tags};
 use super::layout::actors::Actors;
 use super::layout::record::Record;
 use super::layout::shard::Shard;
-use super::{ReplacedDots, SHARDS, SLOTS_PER_SHARD, Store};
+use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;
 use crate::store::invalidations::{Hidden, Invalidations, ScopeFilter, SweepWork};
@@ -65,12 +65,10 @@ impl Store {
             _ => Cause::Invalidated,
         };
         let Some(hidden) = hidden else { return false };
-        let replaced: ReplacedDots = entry.dots().collect();
-        match hidden {
+        self.change_entry(key, entry, |entry| match hidden {
             Hidden::ByKey(stamp) => entry.remove_before(stamp),
             Hidden::ByTag => *entry = entry.invalidated(),
-        }
-        self.note_replaced(key, replaced, entry);
+        });
         self.notify_ended(key, cause, before.as_ref().map(|before| (before, entry.newest())));
         if let Some(observer) = &self.observer {
             observer.invalidated(&self.node, key, held, entry);

@@ -202,10 +202,11 @@ impl Engine {
         let changing = store.changing(key);
         store.modify(key, now_ms, |present, _| {
             if present.as_ref().is_none_or(|entry| entry.newest() < stamp) && store.floor(key) < stamp {
-                *present = Some(match value {
+                let entry = match value {
                     Some(value) => rules.stored(Entry::value(value, ends_at_ms, stamp, present.as_ref())),
                     None => Entry::tombstone(stamp, present.as_ref()),
-                });
+                };
+                store.replace_entry(key, present, entry);
             }
         });
         self.finish_write(key, WriteEffect::Change(Some(OutboundChange::Whole)), changing);
@@ -217,7 +218,7 @@ impl Engine {
         let store = &self.inner.store;
         let changing = store.changing(&key);
         store.modify(&key, self.now_ms(), |present, _| match present {
-            Some(present) => _ = present.merge(entry),
+            Some(present) => store.change_entry(&key, present, |present| _ = present.merge(entry)),
             None => *present = Some(entry.clone()),
         });
         self.finish_write(&key, WriteEffect::Silent(Some(OutboundChange::Whole)), changing);

@@ -29,7 +29,8 @@ impl ReadService {
         let mut owners = self.connected_holders(keys);
         owners.retain(|(peer, _)| peer.rtt() < WAIT_LIMIT && !self.late_owners.is_running(actor_of(peer)));
         let rtt = owners.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
-        let late_at = Instant::now() + WAIT_LIMIT.min(OWNER_TIMEOUT + 3 * rtt);
+        let asked_at = Instant::now();
+        let late_at = asked_at + WAIT_LIMIT.min(OWNER_TIMEOUT + 3 * rtt);
         let deadline = deadline.map_or(late_at, |deadline| deadline.min(late_at));
 
         let ask = async |index: usize| {
@@ -46,7 +47,8 @@ impl ReadService {
                 late.remove(&index);
             }
         }
-        if Instant::now() >= deadline {
+        // An owner is not late if the caller has left it too little time.
+        if Instant::now() >= deadline && deadline >= asked_at + (late_at - asked_at) / 2 {
             late.into_iter().for_each(|index| self.skip_until_responsive(&owners[index].0));
         }
     }

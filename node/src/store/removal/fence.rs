@@ -80,6 +80,7 @@ impl Store {
     ) -> Option<Entry> {
         let kept =
             entry.without_removed(held, now_ms, |write: Stamp| self.progress.has_merged(slot, write))?;
+        self.note_replaced(key, entry.header_dots(), &kept);
         if let Some(observer) = &self.observer {
             observer.fenced(&self.node, key, entry, &kept);
         }
@@ -128,6 +129,20 @@ impl Store {
         }
     }
 
+    /// Puts `entry` in the place of a key's `present` state, and [notes](Self::note_replaced) the writes that it replaces.
+    #[inline]
+    pub(crate) fn replace_entry(&self, key: &[u8], present: &mut Option<Entry>, entry: Entry) {
+        self.note_replaced(key, present.iter().flat_map(Entry::dots), &entry);
+        *present = Some(entry);
+    }
+
+    /// Like [`replace_entry`](Self::replace_entry), for a change of the entry itself. It may read the whole key.
+    pub(crate) fn change_entry(&self, key: &[u8], entry: &mut Entry, change: impl FnOnce(&mut Entry)) {
+        let replaced: ReplacedDots = entry.dots().collect();
+        change(entry);
+        self.note_replaced(key, replaced, entry);
+    }
+
     /// Forgets the replaced writes that now count as merged, or whose slots this node does not hold. Also starts a
     /// new period of removed records.
     pub(crate) fn review_replaced(&self) {
@@ -156,7 +171,7 @@ impl Store {
             let Some(entry) = present else { return };
             let Some(dead) = entry.without_removed(None, now_ms, |_| true) else { return };
             let before = self.observer.is_some().then(|| entry.clone());
-            let _ = entry.merge(&dead);
+            self.change_entry(key, entry, |entry| _ = entry.merge(&dead));
             if let Some((observer, before)) = self.observer.as_ref().zip(before) {
                 observer.fenced(&self.node, key, &before, &dead);
                 observer.merged(&self.node, key, Some(&before), &dead, entry);

@@ -194,7 +194,7 @@ impl Engine {
             && at_ms.is_none_or(|at_ms| at_ms > now_ms)
         {
             let rewritten = self.rewrite(key, &[], false, now_ms, None, &mut |draft, _| {
-                if draft.header().is_pruned_by_expiry() {
+                if draft.header().is_pruned_by_expiry(self.inner.store.actor()) {
                     return false;
                 }
                 let present_ms = draft.header().expires_at_ms();

@@ -154,12 +154,15 @@ impl<'a> Writer<'a> {
     /// Attaches tags to the value that was just [set](Self::set).
     pub(crate) fn tag(&mut self, tags: Tags) {
         let Some(entry) = self.state.take_if(|_| !tags.is_empty()) else { return };
-        let entry = entry.tagged(tags);
+        let mut entry = entry.tagged(tags);
         // A parent key may have changed. Check under the shard's lock, so that a sweep covers any later
         // change.
         let invalidations = self.store.invalidations();
         let is_hidden = invalidations.hides_incoming(self.key, entry.stamp(), entry.tags()).is_some();
-        *self.state = Some(if is_hidden { entry.invalidated() } else { entry });
+        if is_hidden {
+            self.store.change_entry(self.key, &mut entry, |entry| *entry = entry.invalidated());
+        }
+        *self.state = Some(entry);
     }
 
     /// Modifies the value with `change`, keeping its expiry and tags. A missing value starts empty. `adding`
@@ -236,8 +239,7 @@ impl<'a> Writer<'a> {
     }
 
     fn replace_by(&mut self, entry: Entry) {
-        self.store.note_replaced(self.key, self.state.iter().flat_map(Entry::dots), &entry);
-        *self.state = Some(entry);
+        self.store.replace_entry(self.key, self.state, entry);
         self.whole = true;
         self.delta = None;
     }
@@ -377,7 +379,13 @@ impl<'a> Writer<'a> {
             epoch.filter(|_| self.state.as_ref().is_some_and(|entry| entry.contents().is_some()));
         let invalidated = self.store.invalidations().floor(self.key);
         let mut present = self.state.take();
-        let replaced: ReplacedDots = present.iter().flat_map(Entry::dots).collect();
+        // An emptied collection usually keeps its epoch, and may have many spent shares to read.
+        let may_end = |entry: &&Entry| {
+            entry.stamp() < invalidated
+                || entry.expiry().at_ms.is_some()
+                || entry.contents().is_some_and(|contents| contents.kind() != kind)
+        };
+        let replaced: ReplacedDots = present.iter().filter(may_end).flat_map(Entry::dots).collect();
         if let Some(entry) =
             present.as_mut().filter(|entry| !entry.is_visible() && entry.stamp() < invalidated)
         {

@@ -46,10 +46,14 @@ pub(super) async fn prepare(
         let served = Vec::from_iter(wanted.filter(|key| engine.serves_key(key)));
         timeout_at(deadline, engine.prepare_for(served, intent, Consistency::One))
     });
-    let (recalled, ()) = join(join_all(recalls), await_room(&engine, commands, deadline)).await;
-    if !unseen.is_empty() {
-        engine.ask_owners(unseen, Some(deadline)).await;
-    }
+    let lookups = async {
+        let recalled = join_all(recalls).await;
+        if !unseen.is_empty() {
+            engine.ask_owners(unseen, Some(deadline)).await;
+        }
+        recalled
+    };
+    let (recalled, ()) = join(lookups, await_room(&engine, commands, deadline)).await;
     let mut pins = PinGuard::none();
     recalled.into_iter().flatten().flatten().for_each(|more| pins.join(more));
     pins

@@ -134,7 +134,7 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
 }
 
 #[test]
-fn writer_that_an_expiry_pushes_out_of_the_version_vector_keeps_the_tombstone() {
+fn writer_that_is_pushed_out_of_the_version_vector_keeps_the_tombstone() {
     const NOW_MS: u64 = 1_000_000;
     let stamp = |writer| Minter::new(ActorId::new(writer)).mint(writer, None);
     let value =
@@ -145,7 +145,7 @@ fn writer_that_an_expiry_pushes_out_of_the_version_vector_keeps_the_tombstone() 
         assert!(value.set_expiry(Some(at_ms), stamp(writer)));
         value
     };
-    for change in ["local expiry", "merged expiry", "new life"] {
+    for change in ["local expiry", "merged expiry", "new life", "write through a source"] {
         let replica = engine_at(1, NOW_MS);
         let store = &replica.store;
         let merge = |entry| store.apply(b"k", entry, NOW_MS, Delivery::AsHeld, |_, _| false);
@@ -153,7 +153,8 @@ fn writer_that_an_expiry_pushes_out_of_the_version_vector_keeps_the_tombstone() 
         match change {
             "local expiry" => assert_eq!(replica.engine().expire_at(b"k", Some(3 * NOW_MS)), Ok(true)),
             "merged expiry" => drop(merge(expiring(6, 3 * NOW_MS))),
-            _ => replica.engine().add_members(b"k", 0..1),
+            "new life" => replica.engine().add_members(b"k", 0..1),
+            _ => replica.engine().put_at(b"k", Some("w".into()), None, replica.clock.mint(None)),
         }
 
         let entry = store.with_entry(b"k", NOW_MS, Entry::clone).expect("the key exists");
