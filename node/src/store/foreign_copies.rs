@@ -68,6 +68,7 @@ impl Store {
     pub(crate) fn hold(&self, holds: &SlotSet, serves: &SlotSet) {
         self.held.replace(holds);
         self.served.replace(serves);
+        self.is_gaining.store(false, SeqCst);
     }
 
     /// Sets the former slots. Their keys are not released, so that an absent key still counts as removed.

@@ -113,6 +113,8 @@ pub(crate) struct Store {
     /// The slots that this node has given up, and whose keys it keeps until it has compared them with an owner's.
     former: Marked,
     has_former: AtomicBool,
+    /// Whether slots are prepared that this node does not hold yet.
+    is_gaining: AtomicBool,
     /// The slots whose dead records stay, because other nodes keep foreign copies in them.
     copied: Marked,
     standstill: Arc<Standstill>,
@@ -177,6 +179,7 @@ impl Store {
             served: Marked::all(),
             former: Marked::none(),
             has_former: AtomicBool::new(false),
+            is_gaining: AtomicBool::new(false),
             copied: Marked::none(),
             standstill: Arc::default(),
             complete: Marked::all(),

@@ -104,3 +104,19 @@ async fn full_nodes_share_a_rate_limit() {
     );
     assert_eq!(nodes[0].status().rate_limits.map(|status| (status.allowed, status.refused)), Some((10, 10)));
 }
+
+#[tokio::test]
+async fn one_call_that_removes_many_absent_keys_evicts_no_live_key() {
+    const LIVE: usize = 1_400;
+    let nodes = cluster(2, 2, |node| node.max_memory(4 << 20)).await;
+    let cache = nodes[0].cache();
+    for key in 0..LIVE {
+        cache.set(format!("live:{key}"), vec![b'v'; 1_500]).await.unwrap();
+    }
+
+    // Together, these tombstones would take more than the whole memory.
+    let absent = (0..25_000).map(|key| format!("{key:0150}"));
+    assert_eq!(cache.remove_many(absent).await, Ok(0));
+    let engine = nodes[0].engine();
+    assert_eq!((0..LIVE).filter(|key| engine.exists(format!("live:{key}").as_bytes())).count(), LIVE);
+}

@@ -1,7 +1,7 @@
 //! Eviction bookkeeping that involves other owners: checks evictions against confirmations, and applies
 //! purges received from peers.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc};
@@ -181,6 +181,7 @@ impl Store {
 
     /// Prepares for slots that this node is about to hold. `clock` is this node's clock.
     pub(crate) fn gain_slots(&self, slots: &SlotSet, clock: Hlc) {
+        self.is_gaining.store(true, SeqCst);
         let mut oldest = Hlc::MAX;
         for slot in slots.iter().map(usize::from) {
             self.forget_evictions(slot);
@@ -189,8 +190,13 @@ impl Store {
             if self.has_evicted_keys() && self.is_eviction_enabled() {
                 shard.recent.raise_horizon(slot, clock);
             }
-            let written = |record: &Record| record.look(shard.actors(), |held| held.newest().time);
-            oldest = shard.slot(slot % SLOTS_PER_SHARD).records().map(written).fold(oldest, Hlc::min);
+            for record in shard.slot(slot % SLOTS_PER_SHARD).records() {
+                let copy = record.to_entry(shard.actors());
+                oldest = oldest.min(copy.newest().time);
+                // The slot's merged writes begin now, so a writer's later write does not stand for those of this copy.
+                let hash = self.digest_key.key_hash(record.key());
+                copy.dots().for_each(|dot| self.note_unmerged(slot, hash, dot));
+            }
         }
         if oldest < Hlc::MAX {
             self.progress.handle_adopted_copies(oldest, clock);

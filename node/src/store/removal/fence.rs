@@ -1,6 +1,7 @@
 //! Keeps removed data from returning after its tombstone has gone: what this node has merged and no longer holds is dead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::SeqCst;
 
 use parking_lot::Mutex;
 use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
@@ -19,7 +20,7 @@ const REMOVED_LIMIT: usize = 65_536;
 /// Stands for the hashes of a slot's further keys, which share their pruned writers.
 const OTHER_KEYS: u64 = 0;
 
-/// By slot and key hash, the replaced writes that no longer fit into their entry's version vector and do not count as
+/// By slot and key hash, the writes that their entry's version vector may no longer show, and that do not count as
 /// merged yet. Only the merged writes may be locked under it.
 pub(in crate::store) type PrunedDots = Mutex<BTreeMap<(usize, u64), VersionVector>>;
 
@@ -121,11 +122,18 @@ impl Store {
         let (slot, hash) = self.place_of(key);
         for dot in replaced {
             let is_shown = entry.header_dots().any(|shown| shown.actor == dot.actor && shown.seq >= dot.seq);
-            if !is_shown && !self.progress.has_merged_all(slot, [dot]) {
-                let mut pruned = self.pruned.lock();
-                let hash = if pruned.len() < PRUNED_LIMIT { hash } else { OTHER_KEYS };
-                pruned.entry((slot, hash)).or_default().insert(dot);
+            if !is_shown {
+                self.note_unmerged(slot, hash, dot);
             }
+        }
+    }
+
+    /// Keeps a key's tombstone for absent members until this write counts as merged, even if it does not show the write.
+    pub(in crate::store) fn note_unmerged(&self, slot: usize, hash: u64, dot: Dot) {
+        if !self.progress.has_merged_all(slot, [dot]) {
+            let mut pruned = self.pruned.lock();
+            let hash = if pruned.len() < PRUNED_LIMIT { hash } else { OTHER_KEYS };
+            pruned.entry((slot, hash)).or_default().insert(dot);
         }
     }
 
@@ -150,7 +158,8 @@ impl Store {
         *removed = [BTreeSet::new(), std::mem::take(&mut removed[0])];
         drop(removed);
         self.pruned.lock().retain(|(slot, _), dots| {
-            self.held.contains(*slot) && !self.progress.has_merged_all(*slot, dots.iter())
+            (self.is_gaining.load(SeqCst) || self.held.contains(*slot))
+                && !self.progress.has_merged_all(*slot, dots.iter())
         });
     }
 

@@ -169,6 +169,26 @@ fn writer_that_is_pushed_out_of_the_version_vector_keeps_the_tombstone() {
 }
 
 #[test]
+fn tombstone_of_an_adopted_copy_stays_until_the_write_of_that_copy_counts_as_merged() {
+    let (store, mut minter) = new();
+    store.hold(&SlotSet::none(), &SlotSet::none());
+    write(&store, &mut minter, b"k", Some("v"));
+    store.gain_slots(&SlotSet::all(), at(2));
+    store.review_replaced();
+    store.hold(&SlotSet::all(), &SlotSet::all());
+    write(&store, &mut minter, b"k", None);
+
+    let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
+    let removed = [2, 1].map(|seq| {
+        let dots = [rumour_crdt::Dot { actor: ActorId::new(1), seq }].into_iter().collect();
+        store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+        store.review_kept(Hlc::MAX);
+        store.collect(rule, 100, || at(500), &|| (), &|_| false).forced
+    });
+    assert_eq!(removed, [0, 1]);
+}
+
+#[test]
 fn removed_tombstone_of_an_ended_writer_is_recognised_until_the_other_owners_have_removed_theirs() {
     let (store, tombstone) = (store(), Entry::tombstone(Minter::new(ActorId::new(2)).mint(1, None), None));
     let is_taken = || {
