@@ -294,6 +294,10 @@ impl Observer for Watch {
     }
 
     fn merged(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, incoming: &Entry, after: &Entry) {
+        // A recall runs in the task of its client, which outlives a simulated crash and stores the copies that it has.
+        if before.is_none() && self.is_torn_down() {
+            return;
+        }
         self.world.trace().merge_into(node.as_str(), "merge", key, after.version(), &State(after));
         self.report(self.ledger.lock().recognise(key, incoming));
         self.record(key, |history, site| history.merge(site, before, incoming, after));
