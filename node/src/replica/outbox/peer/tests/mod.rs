@@ -256,7 +256,7 @@ fn rejected_delta_holds_back_waiters_and_marks_until_its_whole_key_has_arrived()
     let (mark, tracker) = (Mark { at: WRITTEN, seq: 1 }, outbox.write_awaited("a"));
     let everything = outbox.await_everything();
     outbox.confirmed(WRITTEN);
-    outbox.advance_mark(mark, 0, WRITTEN);
+    outbox.advance_mark(mark, mark.seq, WRITTEN);
     let passed = |outbox: &mut Outbox| {
         let is_marked = outbox.progress.report(PEER, 0).is_some_and(|(reached, _)| reached == mark);
         let is_confirmed = outbox.confirmed(WRITTEN) == Some((PEER, WRITTEN));
