@@ -65,7 +65,7 @@ impl ReadBatch {
 
 /// Lets the connections that are ready add to a batch, for as long as its `size` grows. A nearby peer replies so soon
 /// that its batches would otherwise serve only a few clients.
-pub(in crate::services) async fn gather(size: impl Fn() -> usize) {
+pub(crate) async fn gather(size: impl Fn() -> usize) {
     let mut before = 0;
     for _ in 0..GATHER_YIELDS {
         let present = size();

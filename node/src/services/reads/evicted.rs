@@ -210,7 +210,7 @@ impl ReadService {
         (rtt, answers == holders.len())
     }
 
-    pub(in crate::services) fn is_suspect(&self, peer: &Peer) -> bool {
+    pub(crate) fn is_suspect(&self, peer: &Peer) -> bool {
         matches!(self.peers.view.lock().state(peer.node()), Some(MemberState::Suspect | MemberState::Down))
     }
 

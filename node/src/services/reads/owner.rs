@@ -19,7 +19,7 @@ use crate::services::reads::search::{KeySources, Search};
 type Answered = (NodeId, Vec<Bytes>, Option<Given>);
 
 /// The updates that this node has forwarded to owners, which its fetches must not overtake.
-pub(in crate::services) trait ForwardedUpdates: Send + Sync {
+pub(crate) trait ForwardedUpdates: Send + Sync {
     /// Makes a search begin with the owners that have executed this node's updates of the keys' slots.
     fn prefer_updated_owners(&self, search: &mut Search, now: Instant);
 
@@ -28,7 +28,7 @@ pub(in crate::services) trait ForwardedUpdates: Send + Sync {
 }
 
 impl ReadService {
-    pub(in crate::services) fn follow_updates(&self, updates: Weak<dyn ForwardedUpdates>) {
+    pub(crate) fn follow_updates(&self, updates: Weak<dyn ForwardedUpdates>) {
         self.forwarded.get_or_init(|| updates);
     }
 
@@ -36,7 +36,7 @@ impl ReadService {
         self.forwarded.get()?.upgrade()
     }
 
-    pub(in crate::services) fn has_large_keys(&self) -> bool {
+    pub(crate) fn has_large_keys(&self) -> bool {
         !self.large.lock().is_empty()
     }
 
@@ -68,7 +68,7 @@ impl ReadService {
 
     /// Sends the requests that `search` chooses until it is over. Returns the unresolved keys, each with
     /// whether a node that did not answer might have resolved it.
-    pub(in crate::services) async fn run_search<A, Asked: Future<Output = A>>(
+    pub(crate) async fn run_search<A, Asked: Future<Output = A>>(
         &self,
         mut search: Search,
         deadline: Instant,
@@ -103,13 +103,13 @@ impl ReadService {
 
     /// Returns whether a foreign key was recently found to be large, and this node has no copy with writes
     /// that an owner may lack.
-    pub(in crate::services) fn is_large(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_large(&self, key: &[u8]) -> bool {
         let store = &self.replica.store;
         self.large.lock().contains(store.position(key).hash, Instant::now()) && store.version(key).is_none()
     }
 
     /// Records that an owner did not answer. Its state of the keys counts as unknown unless it is down.
-    pub(in crate::services) fn record_no_answer(&self, source: &NodeId, keys: &[Bytes], search: &mut Search) {
+    pub(crate) fn record_no_answer(&self, source: &NodeId, keys: &[Bytes], search: &mut Search) {
         let state = self.peers.view.lock().state(source);
         let is_within_reach = state.is_some_and(|state| state != MemberState::Down);
         keys.iter().for_each(|key| search.unanswered(source, key, is_within_reach));
@@ -149,7 +149,7 @@ impl ReadService {
         }
     }
 
-    pub(in crate::services) fn search(&self, keys: BTreeSet<Bytes>) -> Search {
+    pub(crate) fn search(&self, keys: BTreeSet<Bytes>) -> Search {
         let connected = self.peers.connected();
         let behind =
             Vec::from_iter(connected.iter().map(Peer::node).filter(|node| self.may_lack_writes(node)));
