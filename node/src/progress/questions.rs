@@ -7,7 +7,7 @@ use rumour_transport::NodeId;
 
 use super::{Capacity, Confirmed, Progress};
 
-/// Did this node ever have a write?
+/// Questions about the writes that this node has received, including those that it has removed since.
 impl Progress {
     /// Returns whether this node has merged a write. If it neither holds nor has evicted that write, it was removed.
     #[inline]
@@ -45,7 +45,7 @@ impl Progress {
     }
 }
 
-/// Does another owner have a write?
+/// Questions about the writes that the other owners have.
 impl Progress {
     /// Returns whether an owner has merged the write that `writer` made at `time`, or has copied it with its slot.
     pub(crate) fn has_received(&self, owner: ActorId, writer: ActorId, time: Hlc) -> bool {
@@ -94,7 +94,7 @@ impl Progress {
     }
 }
 
-/// Do all members have everything?
+/// Questions about the time up to which all members have all writes.
 impl Progress {
     /// Returns the time up to which every member has seen all data of every other.
     pub(crate) fn agreed_until(&self) -> Hlc {
@@ -122,7 +122,7 @@ impl Progress {
     }
 }
 
-/// Whose progress is tracked?
+/// Questions about the owners whose progress this node tracks.
 impl Progress {
     /// Returns the other incarnations that may hold data.
     pub(crate) fn known_owners(&self) -> Vec<ActorId> {

@@ -19,7 +19,7 @@ pub(crate) trait InPlaceChange {
     /// Returns the key's new version if the shortcut has made the change.
     fn try_shortcut(&mut self, record: SmallRecord<'_>, input: &Self::Input) -> Option<u64>;
 
-    /// Returns whether the draft covers the change.
+    /// Makes the change in `draft`. Returns `false` if a draft cannot express it, so that it needs an [`Entry`].
     fn try_draft<'d>(&mut self, draft: &mut Draft<'d>, input: &'d Self::Input) -> bool;
 }
 

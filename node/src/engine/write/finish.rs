@@ -1,4 +1,4 @@
-//! The end of every write that a client of this node makes.
+//! The steps that follow each write of this node's clients: notification, replication and eviction.
 
 use std::sync::Arc;
 
