@@ -17,9 +17,10 @@
 //! bring back deleted data.
 //!
 //! **A tombstone may go** once every member has it and no older copy of its key is left in flight or at a non-owner.
-//! Under memory pressure it need not wait for messages in flight. Under pressure or after `accept_loss_after`, it need
-//! not wait for an absent member. In those cases late copies must be recognisable as dead: the merged writes cover all
-//! that it removed, without a gap, or a debt guards an evictable key. Only a node that stays overfull waives that.
+//! Under memory pressure it waits for the members' concurrent writes, but not for copies in flight. Under pressure or
+//! after `accept_loss_after`, it need not wait for an absent member. In those cases late copies must be recognisable as
+//! dead: the merged writes cover all that it removed, without a gap, or a debt guards an evictable key. Only a node
+//! that stays overfull waives that.
 //! `replica/progress/round.rs` finds the times, and `Store::may_tombstone_go` decides for each record.
 //!
 //! This module does no I/O. Other modules use the [questions] and [inputs] of [`Progress`]. Only `replica/progress/`,

@@ -10,6 +10,8 @@ use tokio::time::Instant;
 const FLIGHT_TIME: Duration = Duration::from_secs(3);
 /// Minimum interval between two floors that wait to ripen.
 const RIPEN_STEP: Duration = Duration::from_millis(400);
+/// Maximum number of floors that wait for concurrent writes.
+const DRAINING_LIMIT: usize = 64;
 
 /// A time before which every awaited member has this node's dead records. It is *ripe* once the copies that those
 /// members sent earlier have arrived.
@@ -51,6 +53,30 @@ impl Floor {
             self.ripening.push_back((now, latest));
         }
         self.ripe
+    }
+}
+
+/// A floor is *drained* once this node has every write that the awaited members made before they had its records.
+/// Such a write can change the expiry of a deleted value, and only the tombstone shows that it renews nothing.
+#[derive(Debug, Default)]
+pub(super) struct DrainedFloor {
+    drained: Hlc,
+    draining: VecDeque<Reached>,
+}
+
+impl DrainedFloor {
+    /// Follows the latest floor, and returns the drained one. A decrease applies at once.
+    pub(super) fn advance(&mut self, latest: Reached) -> Hlc {
+        self.drained = self.drained.min(latest.floor);
+        self.draining.retain(|reached| reached.floor <= latest.floor);
+        while let Some(reached) = self.draining.pop_front_if(|reached| reached.known_at <= latest.floor) {
+            self.drained = reached.floor;
+        }
+        if self.draining.back().map_or(self.drained, |last| last.floor) < latest.floor {
+            self.draining.truncate(DRAINING_LIMIT - 1);
+            self.draining.push_back(latest);
+        }
+        self.drained
     }
 }
 
@@ -161,6 +187,16 @@ mod tests {
         };
         assert_eq!([step(10, 9, 10), step(13, 12, 12), step(14, 12, 12), step(20, 12, 12)], [0, 0, 9, 9]);
         assert_eq!([step(21, 20, 21), step(22, 3, 22), step(30, 29, 30)], [12, 3, 3]);
+    }
+
+    #[test]
+    fn floor_is_drained_once_a_later_floor_has_passed_the_time_at_which_it_was_reached() {
+        let mut floor = DrainedFloor::default();
+        let mut step = |second: u64, reached: u64| {
+            floor.advance(Reached { floor: at(reached), known_at: at(second) }).millis() / 1_000
+        };
+        assert_eq!([step(10, 8), step(11, 9), step(12, 10), step(20, 10), step(21, 20)], [0, 0, 8, 8, 10]);
+        assert_eq!([step(22, 3), step(30, 29), step(31, 30)], [3, 3, 29]);
     }
 
     #[test]

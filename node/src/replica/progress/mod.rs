@@ -32,7 +32,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::progress::evidence::{DirectAccess, Marks, WriterCoverage};
 use crate::progress::{CollectedKey, Layer, Progress};
 use crate::store::{Dead, Evictable, Pressure};
-use floor::{Absences, Floor};
+use floor::{Absences, DrainedFloor, Floor};
 use former_slots::FormerSlots;
 pub(crate) use owners::{Filling, NEW_OWNER_GRACE};
 use reports::WriterReport;
@@ -72,6 +72,7 @@ struct State {
     /// The members that are left behind, and those that have ended but still own slots.
     unawaited: Vec<ActorId>,
     floor: Floor,
+    drained_floor: DrainedFloor,
     former: Option<FormerSlots>,
     /// The local time of the latest round in which this node had seeds, but knew neither a cluster nor a member.
     unjoined_at: Hlc,

@@ -82,7 +82,7 @@ impl Urgency {
 }
 
 impl State {
-    /// Returns the time before which records may go. If they lack room, they do not wait for messages in flight.
+    /// Returns the time before which records may go. If they lack room, they do not wait for copies in flight.
     fn removable_until(&self, floor: Hlc, lacks_room: bool) -> Hlc {
         if lacks_room { self.removable.max(floor) } else { self.removable }
     }
@@ -124,6 +124,12 @@ impl Replica {
             let latest = Reached { floor, known_at: later(clock, self.clock.max_skew()) };
             state.floor.advance(latest, settled, now, self.clock.max_skew())
         };
+        let drained = if awaited.is_empty() {
+            floor
+        } else {
+            // The clock has passed those in all the acknowledgements and reports behind the floor.
+            state.drained_floor.advance(Reached { floor, known_at: self.clock.send_time() })
+        };
         debug_assert!(ripe.floor <= floor, "a floor that falls takes the ripe one with it");
         state.complete = if lacks_members { agreed } else { agreed.max(ripe.floor) };
         state.removable = if has_waited { state.complete.max(ripe.floor) } else { state.complete };
@@ -141,7 +147,7 @@ impl Replica {
             self.repair_around_broken_links(&awaited, since, lag_ms, clock);
         }
 
-        let until = state.removable_until(floor, urgency.tombstones_lack_room());
+        let until = state.removable_until(drained, urgency.tombstones_lack_room());
         ProgressRound {
             rule: CollectionRule { complete: state.complete, until, lacks_members, forces },
             known_at: ripe.known_at,
