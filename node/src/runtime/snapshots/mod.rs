@@ -4,6 +4,7 @@
 //! - `start` finds out whether the cluster is running; if it is not, the nodes `load` the latest snapshot,
 //! - `rewrite` restores keys of a snapshot into a running cluster.
 
+mod at_stop;
 mod lead;
 mod load;
 mod rewrite;
