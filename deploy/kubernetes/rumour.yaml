@@ -83,6 +83,8 @@ spec:
   replicas: 3
   serviceName: rumour-peers
   # Started in order, the first pod would wait for the second, which waits for the first to be ready.
+  # Without the feature gate MaxUnavailableStatefulSet, a rollout may delete a pod while another is down. The deleted
+  # pod then keeps serving until it has handed over its slots, which the grace period allows for.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -99,7 +101,7 @@ spec:
       automountServiceAccountToken: false
       # Service links would add variables that begin with RUMOUR_, like settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 300
+      terminationGracePeriodSeconds: 600
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -149,6 +151,9 @@ spec:
             # A pod that exited after `rumour leave` would be started again, as a new member.
             - name: RUMOUR_STAY_AFTER_LEAVE
               value: "true"
+            # Half of the grace period, which also covers the preStop hook and the snapshots.
+            - name: RUMOUR_HANDOVER_TIMEOUT
+              value: 300s
             - name: RUMOUR_REDIS
               value: "0.0.0.0:6379"
             # Use a DNS name, because a certificate cannot list a pod's address in advance.

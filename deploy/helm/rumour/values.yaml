@@ -1,4 +1,4 @@
-# How many pods. Lower it by one at a time, each after `rumour leave` in the last pod.
+# How many pods. You can lower it by any number, if the data fits into the remaining pods.
 nodes: 3
 
 # `one-redis` makes the pods behave like one Redis with Sentinel, on port 26379; it needs three pods to survive the
@@ -43,8 +43,19 @@ resources:
 # A volume for each pod, with its snapshots. Without snapshots the data is gone when all pods are down at once.
 snapshots:
   enabled: false
-  # Allow room for four snapshots: three are kept while the next is written.
-  size: 4Gi
+  # Allow room for seven snapshots, each with the keys in memory and on the disk tier: six are kept while the next is written.
+  # Empty: 8Gi, or the size that the release already has, because a StatefulSet cannot change it.
+  size: ""
+  # Empty: the default class.
+  storageClassName: ""
+
+# A volume for each pod, for keys that are evicted from memory. It is deleted with the pod, because a node discards
+# these keys at each start.
+disk:
+  enabled: false
+  size: 10Gi
+  # The node's limit. Keep it below `size`, to leave room for the file system.
+  maxDisk: 8gb
   # Empty: the default class.
   storageClassName: ""
 
@@ -59,8 +70,9 @@ settings: ""
 # Whether the pods' first address is an IPv6 address.
 ipv6: false
 
-# A pod pauses for 5 s, stops within 10 s, and takes a snapshot if snapshots are configured. It is killed only after this time.
-terminationGracePeriodSeconds: 300
+# A stopping pod is killed after this time. Half of it is the node's handover_timeout. The other half must cover 15 s
+# and up to two snapshots. Most stops take seconds.
+terminationGracePeriodSeconds: 600
 
 # For a bucket: the account that may use it, and variables such as AWS_REGION.
 serviceAccountName: ""

@@ -11,6 +11,9 @@ metrics:
 snapshots:
   enabled: true
   storageClassName: fast
+disk:
+  enabled: true
+  storageClassName: local
 settings: |
   replicas = 2
   snapshot_keep = 2

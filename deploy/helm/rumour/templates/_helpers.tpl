@@ -13,10 +13,24 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- end }}
 
+{{/* Kubernetes refuses an upgrade that changes a claim template, so an installed size overrides the default. */}}
+{{- define "rumour.snapshotsSize" -}}
+{{- $size := .Values.snapshots.size }}
+{{- if not $size }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rumour.name" .) }}
+{{- range dig "spec" "volumeClaimTemplates" list $installed }}
+{{- $size = .spec.resources.requests.storage }}
+{{- end }}
+{{- end }}
+{{- $size | default "8Gi" }}
+{{- end }}
+
 {{/* Fails on values that would be silently ignored, or would get the pods killed for using too much memory. */}}
 {{- define "rumour.check" -}}
 {{- $own := list "name" "preset" "listen" "advertise" "seeds" "bootstrap_expect" "key_file" "redis" "redis_advertise" "redis_users_file"
-    "redis_password_file" "redis_cert_file" "redis_cert_key_file" "redis_ca_file" "admin" "metrics" "max_memory" "stay_after_leave" }}
+    "redis_password_file" "redis_cert_file" "redis_cert_key_file" "redis_ca_file" "admin" "metrics" "max_memory" "stay_after_leave"
+    "handover_timeout" }}
+{{- if (.Values.disk).enabled }}{{ $own = concat $own (list "disk" "max_disk") }}{{ end }}
 {{- if .Values.snapshots.enabled }}{{ $own = append $own "snapshots" }}{{ end }}
 {{- if .Values.preset }}{{ $own = append $own "sentinel" }}{{ end }}
 {{- $beforeTables := regexSplit "(?m)^\\s*\\[" .Values.settings 2 | first }}

@@ -11,6 +11,8 @@ spec:
   replicas: {{ .Values.nodes }}
   serviceName: {{ $name }}-peers
   # Started in order, the first pod would wait for the second, which waits for the first to be ready.
+  # Without the feature gate MaxUnavailableStatefulSet, a rollout may delete a pod while another is down. The deleted
+  # pod then keeps serving until it has handed over its slots, which the grace period allows for.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -93,6 +95,9 @@ spec:
             # A pod that exited after `rumour leave` would be started again, as a new member.
             - name: RUMOUR_STAY_AFTER_LEAVE
               value: "true"
+            # Half of the grace period, which also covers the preStop hook and the snapshots.
+            - name: RUMOUR_HANDOVER_TIMEOUT
+              value: {{ div .Values.terminationGracePeriodSeconds 2 }}s
             - name: RUMOUR_REDIS
               value: "{{ $any }}:6379"
             # Use a DNS name, because a certificate cannot list a pod's address in advance.
@@ -122,6 +127,12 @@ spec:
             {{- if .Values.snapshots.enabled }}
             - name: RUMOUR_SNAPSHOTS
               value: /var/lib/rumour/snapshots
+            {{- end }}
+            {{- if (.Values.disk).enabled }}
+            - name: RUMOUR_DISK
+              value: /var/cache/rumour/evicted
+            - name: RUMOUR_MAX_DISK
+              value: {{ .Values.disk.maxDisk | quote }}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -181,7 +192,24 @@ spec:
             - name: state
               mountPath: /var/lib/rumour
             {{- end }}
+            {{- if (.Values.disk).enabled }}
+            - name: disk
+              mountPath: /var/cache/rumour
+            {{- end }}
       volumes:
+        {{- if (.Values.disk).enabled }}
+        - name: disk
+          ephemeral:
+            volumeClaimTemplate:
+              spec:
+                accessModes: [ReadWriteOnce]
+                {{- with .Values.disk.storageClassName }}
+                storageClassName: {{ . | quote }}
+                {{- end }}
+                resources:
+                  requests:
+                    storage: {{ .Values.disk.size }}
+        {{- end }}
         - name: settings
           configMap:
             name: {{ $name }}
@@ -206,5 +234,5 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.snapshots.size }}
+            storage: {{ include "rumour.snapshotsSize" . }}
   {{- end }}
