@@ -14,6 +14,9 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::base::worker;
 
+/// How long a pause waits for the running commands.
+const PATIENCE: Duration = Duration::from_millis(20);
+
 /// How long a thread keeps the records of its writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Buffering {
@@ -35,6 +38,8 @@ pub(crate) trait WriteBuffers: Send + Sync {
 /// The lock of one node.
 pub(crate) struct ExecutionLock {
     lock: RwLock<()>,
+    /// Shared by the merges of peers' units, which may run without `lock`. It is taken after `lock`.
+    merges: RwLock<()>,
     buffers: Arc<dyn WriteBuffers>,
 }
 
@@ -51,7 +56,7 @@ pub(crate) struct ExecutionGuard<'a> {
 
 impl ExecutionLock {
     pub(crate) fn new(buffers: Arc<dyn WriteBuffers>) -> Self {
-        Self { lock: RwLock::default(), buffers }
+        Self { lock: RwLock::default(), merges: RwLock::default(), buffers }
     }
 
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
@@ -67,11 +72,18 @@ impl ExecutionLock {
         ExecutionGuard { lock: self, shared: None, exclusive, before }
     }
 
-    /// Keeps commands from running while a peer's unit is merged. Returns `None` if a long command or script has the
-    /// lock, which may itself wait for replication.
-    pub(crate) fn pause_commands(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        const PATIENCE: Duration = Duration::from_millis(20);
-        worker::try_write(&self.lock, PATIENCE)
+    /// Returns a guard for the merge of a peer's unit. It keeps commands from running, unless a long command or script
+    /// has the lock, which may itself wait for replication.
+    pub(crate) fn pause_commands(&self) -> impl Sized {
+        let commands = worker::try_write(&self.lock, PATIENCE);
+        (worker::read(&self.merges), commands)
+    }
+
+    /// Calls `run` while no unit is being executed or merged. Returns `None` if a long one is under way.
+    pub(crate) fn between_units<R>(&self, run: impl FnOnce() -> R) -> Option<R> {
+        let _commands = worker::try_write(&self.lock, PATIENCE)?;
+        let _merges = self.merges.try_write()?;
+        Some(run())
     }
 }
 
@@ -81,7 +93,7 @@ impl ExecutionGuard<'_> {
         if self.exclusive.is_some() {
             return run();
         }
-        let ExecutionLock { lock, buffers } = self.lock;
+        let ExecutionLock { lock, buffers, .. } = self.lock;
         buffers.set_buffering(Buffering::Unit);
         self.shared = None;
         let exclusive = worker::write(lock);
@@ -95,5 +107,30 @@ impl ExecutionGuard<'_> {
 impl Drop for ExecutionGuard<'_> {
     fn drop(&mut self) {
         self.lock.buffers.set_buffering(self.before);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct NoBuffers;
+
+    impl WriteBuffers for NoBuffers {
+        fn set_buffering(&self, _: Buffering) -> Buffering {
+            Buffering::Off
+        }
+    }
+
+    #[test]
+    fn merge_that_could_not_pause_commands_counts_as_a_running_unit() {
+        let lock = ExecutionLock::new(Arc::new(NoBuffers));
+        let command = lock.shared();
+        assert_eq!(lock.between_units(|| ()), None);
+        let merge = lock.pause_commands();
+        drop(command);
+        assert_eq!(lock.between_units(|| ()), None);
+        drop(merge);
+        assert_eq!(lock.between_units(|| ()), Some(()));
     }
 }

@@ -138,6 +138,7 @@ impl Store {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
         let index = slot % SLOTS_PER_SHARD;
+        self.note_if_relayed(slot, &incoming, brought);
         let mut shard = match brought {
             // The caller holds locks that a running script may need, so it must not wait for one.
             Delivery::FromLog => self.lock(slot / SLOTS_PER_SHARD),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::actors::Actors;
 use super::layout::copies::Copies;
 use super::layout::record::Record;
+use super::layout::shard::Shard;
 use super::layout::slots::Slot;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::SLOTS;
@@ -34,7 +35,7 @@ pub(crate) enum Found {
 
 /// A position in a locked slot, which may or may not hold a key.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+pub(super) struct Place<'a> {
     at: Position,
     slot: &'a Slot,
     actors: &'a Actors,
@@ -42,6 +43,20 @@ struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
+    /// See [`Store::entries_at`].
+    pub(super) fn entries(self, bytes_limit: usize, now_ms: u64, copies: &mut Copies) -> Found {
+        if let Some(item) = self.on_disk(now_ms) {
+            return Found::OnDisk(item);
+        }
+        if self.records().map(|record| record.message_bytes(self.actors)).sum::<usize>() > bytes_limit {
+            return Found::TooLarge(self.records().map(|record| copies.copy(record.key())).collect());
+        }
+        let entry = |record: &Record| {
+            (copies.copy(record.key()), record.copy(self.actors, |value| copies.copy(value)))
+        };
+        Found::Entries(self.records().map(entry).collect())
+    }
+
     /// Returns the records at this position. There is at most one, unless keys share a hash.
     fn records(self) -> impl Iterator<Item = &'a Record> {
         self.slot.find_hash(self.digest_key, self.at.hash)
@@ -148,18 +163,7 @@ impl Store {
         now_ms: u64,
         copies: &mut Copies,
     ) -> Found {
-        self.look_at(at, |place| {
-            if let Some(item) = place.on_disk(now_ms) {
-                return Found::OnDisk(item);
-            }
-            if place.records().map(|record| record.message_bytes(place.actors)).sum::<usize>() > bytes_limit {
-                return Found::TooLarge(place.records().map(|record| copies.copy(record.key())).collect());
-            }
-            let entry = |record: &Record| {
-                (copies.copy(record.key()), record.copy(place.actors, |value| copies.copy(value)))
-            };
-            Found::Entries(place.records().map(entry).collect())
-        })
+        self.look_at(at, |place| place.entries(bytes_limit, now_ms, copies))
     }
 
     /// The version that the disk index lists at a position, unless its value has expired by `now_ms`.
@@ -201,9 +205,12 @@ impl Store {
     }
 
     fn look_at<R>(&self, at: Position, look: impl FnOnce(Place<'_>) -> R) -> R {
-        let shard = self.shard(usize::from(at.slot));
+        look(self.place_in(&self.shard(usize::from(at.slot)), at))
+    }
+
+    pub(super) fn place_in<'a>(&'a self, shard: &'a Shard, at: Position) -> Place<'a> {
         let slot = shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD);
-        look(Place { at, slot, actors: shard.actors(), digest_key: &self.digest_key })
+        Place { at, slot, actors: shard.actors(), digest_key: &self.digest_key }
     }
 
     /// The [`versions`](Self::versions) of all slots.

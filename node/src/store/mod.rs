@@ -6,6 +6,7 @@
 mod apply;
 mod coherence;
 pub(crate) mod compared_keys;
+mod cut;
 mod digest;
 pub mod disk;
 mod disk_index;
@@ -26,9 +27,9 @@ mod status;
 mod tag_index;
 
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -52,6 +53,7 @@ pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
 pub(crate) use coherence::purge::{Purged, SlotContents};
 use compared_keys::ComparedKeys;
+pub(crate) use cut::{Cut, RelayedWrites};
 pub(crate) use digest::{Found, VersionItem};
 pub(crate) use eviction::Changing;
 pub use eviction::access::KeyUse;
@@ -125,6 +127,7 @@ pub(crate) struct Store {
     removed: RemovedRecords,
     open_writes: OpenWrites,
     edits: RecentEdits,
+    relayed: Mutex<Weak<RelayedWrites>>,
 }
 
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
@@ -188,6 +191,7 @@ impl Store {
             removed: RemovedRecords::default(),
             open_writes: OpenWrites::default(),
             edits: RecentEdits::default(),
+            relayed: Mutex::default(),
         }
     }
 

@@ -1,26 +1,28 @@
-//! Writes one node's portion of a snapshot while the node keeps serving clients.
+//! Writes one node's portion of a snapshot while the node keeps serving clients. The portion shows its slots
+//! at a [`Cut`] between two units.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::FutureExt;
+use futures_util::future::{join_all, try_join_all};
 use rumour_crdt::{ActorId, Entry, Hlc};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Outcome;
 use crate::base::database::{JOURNAL, database_of};
 use crate::base::worker;
+use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::Reply;
 use crate::snapshot::{Activity, NodeShare, Part, PartFile, SnapshotError, SnapshotId};
-use crate::store::{Copies, Found, VersionItem};
+use crate::store::{Cut, Found, RelayedWrites, VersionItem};
 
 /// A part is closed once its entries take this much memory.
 const PART_BYTES: usize = 8 * 1024 * 1024;
-const CHUNK_BYTES: usize = 64 * 1024;
 /// Number of foreign copies processed before yielding, which takes about 100 microseconds.
 const COPIES_PER_YIELD: usize = 256;
 /// Number of keys that are read from disk concurrently and held in memory together.
@@ -28,6 +30,11 @@ const CONCURRENT_READS: usize = 16;
 /// Time limit for fetching the data that the other nodes held when the round began.
 const SYNC_LIMIT: Duration = Duration::from_secs(120);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a log may take to deliver the rest of a unit.
+const LOG_PATIENCE: Duration = Duration::from_secs(1);
+/// How long the cut waits for a running unit. By default, a script is aborted sooner.
+const UNIT_PATIENCE: Duration = Duration::from_secs(10);
+const CUT_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) struct PortionWriter {
     id: SnapshotId,
@@ -35,27 +42,12 @@ pub(super) struct PortionWriter {
     /// entries that it hides.
     invalidated: u64,
     began: Hlc,
+    relayed: Arc<RelayedWrites>,
     files: Vec<PartFile>,
     part: Part,
     part_bytes: usize,
     part_slots: Option<(u16, u16)>,
     keys: u64,
-}
-
-/// A writer's position in its slots.
-struct Walk {
-    slots: Vec<u16>,
-    /// Index of the first slot that has not been listed yet.
-    next: usize,
-    /// The remaining items of the previous slot.
-    items: Vec<VersionItem>,
-    copies: Copies,
-}
-
-impl Walk {
-    fn is_done(&self) -> bool {
-        self.next == self.slots.len() && self.items.is_empty()
-    }
 }
 
 impl PortionWriter {
@@ -69,6 +61,7 @@ impl PortionWriter {
             id,
             invalidated,
             began: clock.send_time(),
+            relayed: store.watch_relayed_writes(),
             files: Vec::new(),
             part: Part::default(),
             part_bytes: 0,
@@ -91,6 +84,9 @@ impl PortionWriter {
         if !writer.part.entries.is_empty() {
             writer.close_part(runtime).await?;
         }
+        if !writer.files.is_empty() {
+            runtime.deliver_units().await;
+        }
         Ok(writer)
     }
 
@@ -105,23 +101,25 @@ impl PortionWriter {
         if !slots.is_empty() {
             runtime.sync_until(&clocks).await?;
         }
-        let mut walk = Walk {
-            slots: slots.iter().collect(),
-            next: 0,
-            items: Vec::new(),
-            copies: Copies::new(CHUNK_BYTES),
-        };
-        while !walk.is_done() {
+        let mut cut = self.make_cut(&runtime, &slots).await?;
+        let in_order = Vec::from_iter(slots.iter());
+        let mut is_done = false;
+        while !is_done {
             runtime.check_round(self.id)?;
-            snapshots.show(Activity::Writing, walk.next, walk.slots.len());
-            let first = walk.next.saturating_sub(1);
+            let first = cut.finished_slots();
+            snapshots.show(Activity::Writing, first, in_order.len());
             // Run off the runtime's threads, where even short steps delay clients.
-            let evicted = worker::occupy(|| self.copy_from_memory(&runtime.replica, &mut walk));
+            let evicted;
+            (evicted, is_done) = worker::occupy(|| self.copy_from_memory(&runtime.replica, &mut cut));
             self.copy_from_disk(&runtime, &evicted).await?;
-            if !walk.slots[first..walk.next].iter().all(|slot| store.serves_slot(usize::from(*slot))) {
+            let mut visited = in_order.iter().take(cut.finished_slots() + 1).skip(first);
+            if !visited.all(|slot| store.serves_slot(usize::from(*slot))) {
                 return Err(SnapshotError::unavailable("slots moved while the snapshot was being written"));
             }
             self.close_if_full(&runtime).await?;
+        }
+        if cut.has_overflowed() {
+            warn_of_partial_units("keys changed faster than the storage could write them");
         }
         if !self.part.entries.is_empty() {
             self.close_part(&runtime).await?;
@@ -137,39 +135,77 @@ impl PortionWriter {
             writer: runtime.me.node.clone(),
             slots,
             keys: self.keys,
-            flushed: store.flushed(),
+            flushed: cut.flushed(),
             until: runtime.replica.clock.latest(),
             files: self.files,
         }))
     }
 
-    /// Copies entries until the part is full. Returns the keys found to be on disk, and stops early once they
-    /// fill a batch of reads.
-    fn copy_from_memory(&mut self, replica: &Replica, walk: &mut Walk) -> Vec<VersionItem> {
+    /// Makes the cut at a moment when the store shows no part of a unit. If none comes, an inexact snapshot is better
+    /// than none, because the node may be stopping.
+    async fn make_cut<'a>(&self, runtime: &'a Runtime, slots: &SlotSet) -> Outcome<Cut<'a>> {
+        let replica = &runtime.replica;
         let store = &replica.store;
+        if slots.is_empty() {
+            return Ok(store.cut(slots));
+        }
+        // A later sweep would keep the hidden values as originals.
+        if store.invalidations().is_unswept() {
+            let now_ms = replica.clock.due_ms();
+            worker::occupy(|| slots.iter().for_each(|slot| store.sweep_slot(usize::from(slot), now_ms)));
+        }
+
+        let began = Instant::now();
+        while began.elapsed() < UNIT_PATIENCE {
+            runtime.check_round(self.id)?;
+            let is_late = began.elapsed() >= LOG_PATIENCE;
+            if is_late || !self.is_ahead_of_logs(replica) {
+                // Reads and sync merge entries during the pause too, so only a check after the cut is certain.
+                let attempt = || (store.cut(slots), self.is_ahead_of_logs(replica));
+                match runtime.services.execution_lock.between_units(attempt) {
+                    Some((cut, false)) => return Ok(cut),
+                    Some((cut, true)) if is_late => {
+                        warn_of_partial_units("replication from another node is behind");
+                        return Ok(cut);
+                    }
+                    _ => {}
+                }
+            }
+            sleep(CUT_RETRY_INTERVAL).await;
+        }
+        warn_of_partial_units("a script or command has not ended");
+        Ok(store.cut(slots))
+    }
+
+    /// Returns whether a read or a repair has brought a write whose unit may still be on its way in its writer's log.
+    fn is_ahead_of_logs(&self, replica: &Replica) -> bool {
+        let mut times = self.relayed.lock().clone();
+        let progress = replica.progress();
+        let pulled = progress.pulled_until();
+        times.retain(|writer, time| {
+            *time > progress.received_until(*writer) && pulled.get(writer).is_none_or(|until| *time > *until)
+        });
+        replica.units.await_logs(replica.store.actor(), times, false).now_or_never().is_none()
+    }
+
+    /// Copies entries until the part is full, or the keys found to be on disk fill a batch of reads. Returns those
+    /// keys, and whether the cut has been read to its end.
+    fn copy_from_memory(&mut self, replica: &Replica, cut: &mut Cut<'_>) -> (Vec<VersionItem>, bool) {
         let now_ms = replica.clock.due_ms();
         let mut on_disk = Vec::new();
-        while !walk.is_done() && self.part_bytes < PART_BYTES && on_disk.len() < CONCURRENT_READS {
-            let Some(item) = walk.items.pop() else {
-                let slot = walk.slots[walk.next];
-                walk.items = store.versions(slot, 0, now_ms);
-                walk.next += 1;
-                if !walk.items.is_empty() && store.invalidations().is_unswept() {
-                    store.sweep_slot(usize::from(slot), now_ms);
+        while self.part_bytes < PART_BYTES && on_disk.len() < CONCURRENT_READS {
+            match cut.read(now_ms) {
+                Some(Found::Entries(entries)) => {
+                    for (key, entry) in entries {
+                        self.add_owned(slot_of(&key), key, entry, now_ms);
+                    }
                 }
-                continue;
-            };
-            match store.entries_at(item.at, usize::MAX, now_ms, &mut walk.copies) {
-                Found::Entries(entries) => {
-                    entries
-                        .into_iter()
-                        .for_each(|(key, entry)| self.add_owned(item.at.slot, key, entry, now_ms));
-                }
-                Found::OnDisk(item) => on_disk.push(item),
-                Found::TooLarge(_) => {}
+                Some(Found::OnDisk(item)) => on_disk.push(item),
+                Some(Found::TooLarge(_)) => {}
+                None => return (on_disk, true),
             }
         }
-        on_disk
+        (on_disk, false)
     }
 
     async fn copy_from_disk(&mut self, runtime: &Runtime, items: &[VersionItem]) -> Outcome<()> {
@@ -214,7 +250,23 @@ impl PortionWriter {
     }
 }
 
+fn warn_of_partial_units(reason: &str) {
+    tracing::warn!(reason, "the snapshot may hold a part of a transaction, script or move: take another one");
+}
+
 impl Runtime {
+    /// Waits until the peers have this node's units, so that their cuts complete those that foreign copies show in part.
+    async fn deliver_units(&self) {
+        let deliveries = self.parties().into_iter().map(|party| async move {
+            if let Some(tracker) = self.replica.track_units(&party.node).await {
+                tracker.news().await;
+            }
+        });
+        if timeout(LOG_PATIENCE, join_all(deliveries)).await.is_err() {
+            warn_of_partial_units("replication to another node is behind");
+        }
+    }
+
     /// Syncs until this node has all data that these incarnations held at these times, so that keys they
     /// deleted earlier are not written.
     async fn sync_until(&self, clocks: &[(u64, Hlc)]) -> Outcome<()> {

@@ -22,6 +22,9 @@ impl Shard {
         change: impl FnOnce(&mut Record, u64, &mut Actors) -> Option<u64>,
     ) -> Option<bool> {
         let slot = &mut self.slots[index];
+        if let Some(cut) = &mut self.cut {
+            cut.keep(index, slot, hash, digest_key, &self.actors);
+        }
         let record = slot.records.find_mut(hash, |record| record.key() == key)?;
         let before = record.footprint();
         let old_version = record.version(&self.actors);
@@ -77,6 +80,7 @@ impl SlotMut<'_> {
         }
         let Some(created) = Record::create(key, by, self.actors, input, change) else { return false };
         let Some((mut record, version)) = created else { return true };
+        self.keep_original(hash);
         let digest_key = self.digest_key;
         let records = self.counts.live + self.counts.dead;
         record.set_access(self.usage.created(self.index, hash, records, now_ms));

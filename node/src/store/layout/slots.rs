@@ -11,6 +11,7 @@ use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
 use super::actors::Actors;
 use super::counts::ShardCounts;
 use super::due::{DueTime, DueTimes};
+use super::originals::ShardCut;
 use super::record::Record;
 use super::table_place::TablePlace;
 use crate::base::database::database_of;
@@ -45,6 +46,7 @@ pub(in crate::store) struct SlotMut<'a> {
     pub(in crate::store) usage: &'a mut Usage,
     pub(in crate::store) tags: &'a ShardTags,
     pub(in crate::store) due: &'a mut DueTimes,
+    pub(in crate::store) cut: Option<&'a mut ShardCut>,
     /// The writer of the next change, and the time up to which all writes are confirmed.
     pub(in crate::store) change: Option<(ActorId, Hlc)>,
     /// Size of the tables and actors when the slot was opened. `version_bytes` is the size of the disk index
@@ -62,6 +64,7 @@ impl SlotMut<'_> {
         now_ms: u64,
         modify: impl FnOnce(&mut Option<Entry>) -> R,
     ) -> R {
+        self.keep_original(hash);
         let digest_key = self.digest_key;
         let rehash = |record: &Record| digest_key.key_hash(record.key());
         let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
@@ -117,6 +120,14 @@ impl SlotMut<'_> {
             actors: self.actors,
         };
         modify(&mut open.state)
+    }
+
+    /// Must precede every change of a key other than its eviction.
+    #[inline]
+    pub(super) fn keep_original(&mut self, hash: u64) {
+        if let Some(cut) = &mut self.cut {
+            cut.keep(self.index, self.slot, hash, self.digest_key, self.actors);
+        }
     }
 
     /// Returns the slot in its current state.
@@ -175,6 +186,7 @@ impl SlotMut<'_> {
         hash: u64,
         mut which: impl FnMut(&[u8], &Entry) -> bool,
     ) -> Vec<(Box<[u8]>, Entry)> {
+        self.keep_original(hash);
         let digest_key = self.digest_key;
         let actors = &*self.actors;
         let mut removed = Vec::new();
@@ -195,6 +207,12 @@ impl SlotMut<'_> {
     /// Removes everything stamped below the flush watermark, except keys with later contributions, which are passed
     /// to `survives`.
     pub(in crate::store) fn remove_up_to(&mut self, watermark: Stamp, mut survives: impl FnMut(&[u8])) {
+        if let Some(cut) = &mut self.cut {
+            for record in self.slot.records().filter(|record| database_of(record.key()) == 0) {
+                let hash = self.digest_key.key_hash(record.key());
+                cut.keep(self.index, self.slot, hash, self.digest_key, self.actors);
+            }
+        }
         self.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
         let Self { slot, digest_key, counts, actors, usage, tags, index, .. } = self;
         let cell = &mut slot.cell;

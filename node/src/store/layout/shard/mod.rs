@@ -12,6 +12,7 @@ use rumour_crdt::{Cell, DigestKey, Stamp};
 use super::actors::Actors;
 use super::counts::ShardCounts;
 use super::due::DueTimes;
+use super::originals::ShardCut;
 use super::record::Held;
 use super::slots::{Slot, SlotMut};
 use super::table_place::TablePlace;
@@ -30,6 +31,8 @@ pub(in crate::store) struct Shard {
     pub(super) slots: Box<[Slot]>,
     /// The sum of the slots' cells.
     pub(super) cell: Cell,
+    /// Present while a snapshot is being written.
+    pub(in crate::store) cut: Option<Box<ShardCut>>,
     flushed: Stamp,
     pub(super) actors: Actors,
     pub(super) usage: Usage,
@@ -85,6 +88,7 @@ impl Shard {
             occupied: 0,
             tables: (0..slots).map(|_| TablePlace::default()).collect(),
             cell: Cell::default(),
+            cut: None,
             flushed: Stamp::ZERO,
             counts: ShardCounts::default(),
             actors: Actors::default(),
@@ -178,6 +182,7 @@ impl Shard {
             usage: &mut self.usage,
             tags: &self.tags,
             due: &mut self.due,
+            cut: self.cut.as_deref_mut(),
             change: None,
         }
     }

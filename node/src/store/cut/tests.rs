@@ -1,0 +1,96 @@
+use bytes::Bytes;
+
+use super::*;
+use crate::engine::testing::engines;
+use crate::store::EntrySender;
+
+type Versions = BTreeMap<Bytes, u64>;
+
+fn stored(store: &Store) -> Versions {
+    let mut versions = Versions::new();
+    store.for_each(|key, entry| _ = versions.insert(Bytes::copy_from_slice(key), entry.version()));
+    versions
+}
+
+/// Reads a cut to its end, and calls `change` with the number of read keys after each step.
+fn read_beside(cut: &mut Cut<'_>, mut change: impl FnMut(usize)) -> Versions {
+    let mut versions = Versions::new();
+    while let Some(Found::Entries(entries)) = cut.read(0) {
+        for (key, entry) in entries {
+            assert_eq!(versions.insert(key, entry.version()), None, "a key was read twice");
+        }
+        change(versions.len());
+    }
+    versions
+}
+
+/// Half of the keys share a slot.
+fn key(number: usize) -> String {
+    format!("{}{number}", ["{tag}", "key"][number % 2])
+}
+
+#[test]
+fn cut_shows_no_later_change() {
+    let [replica] = engines();
+    let engine = replica.engine();
+    (0..200).for_each(|number| engine.set_plain(key(number), "old"));
+    engine.add_members("large", 0..1_000);
+    let expected = stored(&replica.store);
+
+    let mut cut = replica.store.cut(&SlotSet::all());
+    let read = read_beside(&mut cut, |step| match step % 5 {
+        _ if step == 150 => assert!(engine.flush().is_ok()),
+        0 => engine.set_plain(key(step * 7 % 200), "new"),
+        1 => _ = engine.delete(key(step * 13 % 200).as_bytes()).unwrap(),
+        2 => engine.set_plain(key(200 + step), "created"),
+        _ => engine.add_members("large", 1_000..1_002),
+    });
+    assert_eq!(read, expected);
+    assert_eq!(cut.flushed(), Stamp::ZERO);
+}
+
+#[test]
+fn cut_has_only_its_slots_and_outlives_an_abandoned_cut() {
+    let [replica] = engines();
+    let engine = replica.engine();
+    engine.set_plain("inside", "old");
+    let expected = stored(&replica.store);
+    engine.set_plain("outside", "old");
+
+    let abandoned = replica.store.cut(&SlotSet::all());
+    let mut cut = replica.store.cut(&SlotSet::from_iter([replica.store.position(b"inside").slot]));
+    drop(abandoned);
+    engine.set_plain("inside", "new");
+    engine.set_plain("outside", "new");
+    assert_eq!(read_beside(&mut cut, |_| ()), expected);
+    drop(cut);
+    assert!(replica.store.shards.iter().all(|shard| shard.lock().cut.is_none()));
+}
+
+#[test]
+fn overflow_is_reported_and_loses_no_key() {
+    let [replica] = engines();
+    let engine = replica.engine();
+    (0..200).for_each(|number| engine.set_plain(key(number), "old"));
+
+    let mut cut = replica.store.cut_within(&SlotSet::all(), 8_000);
+    (0..200).for_each(|_| engine.set_plain(key(0), "new"));
+    assert!(!cut.has_overflowed(), "a busy key has one original");
+    (0..200).for_each(|number| engine.set_plain(key(number), "new"));
+    assert!(cut.has_overflowed());
+    assert_eq!(read_beside(&mut cut, |_| ()).len(), 200);
+}
+
+#[test]
+fn write_is_relayed_unless_its_writer_replicates_it() {
+    let [here, writer] = engines();
+    let stamp = writer.clock.mint(None);
+    let entry = Entry::value("value".into(), None, stamp, None);
+    let relayed = here.store.watch_relayed_writes();
+
+    let sender = EntrySender { actor: stamp.actor, read: Hlc::MAX };
+    here.apply(b"logged", entry.clone(), Delivery::ByReplication(sender));
+    assert!(relayed.lock().is_empty());
+    here.apply(b"fetched", entry, Delivery::AsHeld);
+    assert_eq!(*relayed.lock(), BTreeMap::from([(stamp.actor, stamp.time)]));
+}
