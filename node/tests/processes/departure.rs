@@ -43,8 +43,7 @@ fn leaving_node_hands_over_its_slots_without_key_loss() {
 fn a_restart_moves_no_slots() {
     let dir = TempDir::new();
     // Delay rebalancing, because reading all keys may take long on a busy machine.
-    let mut nodes =
-        settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "10m"));
+    let mut nodes = settled_cluster(&dir, 4, |spec| spec.with("--rebalance-after", "10m"));
     write_keys(nodes[0].addr(), 0..KEYS, "x");
     let before = number(&nodes[0]);
     assert_eq!(nodes[2].terminate(), Some(0));
@@ -59,7 +58,9 @@ fn a_restart_moves_no_slots() {
 
 #[test]
 fn leave_rejects_browser_requests_and_ends_on_sigterm() {
-    let mut nodes = settled_cluster(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
+    let mut nodes = settled_cluster(&TempDir::new(), 2, |spec| {
+        spec.with("--replicas", "1").with("--handover-timeout", "5s")
+    });
     for (method, origin, code) in [("POST", "", 405), ("PUT", "\r\nOrigin: http://x", 403)] {
         let headers = format!("Host: localhost{origin}\r\nContent-Length: 0");
         let answer = request(nodes[1].spec.admin(), &format!("{method} /api/v1/leave"), &headers);

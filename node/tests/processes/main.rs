@@ -18,6 +18,7 @@ mod conflicts;
 mod deletes;
 mod demo;
 mod departure;
+mod deployments;
 mod disk;
 mod export;
 mod healing;

@@ -10,7 +10,7 @@ use crate::support::{PATIENCE, Reply, Spec, TempDir, free_ports, one_line, rumou
 fn nodes_with_a_full_log_device_survive_a_peer_failure() {
     let dir = TempDir::new();
     let full = || File::options().write(true).open("/dev/full").expect("a device that is always full");
-    let first = Spec::keyed(&dir, "a");
+    let first = Spec::keyed(&dir, "a").with("--handover-timeout", "2s");
     let specs = ["b", "c"].map(|name| Spec::keyed(&dir, name).seed(first.peer()));
     let mut nodes =
         [&first, &specs[0], &specs[1]].map(|spec| spec.start_as(|command| _ = command.stderr(full())));

@@ -1,8 +1,8 @@
 //! Tests that a stopping node notifies its peers and hands over its pending writes.
 
 use crate::support::{
-    Contents, PATIENCE, Reply, Spec, TempDir, cluster, free_ports, wait_all_list, wait_for, write_keys,
-    written,
+    Contents, PATIENCE, Reply, Spec, TempDir, cluster, cluster_with, free_ports, wait_all_list, wait_for,
+    write_keys, written,
 };
 
 #[test]
@@ -42,7 +42,7 @@ fn pending_writes_reach_a_slow_peer_before_the_node_stops() {
 
 #[test]
 fn unacknowledged_writes_are_reported_at_stop() {
-    let mut nodes = cluster(&TempDir::new(), 2);
+    let mut nodes = cluster_with(&TempDir::new(), 2, |spec| spec.with("--handover-timeout", "1s"));
     nodes[0].signal("STOP");
     write_keys(nodes[1].addr(), 0..1_000, "alone");
     assert_eq!(nodes[1].terminate(), Some(1));
@@ -54,7 +54,7 @@ fn unacknowledged_writes_are_reported_at_stop() {
 
 #[test]
 fn a_node_leaves_in_time_although_a_peer_has_just_died() {
-    let mut nodes = cluster(&TempDir::new(), 3);
+    let mut nodes = cluster_with(&TempDir::new(), 3, |spec| spec.with("--handover-timeout", "2s"));
     nodes[1].kill();
     write_keys(nodes[2].addr(), 0..1_000, "x");
     nodes[0].wait_contents(&written(0..1_000, "x"), PATIENCE);

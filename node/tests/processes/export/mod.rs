@@ -6,8 +6,8 @@ use std::process::Output;
 
 use crate::shared::server::Server;
 use crate::support::{
-    Client, Node, Reply, Spec, TempDir, assert_contains, cluster, cluster_with, local, one_line, run,
-    wait_value,
+    Client, Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster, cluster_with, local, one_line,
+    run, wait_value,
 };
 
 const LIBRARY: &[u8] = b"#!lua name=library\nredis.register_function('one', function() return 1 end)";
@@ -186,7 +186,8 @@ fn keys_that_only_another_owner_holds_are_exported() {
     let limit = |spec: Spec| if spec.name == "a" { spec.with("--max-memory", "4mb") } else { spec };
     let mut nodes = cluster_with(&TempDir::new(), 2, limit);
     assert_exports_evicted_keys(&nodes[1], &nodes[0]);
-    nodes[1].shut_down();
+    nodes[1].kill();
+    nodes[0].wait_members(&["a healthy", "b down"], PATIENCE);
     let report = printed(run_at(&nodes[0], &["export", "out.rdb", "--overwrite"]));
     assert_contains(&report, &["left out any keys that only b holds"]);
 }

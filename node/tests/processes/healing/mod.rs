@@ -93,26 +93,29 @@ fn release_only_two_of_seven_die_together() {
 #[ignore = "too slow for the gate"]
 fn release_only_two_of_three_restart_together() {
     let mut nodes = filled_cluster(&specs(3));
-    for signal in ["KILL", "TERM"] {
+    let restart_two = |nodes: &mut Vec<Node>, signal: &str| {
         nodes[1..].iter().for_each(|node| node.signal(signal));
         for node in &mut nodes[1..] {
             node.wait_end(PATIENCE);
         }
         let specs = Vec::from_iter(nodes.drain(1..).map(|node| node.spec.clone()));
         nodes.extend(specs.iter().map(Spec::start));
-        wait_copies(&nodes, PATIENCE);
+        wait_copies(nodes, PATIENCE);
         nodes[1..].iter().for_each(|node| wait_readyz(node, PATIENCE));
-    }
+    };
+
+    restart_two(&mut nodes, "KILL");
     let history = nodes[0].ask("config-history").unwrap();
     let sizes = history.as_array().unwrap().iter().map(|change| change["members"].as_array().unwrap().len());
     assert!(
         sizes.skip_while(|size| *size < 3).all(|size| size == 3),
         "ALL never meant fewer copies: {history}"
     );
-    assert!(
-        metric(&nodes[0], "rumour_slots_lost_total") > 0.0,
-        "both may have had writes that the third lacked"
-    );
+    let lost = metric(&nodes[0], "rumour_slots_lost_total");
+    assert!(lost > 0.0, "both may have had writes that the third lacked");
+
+    restart_two(&mut nodes, "TERM");
+    assert_eq!(metric(&nodes[0], "rumour_slots_lost_total"), lost, "both handed over first");
     nodes.remove(0);
     assert_eq!(read_all(&nodes[0], "QUORUM"), [""; 0]);
 }
