@@ -265,6 +265,14 @@ groups:
           summary: 'Snapshots of {{ $labels.job }} keep failing.'
           runbook: docs/runbook.md#rumoursnapshotsfailing
 
+      - alert: RumourSnapshotLocationFailed
+        expr: max by (job, instance) (rumour_snapshot_location_failed) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot write to its snapshot location.'
+          runbook: docs/runbook.md#rumoursnapshotlocationfailed
+
       # Nodes do not export their snapshot schedule; 26 hours allow for a daily one.
       - alert: RumourSnapshotOld
         expr: |

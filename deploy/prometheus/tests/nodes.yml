@@ -218,6 +218,19 @@ tests:
     promql_expr_test:
       - {expr: *fired, eval_time: 90m, exp_samples: []}
 
+  - name: one snapshot location fails briefly, and another permanently
+    interval: 1m
+    input_series:
+      - *up
+      - *ready
+      - {series: 'rumour_snapshot_location_failed{job="rumour", instance="a"}', values: 1x2 0x30}
+      - {series: 'rumour_snapshot_location_failed{job="rumour", instance="b"}', values: 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RumourSnapshotLocationFailed", job="rumour", instance="b"}', value: 1}
+
   - name: a source is down for three minutes, then permanently
     interval: 1m
     input_series:

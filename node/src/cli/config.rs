@@ -29,6 +29,7 @@ pub(super) fn print_variable_warnings() {
 }
 
 fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
+    let location = snapshot::existing_location(&args)?;
     // Skip the snapshot settings if the folder is missing: the node would create it, and a check must have no
     // side effects.
     if snapshot::missing_folder(&args)?.is_some() {
@@ -43,6 +44,7 @@ fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
     }
     args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;
+    location.as_deref().map_or(Ok(()), snapshot::probe)?;
     prefixes::warnings(&args).iter().for_each(|warning| complain(&format!("warning: {warning}")));
     outln!("the settings and the files they refer to are valid")
 }

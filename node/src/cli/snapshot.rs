@@ -7,7 +7,7 @@ use std::path::Path;
 use rumour::settings::node_builder::snapshot_settings;
 use rumour::settings::prefixes::restore_warning;
 use rumour::settings::written::{Source, Written};
-use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo};
+use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo, SnapshotSettings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use ureq::http::Method;
@@ -39,6 +39,22 @@ pub(super) fn missing_folder(args: &RunArgs) -> Result<Option<&str>, Failure> {
         Ok(exists) => Ok((!exists).then_some(folder)),
         Err(error) => Err(Failure::failed(format!("cannot access the folder {folder:?}: {error}"))),
     }
+}
+
+/// Returns the configured location or, if that folder is missing, the folder in which a node would create it.
+pub(super) fn existing_location(args: &RunArgs) -> Result<Option<String>, Failure> {
+    let Some(folder) = missing_folder(args)? else { return Ok(args.snapshots.clone()) };
+    let parent = Path::new(folder).ancestors().find(|parent| parent.exists());
+    Ok(Some(parent.unwrap_or(Path::new(".")).display().to_string()))
+}
+
+/// Fails unless this user can write to the location.
+pub(super) fn probe(location: &str) -> Result<(), Failure> {
+    let archive = Archive::new(SnapshotSettings::new(location).map_err(Failure::failed)?);
+    run_nodes(async {
+        let probed = archive.probe(&format!("check-{}", std::process::id())).await;
+        probed.map_err(|error| Failure::failed(format!("the snapshot location is not writable: {error}")))
+    })
 }
 
 /// Opens the archive for direct reading, or returns `None` if a node should be queried instead. Flags take

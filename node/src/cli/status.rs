@@ -145,7 +145,12 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
             snapshots.latest.as_ref().map_or_else(|| "none known".to_owned(), describe_snapshot)
         )?;
         let progress = snapshots.progress.map(|progress| progress.to_string());
-        for news in [&progress, &snapshots.waiting, &snapshots.error].into_iter().flatten() {
+        let error = snapshots.error.clone().filter(|_| snapshots.error != snapshots.location_error);
+        for news in
+            [&progress, &snapshots.waiting, &error, &snapshots.location_error, &snapshots.possible_loss]
+                .into_iter()
+                .flatten()
+        {
             outln!("  {news}")?;
         }
     }

@@ -21,6 +21,10 @@ use crate::base::worker;
 const MANIFEST: &str = "manifest";
 /// Marker file of a round. A node that sees it shares its storage with the round's leader.
 const MARKER: &str = "begun";
+/// Marker file: all members said goodbye after this snapshot, and no cluster has been founded since.
+const FINAL: &str = "final";
+/// Marker file: the cluster started from an earlier snapshot, so retention must not remove this one.
+const KEPT: &str = "kept";
 /// Timeout for a storage operation on one file.
 pub(crate) const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ATTEMPTS: u32 = 4;
@@ -39,6 +43,8 @@ pub struct Archive {
 #[derive(Debug, Default)]
 pub(crate) struct Folder {
     pub(crate) has_manifest: bool,
+    pub(crate) is_final: bool,
+    pub(crate) is_kept: bool,
     /// The nodes whose parts are in the folder.
     pub(crate) writers: BTreeSet<NodeId>,
 }
@@ -63,23 +69,19 @@ impl Archive {
             };
             Listed { folder: id.to_string(), snapshot, problem, at_stop: id.is_at_stop() }
         };
-        self.map_manifests(listed).await
+        Ok(self.map_manifests(self.folders().await?, listed).await)
     }
 
     /// Applies `map` to each folder and its manifest, if it has one, oldest first.
     async fn map_manifests<T>(
         &self,
+        folders: BTreeMap<SnapshotId, Folder>,
         map: impl FnMut((SnapshotId, Option<Result<Manifest, SnapshotError>>)) -> T,
-    ) -> Result<Vec<T>, SnapshotError> {
+    ) -> Vec<T> {
         let read = |(id, folder): (SnapshotId, Folder)| async move {
             (id, if folder.has_manifest { Some(self.manifest(id).await) } else { None })
         };
-        Ok(stream::iter(self.folders().await?)
-            .map(read)
-            .buffered(MANIFEST_CONCURRENCY)
-            .map(map)
-            .collect()
-            .await)
+        stream::iter(folders).map(read).buffered(MANIFEST_CONCURRENCY).map(map).collect().await
     }
 
     /// Verifies a snapshot, the latest by default, by reading all its files. If nodes have separate folders,
@@ -108,6 +110,19 @@ impl Archive {
         Ok(manifest.info())
     }
 
+    /// Checks that the location is writable, by creating and removing the folder `NAME.probe`. Concurrent
+    /// callers need different names.
+    ///
+    /// # Errors
+    /// [`SnapshotError::Storage`].
+    pub async fn probe(&self, name: &str) -> Result<(), SnapshotError> {
+        let folder = format!("{name}.probe");
+        let created = self.create(&format!("{folder}/probe"), &(), |_| true).await;
+        // Snapshots succeed without the permission to delete.
+        let _ = in_time(self.settings.storage.remove_folder(&folder)).await;
+        created.map(drop)
+    }
+
     pub(crate) fn settings(&self) -> &SnapshotSettings {
         &self.settings
     }
@@ -126,6 +141,8 @@ impl Archive {
             let Some(id) = SnapshotId::from_folder(folder) else { continue };
             let folder = folders.entry(id).or_default();
             folder.has_manifest |= file == MANIFEST;
+            folder.is_final |= file == FINAL;
+            folder.is_kept |= file == KEPT;
             let writer = file.strip_suffix(".part").and_then(|file| file.rsplit_once('-'));
             folder.writers.extend(writer.and_then(|(writer, _)| writer.parse::<NodeId>().ok()));
         }
@@ -165,6 +182,21 @@ impl Archive {
             Err(SnapshotError::Unreadable { .. }) => Ok(false),
             read => read.map(|_| true),
         }
+    }
+
+    pub(crate) async fn mark_final(&self, id: SnapshotId) -> Result<(), SnapshotError> {
+        self.create(&format!("{id}/{FINAL}"), &(), |_| true).await.map(drop)
+    }
+
+    pub(crate) async fn unmark_final(&self, id: SnapshotId) -> Result<(), SnapshotError> {
+        let name = format!("{id}/{FINAL}");
+        in_time(self.settings.storage.remove(&name))
+            .await
+            .map_err(|error| self.failed("remove", &name, &error))
+    }
+
+    pub(crate) async fn mark_kept(&self, id: SnapshotId) -> Result<(), SnapshotError> {
+        self.create(&format!("{id}/{KEPT}"), &(), |_| true).await.map(drop)
     }
 
     pub(crate) async fn write_part(
@@ -216,15 +248,17 @@ impl Archive {
     }
 
     /// Removes the snapshots that are no longer retained. Snapshots that this node cannot read, or whose
-    /// cluster or origin differs from that of `latest`, are kept and not counted.
+    /// cluster or origin differs from that of `latest`, are kept and not counted, like those marked as kept.
     pub(crate) async fn prune(&self, latest: &Manifest) -> Result<(), SnapshotError> {
         let is_ours =
             |manifest: &Manifest| (&manifest.cluster, manifest.origin) == (&latest.cluster, latest.origin);
-        let snapshots = self.map_manifests(|(id, read)| match read {
+        let mut folders = self.folders().await?;
+        folders.retain(|_, folder| !folder.is_kept);
+        let snapshots = self.map_manifests(folders, |(id, read)| match read {
             Some(read) => read.ok().filter(is_ours).map(|manifest| (id, Some(manifest.began_ms))),
             None => Some((id, None)),
         });
-        let snapshots: Vec<_> = snapshots.await?.into_iter().flatten().rev().collect();
+        let snapshots: Vec<_> = snapshots.await.into_iter().flatten().rev().collect();
         let remove_all = async {
             let mut outcome = Ok(());
             for id in self.settings.retention.expired(&snapshots, latest.began_ms) {

@@ -1,6 +1,7 @@
 //! The contents of snapshot files. These types are a stored format: a change needs a new version in
 //! `envelope`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -74,7 +75,7 @@ pub(crate) struct Manifest {
     pub(crate) origin: u64,
     pub(crate) began_ms: u64,
     pub(crate) took_ms: u64,
-    /// All members, including those that were unreachable.
+    /// All members, including those that were unreachable. A snapshot at a stop omits those that had stopped.
     pub(crate) members: Vec<(NodeId, Option<SocketAddr>)>,
     /// Whether all nodes wrote to the same storage, so that each slot was written once.
     pub(crate) is_shared: bool,
@@ -91,7 +92,7 @@ pub(crate) struct NodeShare {
     /// The writer's clock and flush watermark when it was done.
     pub(crate) until: Hlc,
     pub(crate) flushed: Stamp,
-    /// The portion's files. There is at least one.
+    /// The portion's files. There are none if the writer's location had failed.
     pub(crate) files: Vec<PartFile>,
 }
 
@@ -116,10 +117,31 @@ pub(crate) struct Part {
     pub(crate) entries: Vec<(Bytes, Entry)>,
 }
 
+impl NodeShare {
+    /// Returns the share of a node that took part in the round, but could not write.
+    pub(crate) fn empty(writer: NodeId, until: Hlc) -> Self {
+        Self { writer, slots: SlotSet::none(), keys: 0, until, flushed: Stamp::ZERO, files: Vec::new() }
+    }
+}
+
 impl Manifest {
     /// Returns an upper bound on the times of all stamps in the snapshot.
     pub(crate) fn until(&self) -> Hlc {
         self.portions.iter().map(|portion| portion.until).max().unwrap_or_default()
+    }
+
+    /// Returns the nodes that may have outlasted the stop at which this snapshot was taken, and saved later
+    /// data in their own locations.
+    pub(crate) fn possible_successors(&self) -> impl Iterator<Item = &NodeId> {
+        self.portions
+            .iter()
+            .filter(|_| self.id.is_at_stop() && !self.is_shared)
+            .map(|portion| &portion.writer)
+    }
+
+    /// Returns the nodes that a start from this snapshot waits for.
+    pub(crate) fn awaited(&self) -> BTreeSet<NodeId> {
+        self.members.iter().map(|(node, _)| node).chain(self.possible_successors()).cloned().collect()
     }
 
     pub(crate) fn flushed(&self) -> Stamp {

@@ -27,6 +27,8 @@ pub(crate) enum Request {
     /// Instructs the receiver to load the slots that it owns in this configuration, with which the sender
     /// will found the cluster. Repeated until the load is done.
     Load(Box<Located>, Configuration),
+    /// Asks which snapshot the receiver's cluster was founded from. Since wire version 5.
+    Loaded,
 }
 
 /// The steps of a round, in order. All nodes complete each step before the next one begins.
@@ -38,12 +40,14 @@ pub(crate) enum Step {
     Count,
     /// Announces the snapshot's number. The receiver writes its foreign copies.
     Prepare(u64),
-    /// Asks which slots the receiver can write.
+    /// Asks which slots the receiver can write. A node whose location has failed also receives this step in
+    /// place of `Prepare` and `Write`.
     Offer,
     /// The receiver fetches all data that these incarnations held at these times, and writes these slots.
     /// Repeated until it is done.
     Write { slots: SlotSet, clocks: Vec<(u64, Hlc)> },
-    /// Announces that all parts are written.
+    /// Announces that all parts are written. Repeated if the receiver could not store the manifest, but another
+    /// node did.
     Commit(Box<Manifest>),
     /// Ends the round. After a failure, the receiver removes the round's files and those of unfinished rounds
     /// numbered `removes_from` or higher. It is `None` if a manifest may exist.
@@ -73,6 +77,8 @@ pub(crate) enum Reply {
     Latest(Option<u64>),
     Writers(BTreeSet<NodeId>),
     Read(Bytes),
+    /// The snapshot's [time](Manifest::until), if the receiver knows it.
+    Loaded(Option<Hlc>),
 }
 
 /// The state of a node, as a starting node needs to know it.
@@ -83,7 +89,8 @@ pub(crate) enum State {
     Lives { lineage: Lineage, origin: Option<u64> },
     /// The node has started empty, and this is its latest snapshot.
     Waits(Option<Box<Manifest>>),
-    /// A temporary state: the node is stopping, is being filled, or has not looked for snapshots yet.
+    /// A temporary state: the node is stopping, is being filled, leads a load, or has not looked for
+    /// snapshots yet.
     Undecided,
     /// The node serves without knowing of a cluster.
     Apart,

@@ -53,6 +53,12 @@ pub struct SnapshotStatus {
     pub error: Option<String>,
     /// The reason why a starting node is waiting before it loads a snapshot.
     pub waiting: Option<String>,
+    /// Why this node cannot write to its location, until it has written a snapshot there.
+    #[serde(default)]
+    pub location_error: Option<String>,
+    /// Why the cluster may have started without the latest saved data, and how to restore that data.
+    #[serde(default)]
+    pub possible_loss: Option<String>,
 }
 
 /// The progress of a long-running operation.

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::envelope::{Unreadable, open, seal};
-use super::plan::{Next, RestoreBarrier, assign, latest};
-use super::protocol::State;
-use super::{Manifest, NodeShare, SnapshotId};
+use super::plan::{Next, RestoreBarrier, assign, latest, readings};
+use super::protocol::{Located, State};
+use super::{Manifest, NodeShare, PartFile, SnapshotId, SnapshotReason};
 use crate::cluster::placement::testing::{LINEAGE, founded, members, name};
 use crate::cluster::placement::{Owners, Replicas};
 use crate::cluster::slot::SLOTS;
@@ -60,7 +60,7 @@ fn assignment_needs_half_of_owners_or_all_live_ones() {
         let assigned = assign(&owners, &offers, &BTreeSet::from_iter(dead.iter().copied()), is_shared);
         assigned.ok().map(|assigned| assigned.values().map(SlotSet::len).collect::<Vec<_>>())
     };
-    assert_eq!(written(&[1, 2], &[], true), Some(vec![SLOTS / 2; 2]));
+    assert_eq!(written(&[1, 2], &[], true), Some(vec![SLOTS, 0]));
     assert_eq!(written(&[1, 2], &[], false), Some(vec![SLOTS; 2]));
     assert_eq!(written(&[1], &[], true), None);
     assert_eq!(written(&[1], &[2], true), None, "the other two may have been a quorum");
@@ -128,4 +128,80 @@ fn first_node_of_majority_leads_after_grace_period() {
     assert!(!leads_with(2, State::Waits(None), 200));
     assert!(leads_with(2, State::Waits(None), 210));
     assert!(!leads_with(3, State::Undecided, 300));
+}
+
+/// Returns a snapshot that three nodes wrote at a stop.
+fn at_stop(is_shared: bool) -> Manifest {
+    let base = manifest(7, 0);
+    let file = PartFile { number: 0, slots: Some((0, 9)), bytes: 0, checksum: 0 };
+    let portion = |node| NodeShare { writer: name(node), files: vec![file], ..base.portions[0].clone() };
+    let portions = (1..=3).map(portion).collect();
+    Manifest {
+        id: SnapshotId { number: 7, round: SnapshotReason::Stop.round(0) },
+        is_shared,
+        portions,
+        ..base
+    }
+}
+
+/// Returns the seconds after which these nodes load the snapshot, if they accept a loss after 120 s.
+fn seconds_to_load(barrier: &mut RestoreBarrier, manifest: &Manifest, nodes: &[u64]) -> Option<u64> {
+    barrier.accept_loss_after = Some(Duration::from_secs(120));
+    let states =
+        nodes.iter().map(|node| (name(*node), State::Waits(Some(Box::new(manifest.clone()))))).collect();
+    let began = Instant::now();
+    (0..300).find(|seconds| {
+        barrier.next(&name(nodes[0]), &states, began + Duration::from_secs(*seconds)) == Next::Lead(manifest)
+    })
+}
+
+#[test]
+fn start_waits_as_long_as_absent_nodes_may_have_later_data() {
+    for (is_shared, is_final, nodes, seconds) in [
+        (false, false, &[1, 2, 3][..], Some(0)),
+        (false, false, &[1, 2], Some(120)),
+        (false, true, &[1], None),
+        (true, false, &[1, 2], Some(10)),
+        (true, false, &[4, 5, 6], None),
+        (true, true, &[4, 5, 6], Some(2)),
+        (true, true, &[4], Some(10)),
+        (true, true, &[1], Some(120)),
+    ] {
+        let manifest = at_stop(is_shared);
+        let mut barrier = RestoreBarrier::default();
+        barrier.final_snapshot = is_final.then_some(manifest.id);
+        assert_eq!(
+            seconds_to_load(&mut barrier, &manifest, nodes),
+            seconds,
+            "{is_shared} {is_final} {nodes:?}"
+        );
+    }
+}
+
+#[test]
+fn forgotten_nodes_are_not_awaited() {
+    let mut barrier = RestoreBarrier::default();
+    assert_eq!(seconds_to_load(&mut barrier, &at_stop(false), &[1]), None);
+    assert_eq!([2, 3, 4].map(|node| barrier.forget(&name(node))), [true, true, false]);
+    assert_eq!(seconds_to_load(&mut barrier, &at_stop(false), &[1]), Some(0));
+}
+
+#[test]
+fn snapshot_of_a_stopping_node_rules_out_earlier_ones_and_an_empty_start() {
+    let mut barrier = RestoreBarrier::default();
+    barrier.handle_report(&name(9), 2_000);
+    let empty = BTreeMap::from([(name(1), State::Waits(None))]);
+    assert!(matches!(barrier.next(&name(1), &empty, Instant::now()), Next::Wait(_)));
+    assert_eq!(seconds_to_load(&mut barrier, &manifest(7, 1_000), &[1, 2, 3]), None);
+    assert_eq!(seconds_to_load(&mut barrier, &manifest(8, 2_000), &[1, 2, 3]), Some(0));
+}
+
+#[test]
+fn all_nodes_load_a_slot_from_the_same_writer() {
+    let holders = (1..=3).map(|node| (name(node), BTreeSet::from([node]))).collect();
+    let located = Located { manifest: at_stop(false), holders };
+    for me in 1..=3 {
+        let readings = readings(&located, &SlotSet::all(), me).unwrap();
+        assert_eq!(Vec::from_iter(readings.into_iter().map(|reading| reading.writer)), [name(1)]);
+    }
 }

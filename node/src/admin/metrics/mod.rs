@@ -269,6 +269,8 @@ pub(super) fn render(
             "When the latest snapshot began, Unix milliseconds; 0 if there is none",
             began_ms,
         );
+        let help = "1 if the node cannot write to its snapshot location";
+        gauge("snapshot_location_failed", help, u64::from(snapshots.location_error.is_some()));
     }
     if let Some(certificate) = &status.certificate {
         let help = "When the node's certificate expires, Unix milliseconds";

@@ -97,6 +97,11 @@ impl Status {
             let action = "`rumour status` on that node shows the reason. Then try `rumour snapshot create`.";
             warnings.push(Warning::new("the latest snapshot failed", action));
         }
+        if self.snapshots.as_ref().is_some_and(|snapshots| snapshots.location_error.is_some()) {
+            let action =
+                "`rumour status` on that node shows the reason. Fix it, then run `rumour snapshot create`.";
+            warnings.push(Warning::new("the snapshot location is not writable", action));
+        }
         for (namespace, _) in self.sources.iter().filter(|(_, source)| source.oldest_ms > SOURCE_WAIT_MS) {
             let action = "Check that database or bucket: `rumour status` shows its error.";
             warnings.push(Warning::new(

@@ -1,17 +1,18 @@
 //! Leads all nodes through a snapshot round: on request, on schedule, and before a node stops.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use rand::RngExt;
 use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Outcome, Party, Snapshots};
-use crate::cluster::placement::Configuration;
+use crate::cluster::placement::{Configuration, Owners};
+use crate::cluster::slot_set::SlotSet;
 use crate::error::NotReady;
 use crate::report::events::Event;
 use crate::runtime::Runtime;
@@ -20,6 +21,8 @@ use crate::snapshot::{Manifest, NodeShare, SnapshotError, SnapshotId, SnapshotIn
 
 /// How long to retry rounds that fail because members join or leave.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How often that time starts again because the nodes or their slots have changed.
+const CHANGES_LIMIT: usize = 8;
 /// How long to wait for rounds that other nodes lead.
 const BUSY_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const TICK: Duration = Duration::from_millis(250);
@@ -81,17 +84,19 @@ impl Runtime {
         };
         let _leading = snapshots.leading.lock().await;
         let asked = Instant::now();
-        let mut failing_since = None;
+        let mut attempts = Attempts::default();
         let error = loop {
             let is_there = latest_round.lock().is_some_and(|(joined, _)| joined > since);
             if let Some(latest) = snapshots.status.lock().latest.clone().filter(|_| is_there) {
                 return Ok(latest);
             }
-            match self.lead_round(occasion).await {
+            let failed_before = attempts.failed.len();
+            match self.lead_round(occasion, &mut attempts).await {
                 Ok(snapshot) => return Ok(snapshot),
                 Err(SnapshotError::Busy) if asked.elapsed() < BUSY_LIMIT => {}
                 Err(SnapshotError::Unavailable(_))
-                    if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
+                    if attempts.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
+                Err(SnapshotError::Storage(_)) if attempts.failed.len() > failed_before => continue,
                 Err(error) => break error,
             }
             let pause = TICK.mul_f64(self.peers.rng.lock().random_range(0.5..1.5));
@@ -105,7 +110,11 @@ impl Runtime {
         Err(error)
     }
 
-    async fn lead_round(self: &Arc<Self>, occasion: SnapshotReason) -> Outcome<SnapshotInfo> {
+    async fn lead_round(
+        self: &Arc<Self>,
+        occasion: SnapshotReason,
+        attempts: &mut Attempts,
+    ) -> Outcome<SnapshotInfo> {
         if self.snapshots()?.round.lock().is_some() {
             return Err(SnapshotError::Busy);
         }
@@ -113,7 +122,8 @@ impl Runtime {
             self.check_no_slots_lost(self.snapshots()?)?;
         }
         let round = occasion.round(self.peers.rng.lock().random());
-        let mut leader = Leader { runtime: self, round, parties: self.parties(), highest_finished: 0 };
+        let mut leader =
+            Leader { runtime: self, round, parties: self.parties(), highest_finished: 0, attempts };
         let (outcome, removes_from) = match leader.write().await {
             // The manifest may have been stored even if the commit reports an error.
             Ok(manifest) => (leader.commit(&manifest).await.map(|()| manifest.info()), None),
@@ -128,17 +138,86 @@ impl Runtime {
     }
 }
 
+/// The state that the rounds for one snapshot share.
+#[derive(Default)]
+struct Attempts {
+    /// The incarnations whose location has failed. They still supply their data, but write no parts.
+    failed: BTreeMap<u64, SnapshotError>,
+    failing_since: Option<Instant>,
+    offers: BTreeMap<u64, SlotSet>,
+    changes: usize,
+}
+
+impl Attempts {
+    fn record_failure<T>(&mut self, incarnation: u64, outcome: Outcome<T>) -> Outcome<T> {
+        if let Err(error @ SnapshotError::Storage(_)) = &outcome {
+            self.failed.insert(incarnation, error.clone());
+        }
+        outcome
+    }
+
+    fn can_write(&self, incarnation: u64) -> bool {
+        !self.failed.contains_key(&incarnation)
+    }
+
+    /// Assigns the slots to the nodes that can write.
+    fn assign(
+        &mut self,
+        owners: &Owners,
+        mut offers: BTreeMap<u64, SlotSet>,
+        dead: &BTreeSet<u64>,
+        is_shared: bool,
+    ) -> Outcome<BTreeMap<u64, SlotSet>> {
+        if offers != self.offers && self.changes < CHANGES_LIMIT {
+            self.offers.clone_from(&offers);
+            self.changes += 1;
+            self.failing_since = None;
+        }
+        let assigned = plan::assign(owners, &offers, dead, is_shared)?;
+        let Some(error) = self.failed.values().next() else { return Ok(assigned) };
+        for node in self.failed.keys() {
+            offers.entry(*node).and_modify(|slots| *slots = SlotSet::none());
+        }
+        plan::assign(owners, &offers, dead, is_shared).map_err(|_| error.clone())
+    }
+}
+
 struct Leader<'a> {
     runtime: &'a Arc<Runtime>,
     round: u64,
     parties: Vec<Party>,
     /// The highest snapshot number for which any party has a manifest.
     highest_finished: u64,
+    attempts: &'a mut Attempts,
 }
 
 impl Leader<'_> {
     async fn ask(&self, party: &Party, step: Step) -> Outcome<Reply> {
         self.runtime.call_participant(party, Request::Round(self.round, step)).await
+    }
+
+    /// Sends a step to all parties, and records whose location fails.
+    async fn ask_each(&mut self, step: impl Fn(&Party) -> Step) -> Vec<Outcome<Reply>> {
+        let asked = self.parties.iter().map(|party| match step(party) {
+            Step::Prepare(_) | Step::Write { .. } | Step::Commit(_)
+                if !self.attempts.can_write(party.incarnation) =>
+            {
+                self.ask(party, Step::Offer)
+            }
+            step => self.ask(party, step),
+        });
+        let replies = join_all(asked).await;
+        let replies = self.parties.iter().zip(replies);
+        replies.map(|(party, reply)| self.attempts.record_failure(party.incarnation, reply)).collect()
+    }
+
+    async fn ask_all(&mut self, step: impl Fn(&Party) -> Step) -> Outcome<Vec<Reply>> {
+        self.ask_each(step).await.into_iter().collect()
+    }
+
+    fn record_own_failure<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
+        let outcome = self.runtime.snapshots()?.record_failure(outcome);
+        self.attempts.record_failure(self.runtime.me.incarnation, outcome)
     }
 
     /// Instructs all parties to write their parts, and returns the manifest.
@@ -151,27 +230,39 @@ impl Leader<'_> {
         let owners = owners.ok_or_else(|| SnapshotError::unavailable(NotReady::NoCluster))?;
         let dead = replica.cluster.lock().dead_members();
         let id = self.join().await?;
-        snapshots.archive.mark(id).await?;
-        let prepared =
-            try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Prepare(id.number)))).await?;
+        let can_write = self.attempts.can_write(self.runtime.me.incarnation);
+        let marked = if can_write { snapshots.archive.mark(id).await } else { Ok(()) };
+        // Prepare even without a marker, because only prepared nodes clean up after a failure.
+        let prepared = self.ask_all(|_| Step::Prepare(id.number)).await?;
+        self.record_own_failure(marked)?;
         let is_shared = prepared.iter().all(|reply| *reply == Reply::Prepared { shares_place: true });
 
         let mut offers = BTreeMap::new();
         let mut clocks = Vec::new();
-        let offered = try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Offer))).await?;
+        let offered = self.ask_all(|_| Step::Offer).await?;
         for (party, reply) in self.parties.iter().zip(offered) {
             let Reply::Offered { slots, clock } = reply else { return Err(party.unexpected_reply()) };
             offers.insert(party.incarnation, slots);
             clocks.push((party.incarnation, clock));
         }
-        let assigned = plan::assign(&owners, &offers, &dead, is_shared)?;
+        let assigned = self.attempts.assign(&owners, offers, &dead, is_shared)?;
         let step = |party: &Party| Step::Write {
             slots: assigned[&party.incarnation].clone(),
             clocks: clocks.clone(),
         };
         let portions = self.portions(step).await?;
-        if !snapshots.archive.is_marked(id).await? {
+        if can_write && !self.record_own_failure(snapshots.archive.is_marked(id).await)? {
             return Err(SnapshotError::unavailable("its folder was removed while it was being written"));
+        }
+
+        let mut members = self.addresses(owners.configuration());
+        if id.is_at_stop() {
+            // A start need not wait for members that stopped earlier, because they have no later data.
+            members.retain(|(node, _)| {
+                let has_stopped =
+                    owners.configuration().incarnation_of(node).is_some_and(|member| dead.contains(&member));
+                !has_stopped || self.parties.iter().any(|party| party.node == *node)
+            });
         }
         let founder = owners.configuration().lineage().founder;
         Ok(Manifest {
@@ -180,7 +271,7 @@ impl Leader<'_> {
             origin: self.runtime.origin(snapshots).await.unwrap_or(founder),
             began_ms,
             took_ms: began.elapsed().as_millis() as u64,
-            members: self.addresses(owners.configuration()),
+            members,
             is_shared,
             portions,
         })
@@ -192,10 +283,13 @@ impl Leader<'_> {
         for party in &self.parties {
             self.ask(party, Step::Join).await?;
         }
-        let counted = try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Count))).await?;
+        let counted = self.ask_each(|_| Step::Count).await;
         let mut highest = 0;
         for (party, reply) in self.parties.iter().zip(counted) {
-            let Reply::Counted { highest_number, highest_finished } = reply else {
+            if matches!(reply, Err(SnapshotError::Storage(_))) {
+                continue;
+            }
+            let Reply::Counted { highest_number, highest_finished } = reply? else {
                 return Err(party.unexpected_reply());
             };
             highest = highest_number.max(highest);
@@ -206,12 +300,13 @@ impl Leader<'_> {
 
     /// Polls all parties until the last one is done. A party that is not polled assumes that the round was
     /// abandoned.
-    async fn portions(&self, step: impl Fn(&Party) -> Step) -> Outcome<Vec<NodeShare>> {
+    async fn portions(&mut self, step: impl Fn(&Party) -> Step) -> Outcome<Vec<NodeShare>> {
         loop {
-            let replies = try_join_all(self.parties.iter().map(|party| self.ask(party, step(party)))).await?;
+            let replies = self.ask_all(&step).await?;
             if !replies.contains(&Reply::Working) {
                 let portion = |(party, reply): (&Party, Reply)| match reply {
                     Reply::Written(portion) => Ok(portion),
+                    Reply::Offered { clock, .. } => Ok(NodeShare::empty(party.node.clone(), clock)),
                     _ => Err(party.unexpected_reply()),
                 };
                 return self.parties.iter().zip(replies).map(portion).collect();
@@ -225,18 +320,19 @@ impl Leader<'_> {
         configuration.members().iter().map(|member| (member.node.clone(), addr(&member.node))).collect()
     }
 
-    async fn commit(&self, manifest: &Manifest) -> Outcome<()> {
+    /// Finishes the snapshot. One stored manifest is enough, because starting nodes exchange theirs.
+    async fn commit(&mut self, manifest: &Manifest) -> Outcome<()> {
         if manifest.is_shared {
-            self.runtime.store_manifest(manifest).await?;
+            let stored = self.runtime.store_manifest(manifest).await;
+            self.record_own_failure(stored)?;
         }
-        let commits =
-            self.parties.iter().map(|party| self.ask(party, Step::Commit(Box::new(manifest.clone()))));
-        // Without shared storage every party must store the manifest, so that any majority of them can find
-        // it.
-        join_all(commits)
-            .await
-            .into_iter()
-            .filter(|_| !manifest.is_shared)
-            .try_for_each(|reply| reply.map(drop))
+        let step = Step::Commit(Box::new(manifest.clone()));
+        let replies = self.ask_each(|_| step.clone()).await;
+        if !manifest.is_shared && !replies.contains(&Ok(Reply::Done)) {
+            return replies.into_iter().try_for_each(|reply| reply.map(drop));
+        }
+        let failed = self.parties.iter().filter(|party| !self.attempts.can_write(party.incarnation));
+        join_all(failed.map(|party| self.ask(party, step.clone()))).await;
+        Ok(())
     }
 }

@@ -33,6 +33,8 @@ const PLANS_LIMIT: usize = 16;
 pub(super) struct Loading {
     id: SnapshotId,
     snapshot: SnapshotInfo,
+    /// The nodes whose own locations may hold a later snapshot.
+    awaited: BTreeSet<NodeId>,
     /// The slots loaded so far. Locked while more slots are loaded.
     slots: Arc<tokio::sync::Mutex<SlotSet>>,
     /// Planned configurations and their load jobs. A leader plans again when it loses a node.
@@ -42,13 +44,12 @@ pub(super) struct Loading {
 impl Runtime {
     /// Instructs `parties` to load a snapshot, and founds the cluster with them. The other parties follow
     /// when they see that the cluster is running.
-    pub(super) async fn lead_load(self: &Arc<Self>, manifest: &Manifest, parties: Vec<Party>) -> Outcome<()> {
-        // A node that cannot load stops by itself, and the others may continue without it.
-        let located = self.locate(manifest, &parties).await.map_err(SnapshotError::unavailable)?;
-        plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+    pub(super) async fn lead_load(self: &Arc<Self>, located: Located, parties: Vec<Party>) -> Outcome<()> {
+        let snapshots = self.snapshots()?;
         let members = parties.iter().map(|party| (&party.node, party.incarnation));
         let configuration = self.replica.cluster.lock().plan_founding(members, self.replica.clock.wall_ms());
         let configuration = configuration.map_err(SnapshotError::unavailable)?;
+        let id = located.manifest.id;
         let request = Request::Load(Box::new(located), configuration.clone());
         loop {
             let replies =
@@ -57,8 +58,25 @@ impl Runtime {
                 break;
             }
         }
-        self.finish_snapshot_start(self.snapshots()?, configuration.lineage());
+        // Remove the marker first, or a node that cannot reach the new cluster would found another one.
+        let final_snapshot = snapshots.start.lock().barrier.final_snapshot;
+        if final_snapshot == Some(id) {
+            let _ = snapshots.record_failure(snapshots.archive.unmark_final(id).await);
+        }
+        self.finish_snapshot_start(snapshots, configuration.lineage());
         Ok(())
+    }
+
+    /// Locates a snapshot, and fails unless the parties have all its slots.
+    pub(super) async fn locate_whole(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        parties: &[Party],
+    ) -> Outcome<Located> {
+        // A node that cannot load stops by itself, and the others may continue without it.
+        let located = self.locate(manifest, parties).await.map_err(SnapshotError::unavailable)?;
+        plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+        Ok(located)
     }
 
     /// Finds out which nodes have the files of a snapshot.
@@ -94,9 +112,15 @@ impl Runtime {
         let loading = start.loading.get_or_insert_with(|| {
             tracing::info!(number = id.number, "loading a snapshot");
             snapshots.origin.get_or_init(|| located.manifest.origin);
+            snapshots.loaded.get_or_init(|| located.manifest.until());
             Loading {
                 id,
                 snapshot: located.manifest.info(),
+                awaited: if located.manifest.is_shared {
+                    BTreeSet::new()
+                } else {
+                    located.manifest.awaited()
+                },
                 slots: Arc::new(SlotSet::none().into()),
                 plans: VecDeque::new(),
             }
@@ -221,7 +245,12 @@ impl Runtime {
                 _ => break,
             }
         }
-        archive.open_part(id, writer, file, &bytes)
+        archive.open_part(id, writer, file, &bytes).map_err(|error| match error {
+            SnapshotError::Unreadable { file, problem } => {
+                SnapshotError::Unreadable { file: format!("{}'s copy of {file}", peer.node()), problem }
+            }
+            other => other,
+        })
     }
 
     /// Completes the start of a node that has loaded snapshot data, once the cluster of `lineage` is running.
@@ -231,16 +260,25 @@ impl Runtime {
             let at = loading.plans.iter().position(|(planned, _)| planned.lineage() == lineage)?;
             let configuration = loading.plans[at].0.clone();
             loading.plans.retain(|(planned, _)| *planned == configuration);
-            Some((configuration, loading.snapshot.clone()))
+            Some((configuration, loading.snapshot.clone(), loading.awaited.clone()))
         });
         if snapshots.decided.is_cancelled() {
             return;
         }
-        let Some((configuration, snapshot)) = planned else {
+        let Some((configuration, snapshot, mut absent)) = planned else {
             return self.start_again(
                 "this node started loading a snapshot, but a cluster is already running without it",
             );
         };
+        absent.retain(|node| configuration.incarnation_of(node).is_none());
+        if !absent.is_empty() {
+            snapshots.report_possible_loss(format!(
+                "snapshot {} was loaded without {}, which may have later data: start them with their snapshot \
+                 locations, and see `rumour status` there",
+                snapshot.number,
+                plan::names(&absent)
+            ));
+        }
         if let Some(folder) = snapshots.unfinished() {
             tracing::warn!(folder, "found a snapshot that was not finished");
         }

@@ -2,11 +2,13 @@
 //!
 //! - `lead` coordinates a round, `round` is each node's part in it, and `write` writes the node's files,
 //! - `start` finds out whether the cluster is running; if it is not, the nodes `load` the latest snapshot,
+//! - `location` checks the node's location, and marks the snapshots in it,
 //! - `rewrite` restores keys of a snapshot into a running cluster.
 
 mod at_stop;
 mod lead;
 mod load;
+mod location;
 mod rewrite;
 mod round;
 mod start;
@@ -17,8 +19,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rumour_crdt::Hlc;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -58,6 +61,10 @@ pub(super) struct Snapshots {
     /// See [`Manifest::origin`](crate::snapshot::Manifest::origin). Unset if the cluster started empty or no
     /// peer has reported the origin yet.
     origin: OnceLock<u64>,
+    /// The [time](crate::snapshot::Manifest::until) of the snapshot that the cluster was founded from.
+    loaded: OnceLock<Hlc>,
+    /// Set once the snapshots from before the cluster's founding have been reviewed. None is removed earlier.
+    reviewed: OnceCell<()>,
     start: Mutex<start::Start>,
     /// Cancelled once it is known where the node's data comes from.
     decided: CancellationToken,
@@ -79,6 +86,8 @@ impl Snapshots {
             leading: Arc::default(),
             restoring: Semaphore::new(1),
             origin: OnceLock::new(),
+            loaded: OnceLock::new(),
+            reviewed: OnceCell::new(),
             start: Mutex::default(),
             decided: CancellationToken::new(),
         }
@@ -153,6 +162,7 @@ impl Runtime {
     pub(super) fn open_snapshots(self: &Arc<Self>) {
         if self.snapshots.is_some() {
             self.peers.spawn(self.clone().start_task());
+            self.peers.spawn(self.clone().review_task());
             self.peers.spawn(self.clone().schedule_loop());
         }
     }
@@ -227,7 +237,9 @@ impl Runtime {
     /// Answers a snapshot request from the incarnation `from`.
     async fn handle_snapshot_request(self: &Arc<Self>, from: u64, request: Request) -> Outcome<Reply> {
         match request {
-            Request::Round(round, step) => self.take_step(from, round, step).await,
+            Request::Round(round, step) => {
+                self.snapshots()?.record_failure(self.take_step(from, round, step).await)
+            }
             Request::State => Ok(Reply::State(self.start_state())),
             Request::Latest => Ok(Reply::Latest(
                 self.snapshots()?.status.lock().latest.as_ref().map(|latest| latest.began_ms),
@@ -238,6 +250,9 @@ impl Runtime {
                 self.snapshots()?.archive.read_part(id, &writer, number, Some(range)).await.map(Reply::Read)
             }
             Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
+            Request::Loaded => Ok(Reply::Loaded(
+                self.snapshots.as_ref().and_then(|snapshots| snapshots.loaded.get().copied()),
+            )),
         }
     }
 }

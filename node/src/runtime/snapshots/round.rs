@@ -16,6 +16,8 @@ use crate::snapshot::{Manifest, SnapshotError, SnapshotId};
 
 /// A connected leader that sends nothing for this long is assumed to have abandoned the round.
 const SILENCE_LIMIT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
+/// How long a node that cannot write waits for the owners to receive its foreign copies.
+const DELIVERY_LIMIT: Duration = Duration::from_secs(2);
 
 /// The round that this node takes part in.
 pub(super) struct SnapshotRound {
@@ -26,6 +28,7 @@ pub(super) struct SnapshotRound {
     last_request_at: Instant,
     prepared: Option<PortionWriter>,
     writing: Option<Job>,
+    has_tried_commit: bool,
     /// Keeps tombstones during the round. Parts are written at different times, so later parts need
     /// tombstones for the keys deleted in between.
     _tombstones: Transfer,
@@ -52,7 +55,7 @@ impl Runtime {
                 Ok(Reply::Prepared { shares_place: archive.is_marked(id).await? })
             }
             Step::Offer => {
-                self.in_round(round, |_| ())?;
+                self.deliver_unsaved_copies(round).await?;
                 let cluster = self.replica.cluster.lock();
                 let slots = if cluster.is_established() { cluster.complete_slots() } else { SlotSet::none() };
                 Ok(Reply::Offered { slots, clock: self.replica.clock.send_time() })
@@ -78,6 +81,20 @@ impl Runtime {
         }
     }
 
+    /// Gives the foreign copies time to reach their owners, if this node does not write them itself.
+    async fn deliver_unsaved_copies(&self, round: u64) -> Outcome<()> {
+        while self.in_round(round, |present| {
+            present.prepared.is_none() && present.joined.elapsed() < DELIVERY_LIMIT
+        })? {
+            self.replica.store_unstored();
+            if self.replica.store.foreign_len() == 0 {
+                break;
+            }
+            sleep(POLL / 20).await;
+        }
+        Ok(())
+    }
+
     fn join_round(self: &Arc<Self>, leader: u64, round: u64) -> Outcome<()> {
         let snapshots = self.snapshots()?;
         let mut present = snapshots.round.lock();
@@ -96,6 +113,7 @@ impl Runtime {
             last_request_at: now,
             prepared: None,
             writing: None,
+            has_tried_commit: false,
             _tombstones: self.replica.progress().begin_transfer(now),
         });
         self.peers.spawn(self.clone().watch_leader(leader, round));
@@ -148,9 +166,17 @@ impl Runtime {
     async fn commit_round(&self, round: u64, manifest: &Manifest) -> Outcome<()> {
         let snapshots = self.snapshots()?;
         let joined = self.in_round(round, |present| present.joined)?;
-        if !manifest.is_shared {
-            self.store_manifest(manifest).await?;
+        let has_written = self.in_round(round, |present| present.writing.is_some())?;
+        let is_repeated =
+            self.in_round(round, |present| std::mem::replace(&mut present.has_tried_commit, true))?;
+        let stored = if manifest.is_shared { Ok(()) } else { self.store_manifest(manifest).await };
+        // In the other cases, the leader knows that some node has stored the manifest.
+        if has_written && !is_repeated {
+            stored?;
+            snapshots.status.lock().location_error = None;
         }
+        snapshots.start.lock().discard_survey();
+
         let snapshot = manifest.info();
         tracing::info!(
             number = snapshot.number,
@@ -176,7 +202,11 @@ impl Runtime {
     pub(super) async fn store_manifest(&self, manifest: &Manifest) -> Outcome<()> {
         let archive = &self.snapshots()?.archive;
         archive.commit(manifest).await?;
-        if let Err(error) = archive.prune(manifest).await {
+        let prune = async {
+            self.review_once().await?;
+            archive.prune(manifest).await
+        };
+        if let Err(error) = prune.await {
             tracing::warn!(%error, "older snapshots were not removed");
         }
         Ok(())

@@ -15,7 +15,7 @@ use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::load::Loading;
-use super::{Outcome, Party, Snapshots};
+use super::{Outcome, Party, Snapshots, ask};
 use crate::cluster::membership::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
 use crate::error::NodeError;
@@ -37,6 +37,16 @@ pub(super) struct Start {
     pub(super) loading: Option<Loading>,
     /// The incarnations that hold the data, while a running cluster fills this node.
     pub(super) follows: Option<BTreeSet<u64>>,
+    pub(super) barrier: RestoreBarrier,
+    /// Whether this node leads a load. Nodes that arrive meanwhile must not lead another one.
+    leads: bool,
+}
+
+impl Start {
+    /// Makes a waiting node scan its storage again before it reports its latest snapshot.
+    pub(super) fn discard_survey(&mut self) {
+        self.survey = None;
+    }
 }
 
 /// The result of scanning this node's snapshot storage.
@@ -82,10 +92,16 @@ impl Runtime {
         members.filter(|(node, _)| *node != self.me.node).filter_map(|(_, addr)| *addr).collect()
     }
 
+    /// Lets a start from a snapshot continue without `node`. Returns whether the start was waiting for it.
+    pub(in crate::runtime) fn stop_awaiting(&self, node: &NodeId) -> bool {
+        self.awaits_snapshot()
+            && self.snapshots().is_ok_and(|snapshots| snapshots.start.lock().barrier.forget(node))
+    }
+
     pub(super) fn start_state(&self) -> State {
         if let Some(snapshots) = &self.snapshots {
             let start = snapshots.start.lock();
-            if start.follows.is_some() {
+            if start.follows.is_some() || start.leads {
                 return State::Undecided;
             }
             if !snapshots.decided.is_cancelled() {
@@ -95,7 +111,9 @@ impl Runtime {
                     .map_or(State::Undecided, |survey| State::Waits(survey.latest.clone()));
             }
         }
-        match self.replica.cluster.lock().configuration().map(Configuration::lineage) {
+        let cluster = self.replica.cluster.lock();
+        match cluster.configuration().map(Configuration::lineage) {
+            _ if cluster.turns_newcomers_away() => State::Undecided,
             _ if self.replica.phase.state() == MemberState::Leaving => State::Undecided,
             Some(lineage) => {
                 let origin = self.snapshots.as_ref().and_then(|snapshots| snapshots.origin.get().copied());
@@ -107,9 +125,11 @@ impl Runtime {
 
     pub(super) async fn start_task(self: Arc<Self>) {
         let Ok(snapshots) = self.snapshots() else { return };
-        let mut gathering = RestoreBarrier::default();
+        self.probe_location().await;
+        let accept_loss_after = self.replica.cluster.lock().accept_loss_after();
+        snapshots.start.lock().barrier.accept_loss_after = accept_loss_after;
         while !snapshots.decided.is_cancelled() || snapshots.start.lock().follows.is_some() {
-            match self.start_step(snapshots, &mut gathering).await {
+            match self.start_step(snapshots).await {
                 Ok(()) => {}
                 Err(SnapshotError::Unavailable(reason)) => {
                     if snapshots.status.lock().waiting.replace(reason.clone()).as_ref() != Some(&reason) {
@@ -124,33 +144,51 @@ impl Runtime {
         self.record_latest_snapshot(snapshots).await;
     }
 
-    async fn start_step(
-        self: &Arc<Self>,
-        snapshots: &Snapshots,
-        gathering: &mut RestoreBarrier,
-    ) -> Outcome<()> {
+    async fn start_step(self: &Arc<Self>, snapshots: &Snapshots) -> Outcome<()> {
         // Check this before requesting the states, so that every peer reached by now is among the parties.
         let has_tried_all = self.has_tried_seeds();
         let (parties, mut states) = self.start_states().await;
         for party in parties.iter().filter(|party| party.peer.is_some()) {
-            if let Some(State::Lives { lineage, .. }) = states.get(&party.node) {
+            if let Some(State::Lives { lineage, origin }) = states.get(&party.node) {
                 self.follow(snapshots, party, *lineage).await;
+                // The peer may exit as soon as this node has caught up.
+                if let Some(origin) = origin.filter(|_| snapshots.decided.is_cancelled()) {
+                    snapshots.origin.get_or_init(|| origin);
+                }
             }
         }
+        let undecided =
+            parties.iter().filter(|party| self.awaits_snapshot() && states[&party.node] == State::Undecided);
+        join_all(undecided.map(|party| snapshots.record_latest_of(party))).await;
         if !self.awaits_snapshot() || !has_tried_all {
             return Ok(());
         }
         let is_due =
             snapshots.start.lock().survey.as_ref().is_none_or(|survey| survey.at.elapsed() > SURVEY_INTERVAL);
-        let may_go_on = !matches!(gathering.next(&self.me.node, &states, Instant::now()), Next::Wait(_));
+        let may_go_on = !matches!(
+            snapshots.start.lock().barrier.next(&self.me.node, &states, Instant::now()),
+            Next::Wait(_)
+        );
         if is_due || may_go_on {
             // Scan again before continuing, because a stopping member may have left a later snapshot.
             self.survey(snapshots).await?;
             states.insert(self.me.node.clone(), self.start_state());
         }
-        match gathering.next(&self.me.node, &states, Instant::now()) {
+        let next = snapshots.start.lock().barrier.next(&self.me.node, &states, Instant::now());
+        match next {
             Next::Wait(reason) => Err(SnapshotError::Unavailable(reason)),
-            Next::Lead(manifest) => self.lead_load(manifest, waiting(parties, &states)).await,
+            Next::Lead(manifest) => {
+                let parties = waiting(parties, &states);
+                let located = self.locate_whole(manifest, &parties).await?;
+                // A node that has connected meanwhile may have later data, or be about to lead.
+                if self.parties().iter().any(|party| !states.contains_key(&party.node)) {
+                    return Ok(());
+                }
+                snapshots.start.lock().leads = true;
+                let loaded = self.lead_load(located, parties).await;
+                snapshots.start.lock().leads = false;
+                loaded
+            }
             Next::StartEmpty => {
                 if let Some(file) = snapshots.unfinished() {
                     let problem = "was not finished, and there is no earlier snapshot: move it away to start without data";
@@ -178,7 +216,9 @@ impl Runtime {
         self.survey(snapshots).await?;
         let has_tried_all = self.has_tried_seeds();
         let (parties, states) = self.start_states().await;
-        if !has_tried_all || states.values().any(|state| matches!(state, State::Lives { .. })) {
+        let is_led = snapshots.start.lock().loading.is_some()
+            && states.values().any(|state| *state == State::Undecided);
+        if !has_tried_all || is_led || states.values().any(|state| matches!(state, State::Lives { .. })) {
             return Err(SnapshotError::unavailable(
                 "this node may be about to join a running cluster: try again in a moment",
             ));
@@ -187,7 +227,9 @@ impl Runtime {
             Some(latest) => latest.clone(),
             None => snapshots.archive.find(options.number).await?,
         };
-        self.lead_load(&manifest, waiting(parties, &states)).await?;
+        let parties = waiting(parties, &states);
+        let located = self.locate_whole(&manifest, &parties).await?;
+        self.lead_load(located, parties).await?;
         Ok(Restored {
             number: manifest.id.number,
             founded: true,
@@ -233,9 +275,11 @@ impl Runtime {
     async fn survey(&self, snapshots: &Snapshots) -> Outcome<()> {
         let mut latest = None;
         let mut unfinished = None;
+        let mut final_snapshot = None;
         let archive = &snapshots.archive;
         for (id, folder) in archive.folders().await?.into_iter().rev() {
             if folder.has_manifest {
+                final_snapshot = folder.is_final.then_some(id);
                 latest = Some(Box::new(archive.manifest(id).await?));
                 break;
             }
@@ -249,6 +293,7 @@ impl Runtime {
             );
             return Err(SnapshotError::Unreadable { file: archive.path(latest.id), problem });
         }
+        snapshots.start.lock().barrier.final_snapshot = final_snapshot;
         snapshots.start.lock().survey = Some(Survey { at: Instant::now(), latest, unfinished });
         self.progress.notify_one();
         Ok(())
@@ -295,7 +340,10 @@ impl Runtime {
     /// for the complete data.
     pub(in crate::runtime) fn check_cluster_survived(&self, has_caught_up: bool) {
         let Some(snapshots) = &self.snapshots else { return };
-        let Some(living) = snapshots.start.lock().follows.clone() else { return };
+        let Some(mut living) = snapshots.start.lock().follows.clone() else { return };
+        // The known holders may have exited after handing their data over.
+        let peers = self.peers.met().into_iter().map(|peer| peer.info().incarnation);
+        living.extend(peers.filter(|peer| self.replica.cluster.lock().is_caught_up(*peer)));
         let has_ended = if has_caught_up {
             !self.parties().iter().any(|party| living.contains(&party.incarnation))
         } else {
@@ -325,11 +373,11 @@ impl Runtime {
                 if self.shares_origin(snapshots, &latest) {
                     snapshots.status.lock().latest.get_or_insert(latest.info());
                 } else {
-                    tracing::warn!(
+                    snapshots.report_possible_loss(format!(
                         "this node joined a cluster that started without its latest snapshot: `rumour \
                          snapshot restore {}` restores its keys",
                         latest.id.number
-                    );
+                    ));
                 }
             }
             Err(SnapshotError::NotFound { .. }) => {}
@@ -339,6 +387,16 @@ impl Runtime {
 }
 
 impl Snapshots {
+    /// Records the latest snapshot of a party that may be stopping, because its location may vanish with it.
+    async fn record_latest_of(&self, party: &Party) {
+        let Some(peer) = &party.peer else { return };
+        if let Ok(Ok(Reply::Latest(Some(began_ms)))) =
+            timeout(STATE_TIMEOUT, ask(peer, &Request::Latest)).await
+        {
+            self.start.lock().barrier.handle_report(&party.node, began_ms);
+        }
+    }
+
     /// The folder of a snapshot that was begun after the latest one, and not finished.
     pub(super) fn unfinished(&self) -> Option<String> {
         self.start.lock().survey.as_ref()?.unfinished.clone()

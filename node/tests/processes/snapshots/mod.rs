@@ -2,9 +2,11 @@
 
 mod aws_settings;
 mod bucket;
+mod locations;
 mod mock_s3;
 mod retention;
 mod source_writes;
+mod starts;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -21,8 +23,8 @@ use serde_json::Value;
 use self::mock_s3::MockS3;
 use crate::shared::effort;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster_with, eventually, is_caught_up, local,
-    one_line, run_line, wait_value, with_small_files, write_keys, written,
+    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster_with, is_caught_up, local, one_line,
+    run_line, wait_value, with_small_files, write_keys, written,
 };
 
 fn alone(dir: &TempDir) -> Spec {
@@ -32,6 +34,22 @@ fn alone(dir: &TempDir) -> Spec {
 #[track_caller]
 fn await_object(s3: &MockS3, key: &str, expected: &str) {
     wait_value(key, || s3.text(key), |text| text.as_deref() == Some(expected));
+}
+
+fn with_own_folder(spec: Spec) -> Spec {
+    let folder = spec.name.clone();
+    spec.with("--snapshots", &folder)
+}
+
+fn wait_caught_up(nodes: &[Node]) {
+    for node in nodes {
+        node.wait_status(PATIENCE, |status| is_caught_up(status, nodes.len()));
+    }
+}
+
+fn stop_together(nodes: &mut [Node]) {
+    nodes.iter().for_each(|node| node.signal("TERM"));
+    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_end(PATIENCE).code(), Some(0)));
 }
 
 fn start_again(nodes: &mut [Node]) {
@@ -112,14 +130,10 @@ fn latest_snapshot_is_restored_after_all_nodes_are_killed() {
 #[test]
 fn cold_start_waits_for_missing_members_until_restore() {
     let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 2, |spec| {
-        let folder = spec.name.clone();
-        spec.with("--snapshots", &folder)
-    });
+    let mut nodes = cluster_with(&dir, 2, with_own_folder);
     write_keys(nodes[1].addr(), 0..500, "last");
-    eventually("both have caught up", || nodes.iter().all(|node| is_caught_up(&node.status(), 2)));
-    nodes.iter().for_each(|node| node.signal("TERM"));
-    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_end(PATIENCE).code(), Some(0)));
+    wait_caught_up(&nodes);
+    stop_together(&mut nodes);
     let first = nodes[0].spec.start();
     first.wait_status(PATIENCE, |status| status["snapshots"]["waiting"].to_string().contains("start b,"));
     assert!(first.say("GET key").is_error("LOADING"));

@@ -2,7 +2,7 @@
 
 use super::bucket::with_source;
 use super::mock_s3::{MockS3, Response};
-use super::{admin, await_object, save, snapshot};
+use super::{admin, await_object, folders, save, snapshot};
 use crate::support::{Node, PATIENCE, Reply, Spec, TempDir};
 
 /// Starts a node with a write and a delete queued for the source.
@@ -74,7 +74,8 @@ fn a_cold_start_from_an_older_snapshot_drops_its_queued_writes() {
     save(&node);
     node.shut_down();
     change_source(&s3);
-    // A node with another name waits for the snapshot's member until an operator chooses a snapshot.
+    // Without the marker, a node with another name waits until an operator chooses a snapshot.
+    std::fs::remove_file(folders(&dir)[1].join("final")).unwrap();
     let spec = Spec::new(&dir, "b", &dir.path().join("cluster.key")).with("--snapshots", "saved");
     let mut node = spec.start_as(|command| s3.configure(command));
     node.wait_status(PATIENCE, |status| status["snapshots"]["waiting"].to_string().contains("start a,"));

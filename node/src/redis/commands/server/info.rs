@@ -187,7 +187,8 @@ fn persistence(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
         percent(Activity::Reading).into_iter().for_each(|percent| text.field("loading_loaded_perc", percent));
         text.field("rdb_bgsave_in_progress", u8::from(percent(Activity::Writing).is_some()));
         text.field("current_fork_perc", percent(Activity::Writing).unwrap_or(0));
-        text.field("rdb_last_bgsave_status", if snapshots.error.is_some() { "err" } else { "ok" });
+        let has_failed = snapshots.error.is_some() || snapshots.location_error.is_some();
+        text.field("rdb_last_bgsave_status", if has_failed { "err" } else { "ok" });
         text.field("rdb_saves", snapshots.taken);
         if let Some(latest) = &snapshots.latest {
             text.field("rdb_last_save_time", (latest.began_ms + latest.took_ms) / 1000);

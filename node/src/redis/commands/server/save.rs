@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
+
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::Shutdown;
 use crate::redis::session::Session;
-use crate::snapshot::Activity;
+use crate::snapshot::{Activity, SnapshotError};
 
 /// Handles `SAVE`, which blocks only the calling connection.
 pub(crate) fn save(session: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
@@ -64,9 +66,39 @@ pub(crate) fn shutdown(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>)
             _ => return Err(CommandError::Syntax),
         };
     }
-    // If the channel is full, another client has already requested a shutdown.
-    let _ = session.server.shutdown.as_ref().ok_or(CommandError::NoShutdown)?.try_send(how);
+    let requests = session.server.shutdown.clone().ok_or(CommandError::NoShutdown)?;
     tracing::warn!(client = %session.client.peer, "a Redis client requested a shutdown");
+    // If the channel is full, another client has already requested a shutdown.
+    let stop = move || _ = requests.try_send(how);
+    if how == Shutdown::WithSnapshot && !args.from(1).any(|word| word.eq_ignore_ascii_case(b"force")) {
+        return stop_if_saved(session, stop);
+    }
+    stop();
     session.closing = true;
+    Ok(())
+}
+
+/// Takes a snapshot before the stop begins, because a stop cannot be undone. The stop's own snapshot adds the
+/// writes that arrive meanwhile.
+fn stop_if_saved(session: &mut Session, stop: impl FnOnce() + Send + 'static) -> CommandResult {
+    let snapshot = session.engine.snapshotter()?.take_snapshot();
+    let (refuse, refusal) = oneshot::channel();
+    // The node must also stop if the client disconnects.
+    session.engine.spawn(async move {
+        match snapshot.await {
+            Ok(_) => stop(),
+            Err(error) => _ = refuse.send(error),
+        }
+    });
+    session.defer(|session, _| {
+        Box::pin(async move {
+            if let Ok(error) = refusal.await {
+                let text = format!("Errors trying to SHUTDOWN: {error}; add FORCE to stop anyway");
+                return Err(SnapshotError::Unavailable(text).into());
+            }
+            session.closing = true;
+            Ok(())
+        })
+    });
     Ok(())
 }
