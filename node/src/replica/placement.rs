@@ -98,7 +98,11 @@ impl Replica {
         let gained = &new.holds & &!&slot_state.holds;
         if !gained.is_empty() {
             self.store.gain_slots(&gained, self.clock.send_time());
-            self.filling.lock().gain(&gained);
+            {
+                let mut filling = self.filling.lock();
+                filling.gain(&gained);
+                self.store.follow_move(true, &filling.gained, self.clock.send_time());
+            }
             self.progress().handle_gained_slots();
         }
         let given_up = &slot_state.holds & &!&new.holds;

@@ -399,6 +399,20 @@ impl Confirmations {
         self.owners.get(&owner).is_some_and(|owner| owner.is_connected)
     }
 
+    /// Returns whether a writer still delivers its writes to the owners itself, or has stopped after its last report.
+    pub(crate) fn answers_for_writes(&self, writer: ActorId) -> bool {
+        let answers = |writer: &ActorId| {
+            let has_ended = |report: &Confirmed| report.0.contains_key(&END_OF_WRITES);
+            self.is_connected(*writer) || self.writers.get(writer).is_some_and(has_ended)
+        };
+        if writer == ANY_WRITER { self.owners.keys().all(answers) } else { answers(&writer) }
+    }
+
+    /// Returns whether a connected owner has not caught up with the configuration, as when it joins or leaves.
+    pub(crate) fn is_any_moving(&self) -> bool {
+        self.owners.values().any(|owner| owner.is_connected && owner.progress.caught_up_at == Hlc::MAX)
+    }
+
     pub(crate) fn is_owner(&self, owner: ActorId) -> bool {
         self.owners.contains_key(&owner)
     }

@@ -32,6 +32,8 @@ struct Eviction {
     at: Hlc,
     slot: u16,
     is_delta: bool,
+    /// Whether the store keeps the entry aside until a copy of its key arrives.
+    is_parked: bool,
 }
 
 /// The evictions of one shard.
@@ -130,10 +132,24 @@ impl RecentEvictions {
         write: EvictedWrite,
         is_delta: bool,
     ) {
+        self.push_or_park(slot, hash, writer, write, is_delta, false);
+    }
+
+    /// Like [`push`](Self::push). A parked write must later be [retracted](Self::retract_parked) or
+    /// [unparked](Self::unpark).
+    pub(crate) fn push_or_park(
+        &mut self,
+        slot: usize,
+        hash: u64,
+        writer: ActorId,
+        write: EvictedWrite,
+        is_delta: bool,
+        is_parked: bool,
+    ) {
         // The deltas of a hot key that is absent here arrive back to back, so merge them into one record.
         let mut unreviewed =
             self.waiting.items.iter_mut().rev().take(COALESCED).take_while(|one| one.at == Hlc::ZERO);
-        match unreviewed.find(|one| (one.hash, one.writer) == (hash, writer)) {
+        match unreviewed.find(|one| (one.hash, one.writer, one.is_parked) == (hash, writer, is_parked)) {
             Some(earlier) => {
                 earlier.write = earlier.write.merged(write);
                 earlier.is_delta = earlier.is_delta && is_delta;
@@ -146,9 +162,23 @@ impl RecentEvictions {
                     at: Hlc::ZERO,
                     slot: slot as u16,
                     is_delta,
+                    is_parked,
                 });
             }
         }
+    }
+
+    /// Forgets the parked writes of a key, because they are not lost after all.
+    pub(crate) fn retract_parked(&mut self, hash: u64) {
+        for queue in [&mut self.waiting, &mut self.settled] {
+            queue.retain(|one| one.hash != hash || !one.is_parked);
+        }
+    }
+
+    /// Makes the parked writes of a key count as evicted.
+    pub(crate) fn unpark(&mut self, hash: u64) {
+        let all = self.waiting.items.iter_mut().chain(&mut self.settled.items);
+        all.filter(|one| one.hash == hash).for_each(|one| one.is_parked = false);
     }
 
     /// Records the settlement time of a write that is not remembered individually.
@@ -168,9 +198,15 @@ impl RecentEvictions {
             if eviction.at == Hlc::ZERO {
                 eviction.at = clock;
             }
+            // A repair that has missed the key would otherwise count as delivering a lost writer's delta.
+            if eviction.is_parked && eviction.is_delta {
+                eviction.is_parked = review.confirmations.answers_for_writes(eviction.writer);
+            }
             let is_overdue = excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
+            let is_deferred =
+                eviction.is_parked && excess == 0 && review.confirmations.answers_for_writes(eviction.writer);
             excess = excess.saturating_sub(1);
-            let waits = review.must_wait(eviction, is_overdue);
+            let waits = review.must_wait(eviction, is_overdue, is_deferred);
             if !waits {
                 // The write may have arrived after the review read the clock. Only a copy that was read after
                 // the write contains it.
@@ -227,7 +263,7 @@ fn tag(hash: u64) -> u16 {
 impl Review<'_> {
     /// Records the debts that an eviction has caused so far. Returns whether some owner may still confirm the
     /// write in time.
-    fn must_wait(&mut self, eviction: &Eviction, is_overdue: bool) -> bool {
+    fn must_wait(&mut self, eviction: &Eviction, is_overdue: bool, is_deferred: bool) -> bool {
         let Eviction { hash, writer, write, at, slot, .. } = *eviction;
         let index = self.writers.iter().position(|(known, ..)| *known == writer).unwrap_or_else(|| {
             self.writers.push((writer, self.confirmations.confirmed_by_all_until(writer), false));
@@ -241,10 +277,11 @@ impl Review<'_> {
         // them. The debt to a disconnected owner can be deferred, because the waiting list covers the write
         // until then.
         let is_purged = |owner| self.due.is_some_and(|(due, until)| due == owner && at <= until);
-        let waits = !is_overdue
+        let is_in_time = !is_overdue
             && !lacking().any(is_purged)
             && lacking()
                 .any(|owner| self.confirmations.is_connected(owner) || self.confirmations.is_joining());
+        let waits = is_in_time || is_deferred && lacking().next().is_some();
         for owner in lacking().filter(|_| !waits) {
             self.debts.add(owner, slot, hash, writer, write, self.clock);
         }

@@ -28,6 +28,8 @@ pub(crate) struct Filling {
     pub(crate) unfilled: SlotSet,
     /// The unfilled slots that no peer has started to send.
     pub(crate) untouched: SlotSet,
+    /// All slots of the latest fill, until the owners change after its end.
+    pub(crate) gained: SlotSet,
     /// Whether copying is in progress. Stays `true` until the node has caught up.
     is_active: bool,
     /// The configuration and the owners for which slots were last assigned.
@@ -43,6 +45,7 @@ impl Default for Filling {
         Self {
             unfilled: SlotSet::all(),
             untouched: SlotSet::all(),
+            gained: SlotSet::all(),
             is_active: true,
             assigned: None,
             alone_until: Hlc::ZERO,
@@ -54,6 +57,7 @@ impl Default for Filling {
 impl Filling {
     pub(crate) fn gain(&mut self, slots: &SlotSet) {
         self.unfilled = &self.unfilled | slots;
+        self.gained = if self.is_active { &self.gained | slots } else { self.unfilled.clone() };
         self.is_active = true;
         self.untouched = &self.untouched | slots;
     }
@@ -127,7 +131,7 @@ impl Replica {
         }
 
         if filling.is_active && is_any_alive {
-            self.progress().owners().debts.note_filling(&filling.unfilled, later(clock, NEW_OWNER_GRACE));
+            self.progress().owners().debts.note_filling(&filling.gained, later(clock, NEW_OWNER_GRACE));
         }
         filling.update_activity(is_established, is_any_alive, has_caught_up, &holds);
 
@@ -147,6 +151,9 @@ impl Replica {
             Some((routes.as_ref().map(|routes| routes.owners.configuration().epoch()), places.clone()));
         if filling.assigned != assigned {
             filling.assigned = assigned;
+            if !filling.is_active {
+                filling.gained = SlotSet::none();
+            }
             let slots_of = |actor: ActorId| {
                 let owners = &routes.as_ref()?.owners;
                 let owned = owners.slots_of(*places.get(&actor)?);
@@ -155,6 +162,9 @@ impl Replica {
             confirmations.assign(slots_of, clock);
         }
         confirmations.finish_tracking(is_joining);
+
+        let is_moving = is_any_alive && (filling.is_active || is_joining) || confirmations.is_any_moving();
+        self.store.follow_move(is_moving, &filling.gained, clock);
     }
 
     /// Returns the time up to which each peer has this node's own writes.

@@ -58,6 +58,7 @@ impl EvictionService {
             }
             // Bookkeeping can grow without a write, for example when tombstones are queued.
             store.keep_within_limit();
+            store.review_parked(self.replica.clock.send_time(), self.replica.clock.due_ms());
             let awaited = store.review_evictions(self.replica.clock.send_time(), None);
             if round.is_multiple_of(peers.len().div_ceil(WRITERS_PER_TICK).max(1)) {
                 self.progress.poll(&peers, PollReason::Eviction { awaited: &awaited });

@@ -15,6 +15,7 @@ use super::{
     Collected, OUT_OF_ORDER, Report, SETTLED_AFTER, STALE, SyncRequest, Taken, WANT_LIMIT, collect, merge,
 };
 use crate::base::fault_points::Limit;
+use crate::cluster::slot_set::SlotSet;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::store::{Copies, EntrySender, Found};
@@ -59,6 +60,8 @@ pub(super) struct Exchange {
     peer_may_lack: bool,
     /// Whether the session ends only after replication has delivered the entries handed to it.
     pub(super) awaits_handed: bool,
+    /// The keys that the peer has handed to replication in this session.
+    handed: BTreeSet<Position>,
     /// The large collections that are being written, which are compared without being sent.
     pub(super) busy: Vec<Bytes>,
     /// Entries from the peer that are dead here, to be reported in the next request.
@@ -100,6 +103,7 @@ impl Exchange {
             arrived: VecDeque::new(),
             peer_may_lack: false,
             awaits_handed: false,
+            handed: BTreeSet::new(),
             busy: Vec::new(),
             gone: Vec::new(),
             mine: Side::default(),
@@ -132,6 +136,18 @@ impl Exchange {
     /// Queues a request for the peer's entry at this position, which this node may lack.
     pub(super) fn want(&mut self, at: Position) {
         self.want.push_back(at);
+    }
+
+    /// Queues requests for the keys in `slots` whose parked entries wait for a copy. Returns whether there are any.
+    pub(super) fn want_parked(&mut self, replica: &Replica, slots: &SlotSet) -> bool {
+        let mut parked = replica.store.parked_keys();
+        parked.retain(|at| {
+            slots.contains(at.slot)
+                && !self.handed.contains(at)
+                && replica.progress().covers_copy(self.actor, at.slot, self.began)
+        });
+        self.want.extend(&parked);
+        !parked.is_empty()
     }
 
     /// Queues a position at which each side may lack the other's entry. Returns whether this node holds
@@ -259,6 +275,7 @@ impl Exchange {
             self.report.left_out = true;
         }
         self.want.extend(merged);
+        self.handed.extend(&handed);
         self.report.handed += handed.len() as u64;
         if !handed.is_empty() && !self.awaits_handed {
             // Entries that replication has already delivered matter only while this node is catching up.

@@ -1,6 +1,7 @@
 //! The initiator's side of a sync session.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::{Initiator, Position};
@@ -24,6 +25,10 @@ const LISTED_AHEAD: usize = 2 * WANT_LIMIT;
 /// Number of slots that a routine session lists while clients write, so that undetected differences are
 /// eventually repaired.
 const ROUTINE_SLOTS: usize = 64;
+/// Interval at which a repair requests the keys with parked entries ahead of their turn.
+const PARKED_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a repair requests those keys after its last entry, and again after the purges.
+const PARKED_ROUNDS: u8 = 2;
 const MOVED: &str = "slots are moving: the two nodes use different configurations";
 
 /// A sync session, from the root comparison to the last entry.
@@ -36,6 +41,9 @@ pub(crate) struct SyncSession {
     scope: SyncScope,
     /// Whether debts must still be settled before the session ends.
     settles: bool,
+    /// When the keys with parked entries are next requested during the listing, and how often they still are after it.
+    parked_due: Option<Instant>,
+    parked_rounds: u8,
     /// The slots that both nodes hold.
     slots: SlotSet,
     /// The terms from which both nodes derive their common slots.
@@ -133,6 +141,8 @@ impl SyncSession {
             salt,
             scope: SyncScope::Compare,
             settles: false,
+            parked_due: None,
+            parked_rounds: 0,
             slots: SlotSet::none(),
             common: Common::default(),
             peer_moved_on: None,
@@ -154,7 +164,8 @@ impl SyncSession {
     pub(crate) fn with_scope(mut self, scope: SyncScope) -> Self {
         let settles = !matches!(scope, SyncScope::Routine(_));
         self.exchange.awaits_handed = settles;
-        Self { scope, settles, ..self }
+        let parked_rounds = if settles { PARKED_ROUNDS } else { 0 };
+        Self { scope, settles, parked_rounds, ..self }
     }
 
     /// Makes this a session over slots that this node has given up. It fails unless the peer has the same
@@ -212,6 +223,10 @@ impl SyncSession {
         if self.exchange.waiting() < LISTED_AHEAD
             && let Some(request) = self.listing.as_mut().and_then(Listing::request)
         {
+            if self.settles && now >= *self.parked_due.get_or_insert(now + PARKED_INTERVAL) {
+                self.parked_due = None;
+                self.exchange.want_parked(replica, &self.slots);
+            }
             return Ok(self.send(Latest::Versions, request));
         }
         if self.exchange.merge(replica) {
@@ -283,7 +298,12 @@ impl SyncSession {
 
     /// Returns the next action once all entries are exchanged.
     fn finish(&mut self, replica: &Replica, now: Instant) -> Result<Step, &'static str> {
+        if self.parked_rounds > 0 && self.exchange.want_parked(replica, &self.slots) {
+            self.parked_rounds -= 1;
+            return Ok(Step::Working);
+        }
         if std::mem::take(&mut self.settles) {
+            self.parked_rounds = PARKED_ROUNDS;
             return Ok(Step::Settle);
         }
         // The peer draws its own conclusions from equal roots, so no final request is needed.

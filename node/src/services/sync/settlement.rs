@@ -152,6 +152,7 @@ impl SyncService {
         let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
             let applied = store.progress().applied_part(&handover, until);
+            store.purge_parked(&handover.debt);
             let mut purged = Purged::default();
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {

@@ -8,6 +8,7 @@ use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::growth::Growth;
 use super::memory::MemoryLimit;
+use super::moves::Moves;
 use super::newcomers::NewcomerCounts;
 use super::shares::ShareTable;
 use crate::caching::tracked_keys::Cause;
@@ -53,6 +54,7 @@ pub(in crate::store) struct Memory {
     /// Number of keys with a value.
     pub(in crate::store) live: AtomicUsize,
     pub(in crate::store) newcomers: Arc<NewcomerCounts>,
+    pub(super) moves: Moves,
     /// Entries of the disk index, and their bytes.
     on_disk: AtomicUsize,
     pub(in crate::store) version_bytes: AtomicUsize,

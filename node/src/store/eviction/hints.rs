@@ -40,8 +40,13 @@ pub(in crate::store) struct Hints {
 
 impl Hints {
     pub(in crate::store) fn note_missed(&self, key: &[u8]) {
+        self.note_missed_within(key, MISSED_LIMIT);
+    }
+
+    /// Queues a key for a background recall, unless `limit` keys are waiting.
+    pub(super) fn note_missed_within(&self, key: &[u8], limit: usize) {
         let mut missed = self.missed.lock();
-        if missed.len() < MISSED_LIMIT && !missed.contains(key) {
+        if missed.len() < limit && !missed.contains(key) {
             missed.insert(Bytes::copy_from_slice(key));
         }
     }

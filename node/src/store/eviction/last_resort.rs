@@ -4,7 +4,7 @@ use super::{DEAD_SHARE, Room};
 use crate::base::database::{JOURNAL, database_of};
 use crate::store::eviction::shares::weight;
 use crate::store::layout::shard::Candidate;
-use crate::store::{Held, SHARDS, SLOTS_PER_SHARD, Store};
+use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 /// The result of a search through all shards.
 pub(super) enum Search {
@@ -43,8 +43,8 @@ impl Store {
                     let hash = self.digest_key.key_hash(record.key());
                     if !self.is_unevictable(key, hash) {
                         let candidate = Candidate { rank: 0, slot: index * SLOTS_PER_SHARD + slot, hash };
-                        let is_lacked = |held: Held<'_>| self.may_be_unacknowledged(index, key, held);
-                        return Search::Found(candidate, record.look(shard.actors(), is_lacked));
+                        let is_spared = self.is_spared(candidate.slot, record, shard.actors());
+                        return Search::Found(candidate, is_spared);
                     }
                     if database_of(key) != JOURNAL {
                         pinned_bytes += weight(record) as usize;

@@ -9,6 +9,7 @@ pub(super) mod hints;
 pub(super) mod hot_keys;
 mod last_resort;
 pub(super) mod memory;
+mod moves;
 pub(super) mod newcomers;
 pub(super) mod probation;
 pub(super) mod shares;
@@ -263,13 +264,11 @@ impl Store {
     /// Returns whether the candidate was evicted.
     fn evict_from(&self, shard: &mut Shard, candidate: Candidate, unacknowledged: bool) -> bool {
         let Candidate { slot, hash, .. } = candidate;
-        let index = slot / SLOTS_PER_SHARD;
         // The record may have been changed or pinned since it was sampled.
         let may_go = |record: &Record, actors: &Actors| {
-            let is_in_transit = |held: Held<'_>| self.may_be_unacknowledged(index, record.key(), held);
             record.is_live()
                 && !self.is_unevictable(record.key(), hash)
-                && (unacknowledged || !record.look(actors, is_in_transit))
+                && (unacknowledged || !self.is_spared(slot, record, actors))
         };
         // Each attempt uses up a reservation, so a leaked reservation does not protect its key forever.
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none()

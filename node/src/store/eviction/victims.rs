@@ -187,8 +187,10 @@ impl Store {
         spared.inspect(|candidate| self.evict(*candidate, true)).is_some()
     }
 
+    /// Returns whether a record is evicted last, because that would probably cause a debt.
     pub(super) fn is_spared(&self, slot: usize, record: &Record, actors: &Actors) -> bool {
         record.look(actors, |held| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held))
+            || self.is_protected(record, actors)
     }
 
     fn sample(&self) -> Sample {

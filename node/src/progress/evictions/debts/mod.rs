@@ -65,6 +65,9 @@ pub(crate) struct Debts {
     /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
     /// copied from may have been stale, or may have copied from a stale owner in turn.
     filled: Option<(SlotSet, Hlc)>,
+    /// The slots of the latest fill. The other filled slots were complete at `earlier_fills_ended`.
+    latest_fill: SlotSet,
+    earlier_fills_ended: Hlc,
     /// A time that increases with every addition, even while the clock stands still.
     added: Hlc,
 }
@@ -138,7 +141,14 @@ impl Account {
 
 impl Debts {
     pub(crate) fn new(me: ActorId) -> Self {
-        Self { me, accounts: BTreeMap::new(), filled: None, added: Hlc::ZERO }
+        Self {
+            me,
+            accounts: BTreeMap::new(),
+            filled: None,
+            latest_fill: SlotSet::none(),
+            earlier_fills_ended: Hlc::ZERO,
+            added: Hlc::ZERO,
+        }
     }
 
     /// Records that this node has evicted a write that the creditor may lack.
@@ -254,6 +264,7 @@ impl Debts {
             return Some((debt.slots.clone(), Hlc::MAX));
         }
         let (slots, until) = self.filled.as_ref().filter(|(_, until)| debt.oldest <= *until)?;
+        let slots = if debt.oldest <= self.earlier_fills_ended { slots } else { &self.latest_fill };
         Some((slots & &debt.slots, *until))
     }
 
@@ -294,11 +305,15 @@ impl Debts {
         own.pay(debt, clock);
     }
 
-    /// Records that this node is filling these slots, and may receive stale copies until the given time.
+    /// Records all slots of the current fill, in which this node may receive stale copies until the given time.
     pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
         let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
+        let before = &std::mem::replace(&mut self.latest_fill, slots.clone()) & &*filled;
+        if !(&before & &!slots).is_empty() {
+            self.earlier_fills_ended = *ended;
+        }
         *ended = until.max(*ended);
-        if !(slots & &!&*filled).is_empty() {
+        if !(slots & &!&before).is_empty() {
             *filled = &*filled | slots;
             // Debts that were applied before have not covered the new slots.
             let others = self.accounts.iter_mut().filter(|(creditor, _)| **creditor != self.me);

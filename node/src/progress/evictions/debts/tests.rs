@@ -106,6 +106,20 @@ fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
 }
 
 #[test]
+fn later_fill_does_not_expose_the_slots_of_an_earlier_one_to_new_debts() {
+    for (written, is_purged) in [(20, true), (21, false)] {
+        let (mut debtor, confirmations) = node(DEBTOR);
+        owe(&mut debtor, 7, written);
+        let handover = debtor.handovers(THIRD, true, &confirmations).remove(0);
+        let mut third = Debts::new(THIRD);
+        for (slot, until) in [(0, 20), (1, 30), (1, 35)] {
+            third.note_filling(&SlotSet::from_iter([slot]), at(until));
+        }
+        assert_eq!(third.take_over(&handover, at(40)).map(|(slots, _)| slots.contains(0)), Some(is_purged));
+    }
+}
+
+#[test]
 fn inherited_debt_counts_as_partly_applied_only_for_additions_after_the_fill_and_a_connection() {
     let second = |count: u64| Hlc::from_parts(count * 1_000, 0);
     for (connected, expected) in [

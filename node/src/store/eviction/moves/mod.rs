@@ -1,0 +1,234 @@
+//! Protects the counters and collections in use while slots move.
+//!
+//! Confirmations are slow during a move, so a lost write soon becomes a debt, whose purges also drop current copies.
+//! Keys in use are therefore evicted last, and a new owner [parks](parked) their entries until it can store the key.
+//! A parked write casts the same doubts as an evicted one, but its debts are deferred.
+
+mod parked;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{ActorId, Entry, Hlc};
+
+use crate::cluster::slot_set::SlotSet;
+use crate::progress::{ANY_WRITER, Debt, later};
+use crate::store::apply::Located;
+use crate::store::coherence::horizon::LossCause;
+use crate::store::layout::record::Record;
+use crate::store::layout::shard::Shard;
+use crate::store::{Actors, Delivery, SLOTS_PER_SHARD, Store, is_written_only_by};
+use parked::ParkedKey;
+
+/// A counter or collection is in use for this long after a write.
+const IN_USE_MS: u64 = 15_000;
+/// The protection outlasts a move by this time, in which the former owners sync once more.
+const MOVE_GRACE: Duration = Duration::from_secs(5);
+/// After this time, the parked writes of a key count as evicted.
+const PARKING_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limits the parked entries, which do not count towards the memory limit.
+const PARKED_BYTES_LIMIT: usize = 4 << 20;
+/// Maximum number of keys in use that are recalled together. A full node cannot evict them meanwhile.
+const RECALLED_LIMIT: usize = 32;
+
+/// The store's knowledge of the current move.
+#[derive(Default)]
+pub(in crate::store) struct Moves {
+    /// The bits of the local time at the latest update, or zero if no keys are protected.
+    clock: AtomicU64,
+    has_parked: AtomicBool,
+    /// No lock is taken under this one. A key is added or removed only under its shard's lock.
+    parking: Mutex<Parking>,
+}
+
+#[derive(Default)]
+struct Parking {
+    protected_until: Hlc,
+    /// The slots that this node gains in the move.
+    gained: Option<SlotSet>,
+    keys: BTreeMap<Position, ParkedKey>,
+    bytes: usize,
+}
+
+impl Parking {
+    fn is_gained(&self, slot: u16) -> bool {
+        self.gained.as_ref().is_some_and(|gained| gained.contains(slot))
+    }
+
+    fn remove(&mut self, at: Position) {
+        self.bytes -= self.keys.remove(&at).map_or(0, |parked| parked.bytes());
+    }
+}
+
+impl Moves {
+    fn clock(&self) -> Hlc {
+        Hlc::from_bits(self.clock.load(Relaxed))
+    }
+
+    /// Returns whether keys are protected, and one that was last `written` then is in use.
+    fn protects(&self, written: impl FnOnce() -> Hlc) -> bool {
+        let clock = self.clock();
+        clock > Hlc::ZERO && written().millis() + IN_USE_MS > clock.millis()
+    }
+
+    fn add(&self, at: Position, entry: &Entry, writer: ActorId, now_ms: u64) -> bool {
+        let parking = &mut *self.parking.lock();
+        if !parking.is_gained(at.slot) || parking.bytes + entry.payload_bytes() > PARKED_BYTES_LIMIT {
+            return false;
+        }
+        self.has_parked.store(true, Relaxed);
+        let parked = parking.keys.entry(at).or_insert_with(|| ParkedKey::new(self.clock()));
+        parking.bytes -= parked.bytes();
+        let is_added = parked.add(entry, writer, now_ms);
+        parking.bytes += parked.bytes();
+        is_added
+    }
+
+    fn distrust_deltas(&self, at: Position) {
+        if self.has_parked.load(Relaxed)
+            && let Some(parked) = self.parking.lock().keys.get_mut(&at)
+        {
+            parked.distrust_deltas();
+        }
+    }
+}
+
+fn position_of(at: Located<'_>) -> Position {
+    Position { slot: at.slot as u16, hash: at.hash }
+}
+
+impl Store {
+    /// Sets whether any node is copying slots, and which ones this node has gained. `clock` is the local time.
+    pub(crate) fn follow_move(&self, is_moving: bool, gained: &SlotSet, clock: Hlc) {
+        let moves = &self.memory.moves;
+        let mut parking = moves.parking.lock();
+        if is_moving && self.has_evicted_keys() {
+            parking.protected_until = later(clock, MOVE_GRACE);
+        }
+        let is_protecting = self.is_eviction_enabled() && (is_moving || clock < parking.protected_until);
+        parking.gained = is_protecting.then(|| gained.clone());
+        moves.clock.store(if is_protecting { clock.bits() } else { 0 }, Relaxed);
+    }
+
+    /// Returns whether slots are moving, and a record is a counter or collection in use.
+    pub(super) fn is_protected(&self, record: &Record, actors: &Actors) -> bool {
+        self.memory.moves.protects(|| record.newest(actors).time)
+            && record.with_writes(actors, |entry, _| entry.contents().is_some()) == Some(true)
+    }
+
+    /// Handles an entry that this node cannot store. Returns whether it was parked. The key's shard must be locked.
+    pub(in crate::store) fn park(
+        &self,
+        at: Located<'_>,
+        entry: &Entry,
+        writer: ActorId,
+        now_ms: u64,
+    ) -> bool {
+        let moves = &self.memory.moves;
+        let is_wanted = moves.protects(|| entry.newest().time)
+            && entry.contents().is_some()
+            && self.held.contains(at.slot)
+            && self.may_evict(at.key, || entry.expiry().at_ms.is_some());
+        if is_wanted && self.served.contains(at.slot) {
+            self.hints.note_missed_within(at.key, RECALLED_LIMIT);
+        }
+        let is_parked = is_wanted && moves.add(position_of(at), entry, writer, now_ms);
+        if !is_parked {
+            moves.distrust_deltas(position_of(at));
+        }
+        is_parked
+    }
+
+    /// Like [`park`](Self::park), for a record that leaves memory.
+    pub(in crate::store) fn park_lost(
+        &self,
+        at: Located<'_>,
+        record: &Record,
+        actors: &Actors,
+        cause: LossCause,
+    ) -> bool {
+        let moves = &self.memory.moves;
+        moves.distrust_deltas(position_of(at));
+        cause == LossCause::Stale
+            && self.is_protected(record, actors)
+            && record.read(actors, |entry| self.park(at, entry, ANY_WRITER, moves.clock().millis()))
+    }
+
+    /// Adds the parked deltas to an owner's copy of an absent key, if it then accounts for all parked entries. The copy
+    /// takes their place, so the caller must store it or record its loss.
+    pub(in crate::store) fn complete_copy(
+        &self,
+        shard: &mut Shard,
+        at: Located<'_>,
+        copy: &mut Entry,
+        brought: Delivery,
+        now_ms: u64,
+    ) {
+        let moves = &self.memory.moves;
+        let position = position_of(at);
+        if !moves.has_parked.load(Relaxed) || copy.is_delta() {
+            return;
+        }
+        let (Delivery::BySync(sender) | Delivery::ByReplication(sender)) = brought else {
+            return moves.distrust_deltas(position);
+        };
+        let is_absent = shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_none();
+        if !is_absent || !self.progress.covers_copy(sender.actor, position.slot, sender.read) {
+            return moves.distrust_deltas(position);
+        }
+
+        let mut parking = moves.parking.lock();
+        let Some(parked) = parking.keys.get_mut(&position) else { return };
+        // A removal leaves no trace of its writer, and must not count as confirmed with the sender's writes.
+        let hides_writer = |completed: &Entry| {
+            matches!(brought, Delivery::ByReplication(_))
+                && is_written_only_by(completed, sender.actor)
+                && parked.has_deltas_of_others(sender.actor)
+        };
+        let Some(completed) = parked.complete(copy, now_ms).filter(|entry| !hides_writer(entry)) else {
+            return parked.distrust_deltas();
+        };
+        *copy = completed;
+        parking.remove(position);
+        shard.recent.retract_parked(at.hash);
+    }
+
+    /// Applies a purge to the parked deltas. The write that this node has missed may have deleted them.
+    pub(crate) fn purge_parked(&self, debt: &Debt) {
+        let mut parking = self.memory.moves.parking.lock();
+        let named = parking.keys.iter_mut().filter(|(at, _)| debt.keys.get(at.hash).is_some());
+        named.for_each(|(_, parked)| parked.distrust_deltas());
+    }
+
+    /// Returns the keys whose parked entries wait for a copy.
+    pub(crate) fn parked_keys(&self) -> Vec<Position> {
+        self.memory.moves.parking.lock().keys.keys().copied().collect()
+    }
+
+    /// Ends the parking of the keys that were stored in another way, or that have waited too long.
+    pub(crate) fn review_parked(&self, clock: Hlc, now_ms: u64) {
+        let moves = &self.memory.moves;
+        for at in self.parked_keys() {
+            let slot = usize::from(at.slot);
+            let mut shard = self.shard(slot);
+            let mut parking = moves.parking.lock();
+            let Some(parked) = parking.keys.get(&at) else { continue };
+            let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PARKING_TIMEOUT);
+            let held = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next();
+            match held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms))) {
+                None if may_wait => continue,
+                Some(true) => shard.recent.retract_parked(at.hash),
+                None | Some(false) => shard.recent.unpark(at.hash),
+            }
+            parking.remove(at);
+        }
+        let parking = moves.parking.lock();
+        moves.has_parked.store(!parking.keys.is_empty(), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests;

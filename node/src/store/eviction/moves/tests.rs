@@ -1,0 +1,150 @@
+use rumour_crdt::{Contents, Data, Fields, Kind, Minter, Origin, Stamp};
+
+use super::*;
+use crate::cluster::slot::slot_of;
+use crate::progress::evidence::{DirectAccess, OwnerView};
+use crate::store::tests::{at, store_with, write};
+use crate::store::{EntrySender, EvictionPolicy, MemoryLimit, SlotContents};
+
+const ME: ActorId = ActorId::new(1);
+const WRITER: ActorId = ActorId::new(2);
+const SOURCE: ActorId = ActorId::new(3);
+const KEY: &[u8] = b"k";
+
+fn track(store: &Store, is_writer_connected: bool) {
+    let owners = [
+        OwnerView { actor: WRITER, is_connected: is_writer_connected },
+        OwnerView { actor: SOURCE, is_connected: true },
+    ];
+    store.progress().owners().confirmations.track(&owners, at(1));
+}
+
+/// Returns a store that has gained all slots at 100, and receives no confirmations.
+fn new_owner() -> Store {
+    let store = store_with(ME, MemoryLimit { bytes: Some(1_000_000), policy: EvictionPolicy::AllKeysLru });
+    track(&store, true);
+    store.note_evictions();
+    store.gain_slots(&SlotSet::all(), at(100));
+    store.follow_move(true, &SlotSet::all(), at(100));
+    store
+}
+
+fn stamp(ms: u64) -> Stamp {
+    Stamp { time: at(ms), actor: WRITER, seq: ms }
+}
+
+/// Adds a new member to a set, and returns the set and the delta.
+fn add(present: Option<&Entry>, ms: u64) -> (Entry, Entry) {
+    let origin = Origin { stamp: stamp(ms), unbroken_since: if present.is_some() { 0 } else { ms - 1 } };
+    let mut set = Entry::grounded(present.cloned(), Kind::Set, Stamp::ZERO);
+    let mut delta = Contents::delta(Kind::Set);
+    let contents = set.contents_mut().expect("it is grounded");
+    if let (Data::Set(members), Data::Set(added)) = (contents.data_mut(stamp(ms)), delta.data_mut(stamp(ms)))
+    {
+        members.put(ms.to_string().as_bytes(), (), None, origin, added);
+    }
+    let delta = set.with_contents(delta);
+    (set, delta)
+}
+
+fn replicate(store: &Store, entry: Entry) {
+    let sender = EntrySender { actor: WRITER, read: entry.newest().time };
+    store.apply(KEY, entry, 0, Delivery::ByReplication(sender), |_, _| false);
+}
+
+fn sync(store: &Store, entry: &Entry, actor: ActorId) {
+    store.apply(KEY, entry.clone(), 0, Delivery::BySync(EntrySender { actor, read: at(900) }), |_, _| false);
+}
+
+fn members(store: &Store) -> Option<usize> {
+    store.with_entry(KEY, 0, |set| set.members().map_or(0, Fields::len))
+}
+
+fn owes_purge_at(store: &Store, ms: u64) -> bool {
+    store.review_parked(at(ms), 0);
+    store.review_evictions(at(ms), Some((SOURCE, at(ms))));
+    store.progress().owes_purge(SOURCE)
+}
+
+/// Returns a new owner with a parked delta, and the state before that delta.
+fn with_parked_delta() -> (Store, Entry) {
+    let store = new_owner();
+    let (set, _) = add(None, 50);
+    replicate(&store, add(Some(&set), 200).1);
+    (store, set)
+}
+
+#[test]
+fn copy_that_a_delta_has_overtaken_is_completed_and_causes_no_debt() {
+    let (store, set) = with_parked_delta();
+    assert_eq!((members(&store), store.parked_keys()), (None, vec![store.position(KEY)]));
+    assert!(!owes_purge_at(&store, 300));
+    assert!(store.doubts_about(KEY).unwrap().iter().any(|doubt| doubt.lacking.contains(&SOURCE)));
+    sync(&store, &set, SOURCE);
+    assert_eq!(members(&store), Some(2));
+    assert!(!owes_purge_at(&store, 60_000));
+    assert_eq!(store.memory.moves.parking.lock().bytes, 0);
+}
+
+#[test]
+fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_writer() {
+    let (store, _) = with_parked_delta();
+    assert_eq!([30_099, 30_100].map(|ms| owes_purge_at(&store, ms)), [false, true]);
+
+    let (store, _) = with_parked_delta();
+    store.follow_move(false, &SlotSet::all(), at(6_000));
+    assert!(owes_purge_at(&store, 6_000));
+
+    let (store, _) = with_parked_delta();
+    track(&store, false);
+    assert!(owes_purge_at(&store, 300));
+}
+
+#[test]
+fn dropped_copy_is_replaced_only_by_one_that_contains_it() {
+    let store = new_owner();
+    let (first, _) = add(None, 50);
+    let (second, _) = add(Some(&first), 200);
+    let (third, _) = add(Some(&second), 400);
+    replicate(&store, second);
+    store.inherit_horizon(slot_of(KEY), at(250), at(300), SlotContents::Unchecked);
+    assert!(!owes_purge_at(&store, 300));
+    sync(&store, &first, SOURCE);
+    assert_eq!(members(&store), None);
+    sync(&store, &third, SOURCE);
+    assert_eq!(members(&store), Some(3));
+    assert!(!owes_purge_at(&store, 60_000));
+}
+
+#[test]
+fn deleted_delta_does_not_join_a_new_life_of_its_key() {
+    let (store, set) = with_parked_delta();
+    replicate(&store, Entry::tombstone(stamp(300), Some(&set)));
+    store.drop_stale(KEY);
+    sync(&store, &add(None, 400).0, WRITER);
+    assert_eq!(members(&store), Some(1));
+}
+
+#[test]
+fn purged_delta_does_not_join_a_new_life_of_its_key() {
+    let (debtor, _) = with_parked_delta();
+    assert!(owes_purge_at(&debtor, 60_000));
+    let (store, _) = with_parked_delta();
+    store.purge_parked(&debtor.progress().poll_handovers(SOURCE, false)[0].debt);
+    sync(&store, &add(None, 400).0, WRITER);
+    assert_eq!(members(&store), Some(1));
+}
+
+#[test]
+fn collection_outlasts_a_fill_only_while_it_is_in_use() {
+    for (now_ms, expected) in [(1_000, Some(1)), (20_000, None)] {
+        let store = new_owner();
+        let mut minter = Minter::new(ME);
+        sync(&store, &add(None, 50).0, SOURCE);
+        store.follow_move(true, &SlotSet::all(), at(now_ms));
+        for number in 0..5_000 {
+            write(&store, &mut minter, format!("filler{number}").as_bytes(), Some(&[b'v'; 1_000]), now_ms);
+        }
+        assert_eq!(members(&store), expected);
+    }
+}
