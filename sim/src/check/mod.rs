@@ -14,6 +14,7 @@ mod replica;
 mod state;
 #[cfg(test)]
 mod tests;
+mod tracer;
 mod watch;
 
 use std::fmt::Display;
@@ -26,6 +27,7 @@ pub(crate) use self::contributions::{Failures, History, Shown, Site, shown_of};
 pub use self::ledger::Removals;
 pub(crate) use self::ledger::{Eviction, Ledger, Origins};
 pub(crate) use self::replica::Replica;
+pub(crate) use self::tracer::Tracer;
 pub(crate) use self::watch::Watch;
 
 /// A violated invariant, with details.

@@ -8,8 +8,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rand::Rng;
-use rumour::internals::Environment;
+use rumour::internals::{Environment, Observer};
 use rumour::placement::Replicas;
+use rumour::snapshot::{RestoreOptions, Restored, SnapshotError};
 use rumour::{EvictionPolicy, NamespaceSettings, Node, NodeError};
 use rumour_crdt::{Entry, Stamp};
 
@@ -72,9 +73,10 @@ impl Cluster {
         let watch =
             watch.above(floor).expiring(shared.early_ms_max.clone()).injecting(shared.injector.clone());
         let watch = Arc::new(watch.protecting(self.protection(node)));
+        let tracer = shared.tracer.get().map(|tracer| tracer.clone() as Arc<dyn Observer>);
         let environment = Environment {
             wall: Arc::new(clock),
-            observer: self.is_watched().then(|| watch.clone() as _),
+            observer: if self.is_watched() { Some(watch.clone()) } else { tracer },
             seed: Some(shared.rng.lock().random()),
             binding: Some(socket.into_binding()),
         };
@@ -235,10 +237,20 @@ impl Cluster {
         let left = process.run(part(node)).await;
         process.kill();
         watch.end();
-        if left.is_err() || is_alone {
+        // A stop of all nodes is no error, although their data ends with them.
+        if left.is_err() || is_alone || self.running().is_empty() {
             self.lose_memory(&watch);
         }
         left
+    }
+
+    /// Runs `rumour snapshot restore` at a node, which does not count as running meanwhile.
+    pub(crate) async fn restore(&self, node: usize) -> Option<Result<Restored, SnapshotError>> {
+        let process = self.process(node)?;
+        let running = self.shared.members.lock()[node].running.take()?;
+        let restored = process.run(running.node.restore(RestoreOptions::default())).await;
+        self.shared.members.lock()[node].running = Some(running);
+        Some(restored)
     }
 
     pub(super) fn take(&self, node: usize) -> Option<Running> {

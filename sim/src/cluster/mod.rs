@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::fault_points::Injector;
 pub(crate) use self::meter::{Count, Meter, QUIET};
-use crate::check::{Ledger, Watch};
+use crate::check::{Ledger, Tracer, Watch};
 use crate::clock::SimClock;
 use crate::net::node_address;
 use crate::process::SimProcess;
@@ -103,6 +103,7 @@ struct Shared {
     accept_loss_after: Mutex<Option<Duration>>,
     early_ms_max: Arc<OnceLock<u64>>,
     stores: OnceLock<Configure>,
+    tracer: OnceLock<Arc<Tracer>>,
     settings: OnceLock<Configure>,
     /// Every configuration observed on any node, by lineage, epoch and revision.
     configurations: Mutex<BTreeMap<(Lineage, RingEpoch, u64), Configuration>>,
@@ -166,6 +167,7 @@ impl Cluster {
             accept_loss_after: Mutex::new(Some(ACCEPT_LOSS_AFTER)),
             early_ms_max: Arc::default(),
             stores: OnceLock::new(),
+            tracer: OnceLock::new(),
             settings: OnceLock::new(),
             configurations: Mutex::default(),
         };
@@ -234,6 +236,11 @@ impl Cluster {
     pub(crate) fn add_stores(&self, add: impl Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync + 'static) {
         // Set once, before any node starts.
         let _ = self.shared.stores.set(Box::new(add));
+    }
+
+    /// Adds the changes of nodes that are not watched to the trace. Call it before any node starts.
+    pub(crate) fn trace_unwatched(&self) -> Arc<Tracer> {
+        self.shared.tracer.get_or_init(|| Arc::new(Tracer::new(self.world().trace().clone()))).clone()
     }
 
     /// Whether the checkers see every change of the nodes; see [`add_stores`](Self::add_stores).

@@ -8,6 +8,7 @@ mod common;
 mod costs;
 mod deletes;
 mod dependants;
+mod deployments;
 mod deposed_leader;
 mod disk;
 mod divergent_views;
@@ -224,6 +225,8 @@ pub fn all() -> &'static [Scenario] {
         functions::SCENARIO,
         graceful::STALLED_LEAVE,
         graceful::RESTARTS,
+        deployments::GRACEFUL,
+        deployments::KILLED,
         rollout::CALM,
         rollout::PARTITIONED,
         rollout::ORPHANED,

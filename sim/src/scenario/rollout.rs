@@ -9,7 +9,7 @@ use rand::Rng;
 use rumour::{Consistency, Tuning};
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_settled, await_tasks, issue, pass, require, start, start_each};
+use super::common::{all_resumed, all_settled, await_tasks, issue, pass, require, start, start_each};
 use super::evidence::{CUT_DATAGRAM, WRITE};
 use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers, node_name};
@@ -36,7 +36,7 @@ pub(super) const PARTITIONED: Scenario = Scenario {
 
 pub(super) const ORPHANED: Scenario = Scenario {
     name: "rollout-orphaned",
-    summary: "all members crash while a new node joins: it becomes ready, and the next new node waits",
+    summary: "all members crash while a new node joins: new nodes stay unready until the members are forgotten",
     script: |world, _| play(world, orphaned),
     ..CALM
 };
@@ -120,13 +120,29 @@ async fn orphaned(cluster: &Cluster, _: &Written) {
     let [first, second, _] = NEW;
     start(cluster, first).await;
     cluster.wait_until_serving(first).await;
+    let was_admitted = cluster.is_listed(first);
     OLD.into_iter().for_each(|node| cluster.crash(node));
     start(cluster, second).await;
-    await_ready(cluster, first, STEP_BOUND, async || ()).await;
     pass(cluster, STEP_BOUND).await;
-    let why = cluster.engine(second).and_then(|engine| engine.check_ready().err()).map(|why| why.to_string());
-    let names_forget = why.as_ref().is_some_and(|why| why.contains("rumour forget"));
-    require(cluster, names_forget, "a blocked rollout stops, and says what to do", || format!("{why:?}"));
+    for engine in cluster.engines().skip(usize::from(was_admitted)) {
+        let why = engine.check_ready().err().map(|why| why.to_string());
+        let names_forget = why.as_ref().is_some_and(|why| why.contains("rumour forget"));
+        require(cluster, names_forget, "a blocked rollout stops, and says what to do", || {
+            format!("{}: {why:?}", engine.node())
+        });
+    }
+
+    for name in OLD.into_iter().flat_map(|node| node_name(node).parse()) {
+        let forgotten = cluster.engine(first).map(|engine| engine.forget(&name));
+        require(cluster, forgotten == Some(Ok(())), "a member is forgotten", || {
+            format!("{name}: {forgotten:?}")
+        });
+    }
+    all_resumed(cluster, &[first, second]).await;
+    for node in [first, second] {
+        await_ready(cluster, node, STEP_BOUND, async || ()).await;
+    }
+    cluster.check_quorums().await;
 }
 
 fn is_ready(cluster: &Cluster, node: usize) -> bool {

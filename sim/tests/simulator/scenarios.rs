@@ -40,6 +40,11 @@ fn release_only_long_swarm() {
 }
 
 #[test]
+fn deployments() {
+    assert_passes("deployments", 3);
+}
+
+#[test]
 fn scan() {
     assert_passes("scan", 4);
 }

@@ -16,7 +16,8 @@ fn assert_stops_in_time(fault: fn(&Cluster, usize)) {
         began.elapsed()
     });
     let took = outcome.unwrap().output.unwrap();
-    assert!(took < Duration::from_secs(25), "{took:?}");
+    // The third node is no majority, so the stop tries a handover for up to 25 s before it drains its queues.
+    assert!(took < Duration::from_secs(50), "{took:?}");
 }
 
 #[test]

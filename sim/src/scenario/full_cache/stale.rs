@@ -45,11 +45,11 @@ pub(in crate::scenario) const STALE_SOURCE: Scenario = Scenario {
 
 pub(in crate::scenario) const STOPPED_OWNER: Scenario = Scenario {
     name: "stopped-owner",
-    summary: "an owner stops and restarts behind a partition, while the other owner evicts newer writes: the \
+    summary: "an owner stops and restarts behind a partition, while the other owners evict newer writes: the \
               restarted owner's copies are purged",
     script: |world, _| {
-        let world = world.with_replicas(NonZeroU16::MIN.saturating_add(1));
-        play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), stopped_owner)
+        let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+        play(cluster_of(&world, &[SMALL, LARGE, LARGE, SMALL], Tuning::default()), stopped_owner)
     },
     ..STALE_OWNER
 };
@@ -169,12 +169,14 @@ async fn stale_source(cluster: &Cluster) -> Result<(), Setback> {
 }
 
 async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
-    found(cluster, 3).await;
-    let (writer, witness, mut keys) = (cache_of(cluster, WRITER)?, cache_of(cluster, WITNESS)?, keys(60));
+    // With only two owners, the stop would hand its slots over.
+    let evictors = [WRITER, 3];
+    found(cluster, 4).await;
+    let (writer, witness, mut keys) = (cache_of(cluster, WRITER)?, cache_of(cluster, WITNESS)?, keys(80));
     keys.retain(|key| key.is_string() && !witness.engine().holds(key.name.as_bytes()));
     cluster.stop(STALE).await?;
     sleep(SPREAD).await;
-    cluster.cut(Cut::BothWays, &[WRITER], &[WITNESS, STALE]);
+    cluster.cut(Cut::BothWays, &evictors, &[WITNESS, STALE]);
     start(cluster, STALE).await;
     cluster.wait_until_serving(STALE).await;
     for key in &keys {
@@ -184,7 +186,7 @@ async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
     for key in &keys {
         key.write_new(&writer).await?;
     }
-    evict(cluster, WRITER, &[WRITER], &names(&keys)).await?;
+    evict(cluster, WRITER, &evictors, &names(&keys)).await?;
     sleep(SPREAD).await;
     cluster.join_sides();
     cluster.converge(RECOVERY_BOUND).await;

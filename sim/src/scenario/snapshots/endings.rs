@@ -60,8 +60,7 @@ impl Run {
                 sleep(Duration::from_millis(400)).await;
                 self.history.change(node, false).await;
             }
-            // Peers that are also stopping may not accept the writes that are queued for them.
-            let _ = cluster.stop(node).await;
+            self.stop(node).await;
             start(cluster, node).await;
         };
         join_all((0..cluster.len()).map(restart)).await;
@@ -69,10 +68,13 @@ impl Run {
         self.check("nodes that are stopped together lose nothing", &self.history.now()).await;
     }
 
-    /// Stops the nodes one after another. The last ones may keep running without the keys of the first ones.
+    /// Stops the nodes one after another. The last snapshot must have the keys of all of them.
     async fn stop_in_turn(&mut self) {
+        if let Some((_, states)) = self.confirmed.last_mut() {
+            *states = self.history.now();
+        }
         for node in 0..self.cluster.len() {
-            let _ = self.cluster.stop(node).await;
+            self.stop(node).await;
             sleep(Duration::from_millis(self.rng.random_range(0..6_000))).await;
             if node == 1 && self.rng.random() {
                 // The remaining nodes take over the slots of the stopped ones.
@@ -99,6 +101,12 @@ impl Run {
         let (requested, ()) = tokio::join!(request, restart);
         let number = requested.map(|snapshot| snapshot.number);
         self.check_retention(number.or(self.confirmed.last().map(|(number, _)| *number)));
+    }
+
+    async fn stop(&self, node: usize) {
+        if let Err(error) = self.cluster.stop(node).await {
+            self.cluster.violation("a graceful exit succeeds", format!("n{node}: {error}"));
+        }
     }
 
     fn check_retention(&self, requested: Option<u64>) {

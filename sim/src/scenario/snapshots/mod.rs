@@ -78,7 +78,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     }
     run.play(ending).await;
-    let reads = run.crash_and_start().await;
+    let reads = run.crash_and_start(ending.starts_with("stopped")).await;
     run.cluster.end().await;
     Figures { reads, ..Figures::default() }
 }
@@ -113,24 +113,29 @@ impl Run {
 
     /// Crashes all nodes, restarts them from their snapshots and checks the result. Returns the number of
     /// keys compared.
-    async fn crash_and_start(&mut self) -> u64 {
+    ///
+    /// If the cluster `may_have_shrunk` as it stopped, one node may load the snapshot alone. That node then has the only
+    /// copy, and takes a new snapshot once the others have joined.
+    async fn crash_and_start(&mut self, may_have_shrunk: bool) -> u64 {
         let cluster = &self.cluster;
         let mut nodes: Vec<usize> = (0..cluster.len()).collect();
         nodes.iter().for_each(|node| cluster.crash(*node));
         cluster.world().network().heal();
-        let are_clocks_back = self.rng.random_ratio(1, 6);
+        let are_clocks_back = self.rng.random_ratio(1, 6) && !may_have_shrunk;
         nodes.iter().filter(|_| are_clocks_back).for_each(|node| cluster.jump_clock(*node, -CLOCKS_BACK_MS));
         sleep(Duration::from_secs(5)).await;
         let files: Vec<_> = self.disks.iter().map(SimDisk::files).collect();
         nodes.shuffle(&mut self.rng);
         // One node crashes a second time, possibly while all nodes are loading.
-        for node in nodes.iter().chain(nodes.choose(&mut self.rng).filter(|_| !are_clocks_back)) {
+        for node in
+            nodes.iter().chain(nodes.choose(&mut self.rng).filter(|_| !are_clocks_back && !may_have_shrunk))
+        {
             cluster.crash(*node);
             start(cluster, *node).await;
             sleep(Duration::from_millis(self.rng.random_range(0..2_000))).await;
         }
         let has_started = self.supervise().await;
-        if self.disks.iter().map(SimDisk::files).ne(files) {
+        if !may_have_shrunk && self.disks.iter().map(SimDisk::files).ne(files) {
             cluster.violation("a start changes no snapshot", "the files differ");
         }
         if !has_started {

@@ -183,8 +183,13 @@ impl Fleet {
         let mut zones = BTreeSet::new();
         let (first_of_zone, rest): (Vec<_>, Vec<_>) =
             candidates.into_iter().partition(|node| zones.insert(&self.plan.nodes[*node].zone));
-        let seeds = first_of_zone.into_iter().chain(rest).take(SEEDS);
-        seeds.fold(builder, |builder, seed| builder.seed(node_address(seed).to_string()))
+        let mut seeds = Vec::from_iter(first_of_zone.into_iter().chain(rest).take(SEEDS));
+        // A deployment may have replaced all founders.
+        let running = self.each(|node, _| node);
+        if !seeds.iter().any(|seed| running.contains(seed)) {
+            seeds.extend(running.into_iter().take(SEEDS));
+        }
+        seeds.into_iter().fold(builder, |builder, seed| builder.seed(node_address(seed).to_string()))
     }
 
     /// Pauses or resumes a node.

@@ -85,8 +85,9 @@ pub(super) async fn probe_restart(stage: &mut Stage) -> Checked {
     let [node, writer] = stage.pick();
     let written = stage.write_paced(writer, 60, 100).await?;
     let meter = stage.cluster.meter();
-    // A stopped node leaves for good if all nodes own all keys.
-    if stage.cluster.owners() < stage.cluster.len() && stage.rng.random() {
+    // A stopped node leaves for good if all nodes own all keys, and hands over if the others are no majority.
+    let copies = stage.cluster.owners().min(stage.setup.nodes);
+    if copies >= 3 && stage.cluster.owners() < stage.cluster.len() && stage.rng.random() {
         let began = Instant::now();
         stage.cluster.stop(node).await.map_err(|error| failed("a healthy node stops cleanly", &error))?;
         require_elapsed("a healthy node stops promptly", began, Duration::ZERO..=SERVING_BOUND)?;

@@ -1,0 +1,254 @@
+//! The clients of a deployment, and the values that their answered commands require.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rumour::{Consistency, EvictionPolicy};
+use tokio::time::sleep;
+
+use super::{MEMORY_BYTES, Run, SECOND};
+use crate::scenario::common::require;
+use crate::workload::Reply;
+use crate::workload::routed::RoutedClient;
+
+/// The number of counters and hashes in constant use.
+const HOT_KEYS: usize = 6;
+/// The first total of a hot key. A key that was reset does not reach it again.
+const START: i64 = 1_000_000;
+const JOBS: i64 = 12;
+const FILLER_BYTES: usize = 8_000;
+
+/// A connection, which stays in use after its node was told to stop.
+pub(super) struct Client {
+    connection: RoutedClient,
+    node: usize,
+    incarnation: String,
+    level: Consistency,
+}
+
+/// One set of keys. After a permitted loss, the run continues with a new set.
+pub(super) struct Data<'a> {
+    run: &'a Run,
+    prefix: u64,
+    strings: RefCell<BTreeMap<String, Expected>>,
+    /// The strings that were written once. None changes more than once again, which could hide a loss.
+    unchanged: RefCell<VecDeque<String>>,
+    /// The answered and the attempted total of each hot key.
+    totals: RefCell<[RangeInclusive<i64>; HOT_KEYS]>,
+}
+
+struct Expected {
+    values: Vec<Option<Bytes>>,
+    history: String,
+}
+
+impl<'a> Data<'a> {
+    pub(super) async fn preload(run: &'a Run) -> Option<Self> {
+        let totals = RefCell::new(std::array::from_fn(|_| START..=START));
+        let data = Self {
+            run,
+            prefix: run.now_ms(),
+            strings: RefCell::default(),
+            unchanged: RefCell::default(),
+            totals,
+        };
+        let client = &mut data.connect(Consistency::Quorum)?;
+        for number in 0..HOT_KEYS {
+            data.call(client, &data.increment_command(number, START)).await?;
+        }
+        let jobs = String::from_iter((0..JOBS).map(|job| format!(" {job}")));
+        data.call(client, &format!("RPUSH {}{jobs}", data.list(false))).await?;
+        if run.setup.eviction.is_some() {
+            let nodes = run.cluster.running().len();
+            for number in 0..MEMORY_BYTES * nodes / run.copies() / FILLER_BYTES {
+                data.increment(client, number % HOT_KEYS).await?;
+                data.fill(client, number).await?;
+            }
+        }
+        for _ in 0..30 {
+            data.create(client).await?;
+        }
+        sleep(SECOND / 2).await;
+        Some(data)
+    }
+
+    /// Connects to a random ready node, as through a load balancer.
+    pub(super) fn connect(&self, level: Consistency) -> Option<Client> {
+        let cluster = &self.run.cluster;
+        let mut ready = cluster.running();
+        ready.retain(|node| cluster.engine(*node).is_some_and(|engine| engine.check_ready().is_ok()));
+        let node = *ready.choose(&mut *self.run.rng.borrow_mut())?;
+        self.connect_to(node, level)
+    }
+
+    pub(super) fn connect_to(&self, node: usize, level: Consistency) -> Option<Client> {
+        let cluster = &self.run.cluster;
+        cluster.engine(node)?.check_ready().ok()?;
+        let incarnation = cluster.watch(node)?.label().to_owned();
+        Some(Client { connection: RoutedClient::open(cluster, node, level)?, node, incarnation, level })
+    }
+
+    /// Sends commands until `is_done`. To save CPU time, it slows down while no node starts or stops.
+    pub(super) async fn work(&self, level: Consistency, is_done: impl Fn() -> bool) {
+        let mut connected = None;
+        let mut turn = 0;
+        while !is_done() {
+            sleep(Duration::from_millis(self.draw(300))).await;
+            if self.run.last_event.get().elapsed() > 2 * SECOND && self.draw(6) > 0 {
+                continue;
+            }
+            let Some(mut client) = connected.take().or_else(|| self.connect(level)) else { continue };
+            turn += 1;
+            let answered = match self.draw(6) {
+                0 => self.change(&mut client, None).await,
+                1 => self.change(&mut client, Some("second")).await,
+                2 => self.move_job(&mut client).await,
+                3 if self.run.setup.eviction.is_some() => self.fill(&mut client, turn).await,
+                _ => self.create(&mut client).await,
+            };
+            if answered.is_some() && self.increment(&mut client, turn % HOT_KEYS).await.is_some() {
+                connected = (self.draw(5) > 0).then_some(client);
+            }
+        }
+    }
+
+    /// Compares all keys with what the clients were told.
+    pub(super) async fn check(&self) -> Option<()> {
+        let client = &mut self.connect(Consistency::Quorum)?;
+        let (cluster, node) = (&self.run.cluster, client.node);
+        let keys = Vec::from_iter(self.strings.borrow().keys().cloned());
+        let replies = self.call(client, &format!("MGET {}", keys.join(" "))).await?.items().ok()?;
+        for ((key, Expected { values, history }), reply) in self.strings.borrow().iter().zip(replies) {
+            let value = reply.value().ok()?;
+            let is_right = values.contains(&value) || value.is_none() && self.may_be_evicted();
+            require(cluster, is_right, "every answered write and delete survives", || {
+                format!("{key} is {value:?} at n{node}, after{history}")
+            });
+        }
+        for number in 0..HOT_KEYS {
+            let command = self.increment_command(number, 0);
+            let total = self.call(client, &command).await?.number().ok()?;
+            let expected = self.totals.borrow()[number].clone();
+            require(cluster, expected.contains(&total), "every answered increment counts once", || {
+                format!("{command} returns {total} at n{node}, expected {expected:?}")
+            });
+        }
+        self.check_jobs("a deployment keeps each job once").await
+    }
+
+    pub(super) async fn check_jobs(&self, rule: &str) -> Option<()> {
+        let client = &mut self.connect(Consistency::Quorum)?;
+        let mut lists = Vec::new();
+        for list in [self.list(false), self.list(true)] {
+            let jobs = self.call(client, &format!("LRANGE {list} 0 -1")).await?.items().ok()?;
+            lists.push(Vec::from_iter(jobs.into_iter().flat_map(Reply::number)));
+        }
+        let mut jobs = lists.concat();
+        jobs.sort_unstable();
+        require(&self.run.cluster, jobs.into_iter().eq(0..JOBS) || self.may_be_evicted(), rule, || {
+            format!("{} has {lists:?} of {JOBS} jobs", client.incarnation)
+        });
+        Some(())
+    }
+
+    /// Whether the policy may evict the strings and lists, which are rarely used.
+    pub(super) fn may_be_evicted(&self) -> bool {
+        self.run.setup.eviction == Some(EvictionPolicy::AllKeysLfu)
+    }
+
+    pub(super) async fn move_job(&self, client: &mut Client) -> Option<()> {
+        let is_back = self.draw(2) == 0;
+        let command = format!("LMOVE {} {} LEFT RIGHT", self.list(is_back), self.list(!is_back));
+        self.call(client, &command).await.map(drop)
+    }
+
+    pub(super) async fn create(&self, client: &mut Client) -> Option<()> {
+        let key = format!("{}:string-{}", self.prefix, self.strings.borrow().len());
+        self.strings
+            .borrow_mut()
+            .insert(key.clone(), Expected { values: vec![None], history: String::new() });
+        self.write(client, &key, Some("first")).await?;
+        self.unchanged.borrow_mut().push_back(key);
+        Some(())
+    }
+
+    async fn change(&self, client: &mut Client, value: Option<&'static str>) -> Option<()> {
+        // Two writes of a key in the same millisecond would be concurrent, so the newest keys are left alone.
+        if self.unchanged.borrow().len() < 15 {
+            return self.create(client).await;
+        }
+        let key = self.unchanged.borrow_mut().pop_front()?;
+        self.write(client, &key, value).await
+    }
+
+    async fn write(&self, client: &mut Client, key: &str, value: Option<&'static str>) -> Option<()> {
+        let command = value.map_or_else(|| format!("DEL {key}"), |value| format!("SET {key} {value}"));
+        let reply = self.call(client, &command).await;
+        let mut strings = self.strings.borrow_mut();
+        let expected = strings.get_mut(key)?;
+        if reply.is_some() {
+            expected.values.clear();
+            self.run.acked_writes.set(self.run.acked_writes.get() + 1);
+        }
+        expected.values.push(value.map(Bytes::from));
+        let Client { incarnation, level, .. } = client;
+        expected.history +=
+            &format!(" [{} ms, {incarnation}, {level:?}] {command}: {reply:?};", self.run.now_ms());
+        reply.map(drop)
+    }
+
+    async fn increment(&self, client: &mut Client, number: usize) -> Option<()> {
+        let command = self.increment_command(number, 1);
+        let reply = self.call(client, &command).await;
+        let expected = &mut self.totals.borrow_mut()[number];
+        *expected = expected.start() + i64::from(reply.is_some())..=expected.end() + 1;
+        let total = reply?.number().ok()?;
+        require(
+            &self.run.cluster,
+            total > START || self.run.may_lose.get(),
+            "keys in use are not reset",
+            || format!("{command} returns {total} at {}, {:?}", client.incarnation, client.level),
+        );
+        Some(())
+    }
+
+    async fn fill(&self, client: &mut Client, number: usize) -> Option<()> {
+        let command =
+            format!("SETEX filler-{}-{number} 3600 {}", self.run.now_ms(), ".".repeat(FILLER_BYTES));
+        self.call(client, &command).await.map(drop)
+    }
+
+    /// Returns `None` after an error, which leaves the command in doubt.
+    async fn call(&self, client: &mut Client, command: &str) -> Option<Reply> {
+        let Client { connection, node, incarnation, level } = client;
+        let (cluster, sent_ms) = (&self.run.cluster, self.run.now_ms());
+        let reply = connection.call(&Vec::from_iter(command.split(' '))).await;
+        let event = format!("{command:.60} sent to {incarnation} at {sent_ms} ms, {level:?}: {reply:?}");
+        self.run.note(format_args!("client {event:.400}"));
+        let remains = cluster.watch(*node).is_some_and(|watch| watch.label() == incarnation.as_str());
+        let must_answer = remains && *level == Consistency::Quorum && !self.run.has_killed.get();
+        require(cluster, reply.is_ok() || !must_answer, "a ready node answers at Quorum", || event);
+        reply.ok()
+    }
+
+    fn increment_command(&self, number: usize, by: i64) -> String {
+        if number.is_multiple_of(2) {
+            format!("INCRBY {}:counter-{number} {by}", self.prefix)
+        } else {
+            format!("HINCRBY {}:hash-{number} field {by}", self.prefix)
+        }
+    }
+
+    fn list(&self, is_active: bool) -> String {
+        format!("{{{}}}:{}", self.prefix, if is_active { "active" } else { "waiting" })
+    }
+
+    fn draw(&self, below: u64) -> u64 {
+        self.run.rng.borrow_mut().random_range(0..below)
+    }
+}

@@ -1,0 +1,258 @@
+//! An orchestrator stops, restarts and replaces nodes in any order, number and pace, while clients write.
+//!
+//! The checks judge what clients see, and use none of the ledger's exceptions. Data may vanish only after a kill, or if
+//! there are no snapshots and all nodes were told to stop before a newcomer had connected.
+
+mod clients;
+mod orchestrator;
+mod plan;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{join, join3};
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use rumour::snapshot::SnapshotSettings;
+use rumour::{Consistency, MemoryLimit, Tuning};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::clients::Data;
+use self::plan::{Folders, Goal, Phase, Plan, Setup};
+use super::common::require;
+use super::evidence::WRITE;
+use super::{Evidence, Figures, Scenario};
+use crate::check::Tracer;
+use crate::cluster::{Cluster, Writers};
+use crate::disk::SimDisk;
+use crate::net::{LinkFaults, node_address};
+use crate::runner::World;
+
+pub(super) const GRACEFUL: Scenario = Scenario {
+    name: "deployments",
+    summary: "nodes stop, leave, join and restart in any order: nothing is lost, and the remaining nodes answer",
+    nodes_default: 6,
+    nodes_min: 1,
+    evidence: &[WRITE],
+    script: |world, nodes_max| Box::pin(script(world, nodes_max, false)),
+};
+
+pub(super) const KILLED: Scenario = Scenario {
+    name: "deployments-killed",
+    summary: "deployments kill nodes after a short grace period: the cluster recovers, or names the command for that",
+    evidence: &[WRITE, Evidence::new("a kill", |report| report.parameters.contains_key("killed"))],
+    script: |world, nodes_max| Box::pin(script(world, nodes_max, true)),
+    ..GRACEFUL
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The memory limit in a full cluster. All keys but the fillers fit into one node.
+const MEMORY_BYTES: usize = 250_000;
+
+struct Run {
+    cluster: Cluster,
+    setup: Setup,
+    tracer: Arc<Tracer>,
+    discovery: Arc<Mutex<Discovery>>,
+    rng: RefCell<SmallRng>,
+    wanted: RefCell<Vec<usize>>,
+    stopping: RefCell<BTreeSet<usize>>,
+    /// The time of the latest start, signal or exit.
+    last_event: Cell<Instant>,
+    /// When the last running node was told to stop, unless a node has started since.
+    all_stop_since: Cell<Option<Instant>>,
+    /// Whether a loss was permitted since the cluster last settled.
+    may_lose: Cell<bool>,
+    /// Whether a node was killed since the cluster last settled.
+    has_killed: Cell<bool>,
+    acked_writes: Cell<u64>,
+}
+
+/// How the next node to start finds its cluster.
+#[derive(Default)]
+struct Discovery {
+    seeds: BTreeSet<usize>,
+    founders: Option<NonZeroUsize>,
+}
+
+async fn script(world: World, nodes_max: usize, kills: bool) -> Figures {
+    let setup = Setup::draw(&mut world.rng("setup"), nodes_max, kills);
+    let plan = Plan::draw(setup, world.rng("plan"));
+    world.parameter("setup", format!("{setup:?}"));
+    for (number, Phase { name, steps, until, .. }) in plan.phases.iter().enumerate() {
+        let steps = steps.iter().map(|step| format!("+{} ms n{} {:?}, ", step.at_ms, step.node, step.action));
+        world.parameter(
+            &format!("phase {number:02}"),
+            format!("{name}: {}until {until:?}", String::from_iter(steps)),
+        );
+    }
+    let run = Run::new(&setup.replicas.into_iter().fold(world, World::with_replicas), setup, plan.names);
+    let is_complete = run.deploy(&plan).await.is_some();
+    require(&run.cluster, is_complete, "a deployment completes", || {
+        "a wait or a client's check failed".to_owned()
+    });
+    let figures = Figures {
+        acked_writes: run.acked_writes.get(),
+        evicted: run.cluster.evicted(),
+        ..Figures::default()
+    };
+    run.cluster.end().await;
+    figures
+}
+
+impl Run {
+    fn new(world: &World, setup: Setup, names: usize) -> Self {
+        world.network().set_faults(LinkFaults { latency_ms: setup.latency_ms, ..LinkFaults::NONE });
+        let tuning =
+            Tuning { rebalance_after: Duration::from_secs(setup.rebalance_after_s), ..Tuning::default() };
+        let cluster = Cluster::new(world.clone(), names, tuning, Writers::Anyone);
+        if let Some(policy) = setup.eviction {
+            let limit = MemoryLimit { bytes: Some(MEMORY_BYTES as u64), policy };
+            (0..names).for_each(|node| cluster.limit_memory(node, limit));
+        }
+        if setup.uses_locks {
+            cluster.use_locks();
+        }
+
+        let disks =
+            Vec::from_iter((0..names).map(|node| SimDisk::new(world.rng(&format!("disk {node}")), 3)));
+        cluster.add_stores(move |node, builder| {
+            let disk = match setup.folders {
+                Folders::None => return builder,
+                Folders::Shared => &disks[0],
+                Folders::Own => &disks[node],
+            };
+            builder.snapshots(SnapshotSettings::in_storage(Arc::new(disk.clone())))
+        });
+        let discovery = Arc::<Mutex<Discovery>>::default();
+        let next = discovery.clone();
+        cluster.configure(move |_, builder| {
+            let Discovery { seeds, founders } = &*next.lock();
+            let builder = founders.iter().fold(builder, |builder, count| builder.bootstrap_expect(*count));
+            seeds.iter().fold(builder, |builder, seed| builder.seed(node_address(*seed).to_string()))
+        });
+        Self {
+            tracer: cluster.trace_unwatched(),
+            cluster,
+            setup,
+            discovery,
+            rng: RefCell::new(world.rng("clients")),
+            wanted: RefCell::default(),
+            stopping: RefCell::default(),
+            last_event: Cell::new(Instant::now()),
+            all_stop_since: Cell::default(),
+            may_lose: Cell::default(),
+            has_killed: Cell::default(),
+            acked_writes: Cell::default(),
+        }
+    }
+
+    async fn deploy(&self, plan: &Plan) -> Option<()> {
+        // In the cluster's first minute, no node is on trial. The founder spends most of it alone, to save CPU time.
+        self.start(0).await;
+        self.reach(Goal::Settled).await?;
+        sleep(55 * SECOND).await;
+        self.wanted.replace(Vec::from_iter(0..self.setup.nodes));
+        for node in 1..self.setup.nodes {
+            self.start(node).await;
+        }
+        sleep(6 * SECOND).await;
+        self.reach(Goal::Settled).await?;
+        self.take_lock().await?;
+        let mut data = Data::preload(self).await?;
+        if self.setup.grace_ms.is_some() && self.setup.folders != Folders::None {
+            // Nodes refuse to start if their only snapshot is unfinished.
+            self.take_snapshot().await?;
+        }
+
+        for phases in plan.phases.split_inclusive(|phase| phase.until == Goal::Settled) {
+            self.play_under_load(phases, &data).await?;
+            self.take_lock().await?;
+            // The last writes at `One` reach the other owners.
+            sleep(SECOND).await;
+            let losses = self.tracer.take_losses();
+            self.has_killed.set(false);
+            if self.may_lose.take() {
+                data = Data::preload(self).await?;
+            } else {
+                require(&self.cluster, losses.is_empty(), "a deployment loses no slots", || {
+                    losses.join(", ")
+                });
+            }
+            data.check().await?;
+            self.cluster.check_quorums().await;
+        }
+        if self.setup.grace_ms.is_none() && self.setup.folders != Folders::None && !data.may_be_evicted() {
+            self.check_snapshot_beside_moves(&data).await?;
+        }
+        Some(())
+    }
+
+    async fn play_under_load(&self, phases: &[Phase], data: &Data<'_>) -> Option<()> {
+        let is_done = Cell::new(false);
+        let play = async {
+            for phase in phases {
+                self.play(phase, data).await?;
+            }
+            Some(())
+        };
+        let work = |level| data.work(level, || is_done.get());
+        join3(play.inspect(|_| is_done.set(true)), work(Consistency::One), work(Consistency::Quorum)).await.0
+    }
+
+    /// Takes a snapshot while jobs move, and reads it by crashing and starting all nodes.
+    async fn check_snapshot_beside_moves(&self, data: &Data<'_>) -> Option<()> {
+        let mut client = data.connect(Consistency::One)?;
+        let is_done = Cell::new(false);
+        let moves = async {
+            while !is_done.get() && data.move_job(&mut client).await.is_some() {
+                sleep(SECOND / 100).await;
+            }
+        };
+        join(self.take_snapshot().inspect(|_| is_done.set(true)), moves).await.0?;
+        let nodes = self.cluster.running();
+        nodes.iter().for_each(|node| self.cluster.crash(*node));
+        for node in nodes {
+            self.start(node).await;
+        }
+        self.reach(Goal::Settled).await?;
+        data.check_jobs("a snapshot holds each job once").await
+    }
+
+    async fn take_snapshot(&self) -> Option<()> {
+        let taken = self.cluster.engines().next()?.take_cluster_snapshot().await;
+        self.note(format_args!("snapshot: {taken:?}"));
+        require(&self.cluster, taken.is_ok(), "a healthy cluster takes a snapshot", || format!("{taken:?}"));
+        taken.ok().map(drop)
+    }
+
+    async fn take_lock(&self) -> Option<()> {
+        if !self.setup.uses_locks {
+            return Some(());
+        }
+        let cache = self.cluster.cache(*self.cluster.running().first()?)?;
+        let amiss = async || match timeout(10 * SECOND, cache.lock("deployed")).await {
+            Ok(Ok(_)) => None,
+            refused => Some(format!("{refused:?} with {:?}", cache.engine().status().locks)),
+        };
+        self.supervise("a lock can be taken", amiss).await
+    }
+
+    /// Returns the number of copies of each key, once the running nodes are the members.
+    fn copies(&self) -> usize {
+        self.cluster.owners().min(self.cluster.running().len())
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.cluster.world().trace().elapsed_ms()
+    }
+
+    fn note(&self, event: fmt::Arguments<'_>) {
+        self.cluster.world().trace().note(event);
+    }
+}

@@ -1,0 +1,230 @@
+//! Starts, signals and kills nodes, and waits for them. After a kill, it runs the commands that their status names.
+
+use std::num::NonZeroUsize;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rumour::Consistency;
+use rumour::internals::Engine;
+use rumour::status::BlockReason;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::clients::Data;
+use super::plan::{Action, Folders, Goal, Phase, ROLLING, Step};
+use super::{Discovery, Run, SECOND};
+use crate::cluster::node_name;
+use crate::scenario::common::require;
+
+const ALL_STOP_BOUND: Duration = Duration::from_secs(5);
+const ORDINARY_STOP_BOUND: Duration = Duration::from_secs(2);
+const SNAPSHOT_BOUND: Duration = Duration::from_secs(2);
+/// Longer than all timeouts of a stop or a leave together.
+const EXIT_BOUND: Duration = Duration::from_secs(90);
+/// Shorter than `accept_loss_after`, which would end a wait that should not have begun.
+const WAIT_BOUND: Duration = Duration::from_secs(110);
+/// How long the operator lets the cluster recover by itself, in addition to `rebalance_after`.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+impl Run {
+    pub(super) async fn play(&self, phase: &Phase, data: &Data<'_>) -> Option<()> {
+        self.note(format_args!("{phase:?}"));
+        self.wanted.replace(phase.wanted.clone());
+        let is_ordinary = phase.name == ROLLING && self.copies() >= 3;
+        join_all(phase.steps.iter().map(|step| self.step(*step, is_ordinary, data))).await;
+        self.reach(phase.until).await
+    }
+
+    async fn step(&self, step: Step, is_ordinary: bool, data: &Data<'_>) {
+        let Step { at_ms, node, action } = step;
+        sleep(Duration::from_millis(at_ms)).await;
+        if action == Action::Start {
+            return self.start(node).await;
+        }
+        // This write has not left the node when the signal arrives.
+        if let Some(mut client) = data.connect_to(node, Consistency::One) {
+            data.create(&mut client).await;
+        }
+        let took = self.signal(node, action).await;
+        let Action::Restart { down_ms } = action else { return };
+        sleep(Duration::from_millis(down_ms)).await;
+        if is_ordinary && !self.has_killed.get() {
+            let cluster = &self.cluster;
+            let detail = || format!("n{node} stopped in {took:?}");
+            let is_quick = took <= ORDINARY_STOP_BOUND + self.snapshot_bound();
+            require(cluster, is_quick, "a stop in a rolling restart is quick", detail);
+            let keeps_slots = cluster.is_listed(node) || cluster.world().ownership().replicas.is_none();
+            require(cluster, keeps_slots, "a rolling restart moves no slots", detail);
+        }
+        self.start(node).await;
+    }
+
+    /// Starts a node whose seeds are all other present and wanted nodes, as with a headless service.
+    pub(super) async fn start(&self, node: usize) {
+        let wanted = self.wanted.borrow().clone();
+        let mut seeds = self.stopping.borrow().clone();
+        seeds.extend(self.cluster.running().iter().chain(&wanted));
+        seeds.remove(&node);
+        // Nodes with empty folders of their own cannot know that a late node has a snapshot.
+        let founders = if self.setup.folders == Folders::Own { wanted.len() } else { wanted.len() / 2 + 1 };
+        let founders = NonZeroUsize::new(founders.max(2)).filter(|_| !seeds.is_empty());
+        *self.discovery.lock() = Discovery { seeds, founders };
+        self.all_stop_since.set(None);
+        self.last_event.set(Instant::now());
+        self.cluster.check_start(node, self.cluster.start_alone(node).await);
+    }
+
+    /// Makes a node stop or leave, and returns how long that took.
+    async fn signal(&self, node: usize, action: Action) -> Duration {
+        let (cluster, began) = (&self.cluster, Instant::now());
+        let others = cluster.running().into_iter().filter(|other| *other != node);
+        let others = Vec::from_iter(others.filter_map(|other| cluster.engine(other)));
+        self.all_stop_since.set(others.is_empty().then_some(began));
+        let has_heir = others.into_iter().any(|engine| engine.configuration().is_some());
+        if !has_heir && self.setup.folders == Folders::None {
+            self.note(format_args!("all connected nodes stop without snapshots: the data may vanish"));
+            self.may_lose.set(true);
+        }
+
+        self.last_event.set(began);
+        self.stopping.borrow_mut().insert(node);
+        // The node must outlive its socket, or its peers would be notified of a kill.
+        let mut exit = pin!(async {
+            if action == Action::Leave { cluster.leave(node).await } else { cluster.stop(node).await }
+        });
+        let result = timeout(self.setup.grace_ms.map_or(EXIT_BOUND, Duration::from_millis), &mut exit).await;
+        cluster.world().network().kill(cluster.address(node));
+        cluster.process(node).inspect(|process| process.kill());
+        self.stopping.borrow_mut().remove(&node);
+        self.last_event.set(Instant::now());
+
+        let outcome = result.as_ref().map_or_else(|_| "killed".to_owned(), |result| format!("{result:?}"));
+        let event = format!("{action:?} of n{node} after {:?}: {outcome}", began.elapsed());
+        self.note(format_args!("{event}"));
+        if result.is_err() && self.setup.grace_ms.is_some() {
+            cluster.world().parameter("killed", true);
+            self.has_killed.set(true);
+            self.may_lose.set(true);
+        }
+        if !self.has_killed.get() {
+            require(cluster, matches!(result, Ok(Ok(()))), "a graceful exit succeeds", || event.clone());
+            let waited = self.all_stop_since.get().map_or(Duration::ZERO, |since| since.elapsed());
+            require(
+                cluster,
+                waited <= ALL_STOP_BOUND + self.snapshot_bound(),
+                "a stop of all nodes ends soon",
+                || format!("{event}, {waited:?} after the last signal"),
+            );
+        }
+        began.elapsed()
+    }
+
+    fn snapshot_bound(&self) -> Duration {
+        if self.setup.folders == Folders::None { Duration::ZERO } else { SNAPSHOT_BOUND }
+    }
+
+    pub(super) async fn reach(&self, goal: Goal) -> Option<()> {
+        let amiss = async || {
+            let engine = self.cluster.engines().find(|engine| !self.has_reached(engine, goal))?;
+            Some(format!("{} is not {goal:?}", engine.node()))
+        };
+        self.supervise("started nodes become ready members", amiss).await
+    }
+
+    fn has_reached(&self, engine: &Engine, goal: Goal) -> bool {
+        let Some(known) = engine.configuration() else { return false };
+        match goal {
+            Goal::Connected => true,
+            _ if engine.check_ready().is_err() => false,
+            Goal::Ready => true,
+            Goal::Settled => {
+                let running = Vec::from_iter(self.cluster.running().into_iter().map(node_name));
+                let is_exact = known.members().len() == running.len()
+                    && known.members().iter().all(|member| running.contains(&member.node.to_string()));
+                is_exact && engine.check_caught_up().is_ok() && {
+                    let status = engine.status();
+                    !status.slots.moving && status.membership.suspended.is_none()
+                }
+            }
+        }
+    }
+
+    /// Waits until nothing is `amiss`. Returns `None` after reporting a violation.
+    pub(super) async fn supervise(&self, rule: &str, amiss: impl AsyncFn() -> Option<String>) -> Option<()> {
+        let (cluster, began) = (&self.cluster, Instant::now());
+        let mut patience = cluster.tuning().rebalance_after + PATIENCE;
+        let bound = if self.has_killed.get() { 2 * WAIT_BOUND } else { WAIT_BOUND };
+        loop {
+            self.restart_failed().await?;
+            let Some(problem) = amiss().await else { return Some(()) };
+            if began.elapsed() > bound {
+                for engine in cluster.engines() {
+                    let status = engine.status();
+                    let state = (advice(&engine), status.configuration, status.membership, status.slots);
+                    cluster.violation(rule, format!("{problem} after {bound:?}; {}: {state:?}", status.node));
+                }
+                return None;
+            }
+            if self.has_killed.get() && began.elapsed() > patience {
+                self.follow_advice().await;
+                patience += PATIENCE;
+            }
+            sleep((began.elapsed() / 4).clamp(SECOND / 100, SECOND / 4)).await;
+        }
+    }
+
+    /// Restarts the joining nodes that ask for it, as any service manager would.
+    async fn restart_failed(&self) -> Option<()> {
+        for node in self.cluster.running() {
+            let Some(reason) = self.cluster.stopped_by_itself(node) else { continue };
+            self.note(format_args!("n{node} has failed: {reason}"));
+            if !reason.ends_with("start it again") {
+                self.cluster.violation("a node stops only on request", format!("n{node}: {reason}"));
+                return None;
+            }
+            self.cluster.crash(node);
+            self.start(node).await;
+        }
+        Some(())
+    }
+
+    async fn follow_advice(&self) {
+        let running = self.cluster.running();
+        for (node, engine) in running.iter().filter_map(|node| Some((*node, self.cluster.engine(*node)?))) {
+            for text in advice(&engine) {
+                if text.contains("rumour snapshot restore") {
+                    let restored = self.cluster.restore(node).await;
+                    self.note(format_args!("operator restores at n{node} because of {text:?}: {restored:?}"));
+                    if matches!(restored, Some(Ok(_))) {
+                        return;
+                    }
+                }
+                let gone = (0..self.cluster.len()).filter(|other| !running.contains(other)).map(node_name);
+                let named =
+                    gone.filter(|name| text.split(|c: char| !c.is_alphanumeric()).any(|word| word == name));
+                for name in named.filter(|_| text.contains("rumour forget")) {
+                    let forgotten = name.parse().map(|name| engine.forget(&name));
+                    self.note(format_args!(
+                        "operator forgets {name} at n{node} because of {text:?}: {forgotten:?}"
+                    ));
+                }
+            }
+        }
+    }
+}
+
+/// Returns what a node tells its operator.
+fn advice(engine: &Engine) -> Vec<String> {
+    let status = engine.status();
+    let mut texts = Vec::from_iter(engine.check_ready().err().map(|reason| reason.to_string()));
+    texts.extend(status.snapshots.and_then(|snapshots| snapshots.waiting));
+    let warnings = status.warnings.iter().filter(|warning| warning.action.contains("`rumour "));
+    texts.extend(warnings.map(|warning| format!("{}. {}", warning.cause, warning.action)));
+    // The admin port derives this advice from the same two fields.
+    let blocked = status.membership.blocked.filter(|blocker| blocker.reason == BlockReason::NoMajority);
+    texts.extend(blocked.map(|blocker| format!("no majority: rumour forget {:?}", blocker.nodes)));
+    texts.extend(
+        status.membership.suspended.map(|slots| format!("suspended: rumour forget {:?}", slots.missing)),
+    );
+    texts
+}

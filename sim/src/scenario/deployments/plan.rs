@@ -1,0 +1,208 @@
+//! Draws a cluster's settings and the timetable of its orchestrator.
+
+use std::num::NonZeroU16;
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
+use rumour::EvictionPolicy;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Setup {
+    pub(super) nodes: usize,
+    pub(super) replicas: Option<NonZeroU16>,
+    /// The policy of a full cluster. `VolatileTtl` may evict only the fillers.
+    pub(super) eviction: Option<EvictionPolicy>,
+    pub(super) folders: Folders,
+    pub(super) uses_locks: bool,
+    pub(super) latency_ms: u64,
+    pub(super) rebalance_after_s: u64,
+    /// The time from a signal to the kill.
+    pub(super) grace_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Folders {
+    None,
+    Shared,
+    Own,
+}
+
+/// Steps that overlap. The next phase begins once they have ended and the running nodes have reached `until`.
+#[derive(Debug)]
+pub(super) struct Phase {
+    pub(super) name: &'static str,
+    pub(super) steps: Vec<Step>,
+    pub(super) until: Goal,
+    /// The nodes that the orchestrator wants to run afterwards.
+    pub(super) wanted: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Step {
+    pub(super) at_ms: u64,
+    pub(super) node: usize,
+    pub(super) action: Action,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Start,
+    Stop,
+    Leave,
+    Restart { down_ms: u64 },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Connected,
+    Ready,
+    /// The nodes are ready and are exactly the members, and no slot moves or is suspended.
+    Settled,
+}
+
+pub(super) const ROLLING: &str = "rolling restart";
+
+impl Setup {
+    pub(super) fn draw(rng: &mut SmallRng, nodes_max: usize, kills: bool) -> Self {
+        let policy = pick(rng, &[EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl]);
+        Self {
+            nodes: pick(rng, &[1, 2, 3, 3, 3, 4, 5, nodes_max]).min(nodes_max),
+            replicas: NonZeroU16::new(pick(rng, &[3, 3, 3, 3, 1, 2, 0])),
+            eviction: rng.random_ratio(2, 5).then_some(policy),
+            folders: pick(rng, &[Folders::None, Folders::Shared, Folders::Own]),
+            uses_locks: rng.random_ratio(1, 4),
+            latency_ms: pick(rng, &[1, 1, 3, 10]),
+            // A short trial saves CPU time, but only the default outlasts a handover.
+            rebalance_after_s: pick(rng, &[10, 30]),
+            grace_ms: kills.then_some(pick(rng, &[2, 10, 50, 200, 500, 1_500])),
+        }
+    }
+}
+
+pub(super) struct Plan {
+    pub(super) phases: Vec<Phase>,
+    /// The number of names in use. A name that has left or stopped for good is never used again.
+    pub(super) names: usize,
+    wanted: Vec<usize>,
+    rng: SmallRng,
+}
+
+impl Plan {
+    pub(super) fn draw(setup: Setup, rng: SmallRng) -> Self {
+        let wanted = Vec::from_iter(0..setup.nodes);
+        let mut plan = Self { phases: Vec::new(), names: setup.nodes, wanted, rng };
+        for _ in 0..plan.rng.random_range(2..=3) {
+            plan.wanted.shuffle(&mut plan.rng);
+            match plan.rng.random_range(0..10) {
+                0..4 => plan.mix(),
+                // New names cannot read a final snapshot in the folders of the old ones.
+                4 if setup.folders != Folders::Own => plan.replace_all(),
+                4..7 => plan.blue_green(),
+                7 if plan.wanted.len() > 1 => plan.roll(),
+                _ => plan.restart_all(),
+            }
+        }
+        plan.settle();
+        plan
+    }
+
+    /// One node stays, which may still be on trial. The others restart, stop or leave, while new ones join.
+    fn mix(&mut self) {
+        let mut actions = Vec::new();
+        for node in self.wanted.split_off(1) {
+            let restart = Some(self.restart());
+            let action =
+                pick(&mut self.rng, &[None, restart, restart, Some(Action::Stop), Some(Action::Leave)]);
+            actions.extend(action.map(|action| (node, action)));
+            if action.is_none() || action == restart {
+                self.wanted.push(node);
+            }
+        }
+        let joins = if self.wanted.len() < 5 { self.rng.random_range(0..=2) } else { 0 };
+        actions.extend(self.add_names(joins.max(usize::from(actions.is_empty()))));
+        self.push("mixed", actions, Goal::Connected);
+    }
+
+    fn blue_green(&mut self) {
+        let blue = self.wanted.clone();
+        let count = pick(&mut self.rng, &[1, 2, 3, 3]);
+        let starts = self.add_names(count);
+        let until = pick(&mut self.rng, &[Goal::Connected, Goal::Ready]);
+        self.push("green starts", starts, until);
+
+        self.wanted.retain(|node| !blue.contains(node));
+        let action = pick(&mut self.rng, &[Action::Stop, Action::Stop, Action::Leave]);
+        self.push("blue ends", each(&blue, action), Goal::Connected);
+    }
+
+    fn replace_all(&mut self) {
+        let mut actions = each(&std::mem::take(&mut self.wanted), Action::Leave);
+        // A single node that has seeds and never reaches one may not found a cluster.
+        actions.extend(self.add_names(actions.len().clamp(2, 3)));
+        self.push("all leave while replacements start", actions, Goal::Settled);
+    }
+
+    fn restart_all(&mut self) {
+        let nodes = self.wanted.clone();
+        if self.rng.random_ratio(1, 3) {
+            let actions = nodes.iter().map(|node| (*node, self.restart())).collect();
+            return self.push("all restart", actions, Goal::Settled);
+        }
+        self.push("all stop", each(&nodes, Action::Stop), Goal::Connected);
+        self.push("all start", each(&nodes, Action::Start), Goal::Settled);
+        if let [.., stops, starts] = &mut self.phases[..] {
+            let last = stops.steps.last().map(|step| step.node);
+            for step in starts.steps.iter_mut().filter(|step| Some(step.node) == last) {
+                step.at_ms += pick(&mut self.rng, &[0, 0, 15_000, 30_000]);
+            }
+        }
+    }
+
+    fn roll(&mut self) {
+        self.settle();
+        for node in self.wanted.clone() {
+            let action = Action::Restart { down_ms: self.rng.random_range(0..1_000) };
+            let steps = vec![Step { at_ms: 100, node, action }];
+            self.phases.push(Phase { name: ROLLING, steps, until: Goal::Ready, wanted: self.wanted.clone() });
+        }
+    }
+
+    fn settle(&mut self) {
+        if let Some(phase) = self.phases.last_mut() {
+            phase.until = Goal::Settled;
+        }
+    }
+
+    fn restart(&mut self) -> Action {
+        Action::Restart { down_ms: pick(&mut self.rng, &[0, 50, 1_000, 4_000]) }
+    }
+
+    fn add_names(&mut self, count: usize) -> Vec<(usize, Action)> {
+        let new = Vec::from_iter(self.names..self.names + count);
+        self.names += count;
+        self.wanted.extend(&new);
+        each(&new, Action::Start)
+    }
+
+    /// Adds a phase with these actions, in random order and at a random pace.
+    fn push(&mut self, name: &'static str, mut actions: Vec<(usize, Action)>, until: Goal) {
+        actions.shuffle(&mut self.rng);
+        let gap_ms_max = pick(&mut self.rng, &[0, 10, 100, 700, 3_000]);
+        let mut at_ms = pick(&mut self.rng, &[0, 200, 1_500]);
+        let mut steps = Vec::new();
+        for (node, action) in actions {
+            steps.push(Step { at_ms, node, action });
+            at_ms += self.rng.random_range(0..=gap_ms_max);
+        }
+        self.phases.push(Phase { name, steps, until, wanted: self.wanted.clone() });
+    }
+}
+
+fn each(nodes: &[usize], action: Action) -> Vec<(usize, Action)> {
+    nodes.iter().map(|node| (*node, action)).collect()
+}
+
+fn pick<T: Copy>(rng: &mut SmallRng, choices: &[T]) -> T {
+    choices[rng.random_range(0..choices.len())]
+}
