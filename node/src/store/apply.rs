@@ -157,6 +157,7 @@ impl Store {
             return Applied::Flushed;
         }
         let at = Located { slot, hash, key };
+        self.complete_copy(&mut shard, at, &mut incoming, brought, now_ms);
         let writer = brought.writer_of(&incoming);
         let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
         if has_horizon
@@ -342,8 +343,10 @@ impl Store {
             if self.held.contains(slot) {
                 shard.recent.raise_horizon(slot, time);
             }
+            let is_parked = self.park(Located { slot, hash, key }, &entry, writer, now_ms);
             if time > self.floor_time() {
-                shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, entry.is_delta());
+                let write = EvictedWrite { time, version };
+                shard.recent.push_or_park(slot, hash, writer, write, entry.is_delta(), is_parked);
                 self.memory.note_recent();
             }
             let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);

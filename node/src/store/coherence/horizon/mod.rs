@@ -324,11 +324,16 @@ impl Store {
         shard.recent.raise_horizon(slot, newest.time);
         // Without other owners there is no confirmation to wait for.
         let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
-        let mut remember = |(writer, time): (_, Hlc)| {
+        let at = Located { slot, hash, key: record.key() };
+        let is_parked = self.park_lost(at, record, shard.actors(), cause);
+        let mut remember = |(writer, time): (ActorId, Hlc)| {
             if is_settled {
                 shard.recent.forget(time);
             } else if time > floor {
-                shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, false);
+                let write = EvictedWrite { time, version };
+                // No other node answers for this node's own writes.
+                let is_parked = is_parked && writer != self.actor;
+                shard.recent.push_or_park(slot, hash, writer, write, false, is_parked);
             }
         };
         writes.into_iter().for_each(&mut remember);
