@@ -26,6 +26,8 @@ use crate::source::{AttachedSource, Source};
 use crate::store::disk::DiskSettings;
 use crate::store::{EvictionPolicy, MemoryLimit};
 
+/// Below the 30 s that Kubernetes gives a pod by default.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(25);
 const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(300);
 /// Twice the quorum lease, so that the leases of unreachable owners have certainly expired.
 const ACCEPT_LOSS_AFTER_MIN: Duration = Duration::from_secs(120);
@@ -71,6 +73,7 @@ pub struct NodeBuilder {
     keyspace_events: KeyspaceEvents,
     /// `Duration::MAX` means never.
     accept_loss_after: Option<Duration>,
+    handover_timeout: Option<Duration>,
     lease_limit: Option<Duration>,
     max_nodes: Option<NonZeroUsize>,
     weight: Option<NonZeroU16>,
@@ -165,6 +168,13 @@ impl NodeBuilder {
     /// all nodes; if they differ, the longest applies. Default five minutes.
     pub fn accept_loss_after(mut self, time: Option<Duration>) -> Self {
         self.accept_loss_after = Some(time.unwrap_or(Duration::MAX));
+        self
+    }
+
+    /// Sets how long a [stop](Node::stop) may hand over keys that the remaining nodes need. The time of its
+    /// snapshot does not count. Default 25 s.
+    pub fn handover_timeout(mut self, time: Duration) -> Self {
+        self.handover_timeout = Some(time);
         self
     }
 
@@ -446,6 +456,7 @@ impl NodeBuilder {
             partition: self.partition,
             keyspace_events: self.keyspace_events,
             accept_loss_after,
+            handover_timeout: self.handover_timeout.unwrap_or(HANDOVER_TIMEOUT),
             locks,
             weight: self.weight.unwrap_or(NonZeroU16::MIN),
             zone: self.zone,

@@ -147,6 +147,7 @@ pub(crate) struct Config {
     pub(crate) partition: Partition,
     pub(crate) keyspace_events: KeyspaceEvents,
     pub(crate) accept_loss_after: Option<Duration>,
+    pub(crate) handover_timeout: Duration,
     pub(crate) locks: LockSettings,
     pub(crate) weight: NonZeroU16,
     pub(crate) zone: String,

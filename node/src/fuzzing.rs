@@ -40,6 +40,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<Probe>(),
     rpc::<Greeting>(),
     rpc::<ReadClock>(),
+    rpc::<configuration::StopNotice>(),
     rpc::<Goodbye>(),
     rpc::<PausePops>(),
     rpc::<Settle>(),

@@ -256,7 +256,8 @@ impl Node {
     ///
     /// The node first hands its keys over to their new owners, and keeps serving until they have them. It
     /// gives up after 30 s without progress. It then refuses reads and writes, waits at most 20 s for its
-    /// peers to receive its latest writes, and stops.
+    /// peers to receive its latest writes, and stops. Any number of nodes may leave together. If none remains, they
+    /// end like nodes that all [`stop`](Self::stop).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -276,19 +277,29 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Unacknowledged`] if no peer acknowledged some of the latest writes,
-    /// [`NodeError::IncompleteHandover`] or [`NodeError::Unwritten`]. The node stops even on error.
+    /// [`NodeError::SlotsAbandoned`], [`NodeError::IncompleteHandover`], [`NodeError::Unwritten`], or
+    /// [`NodeError::Snapshot`] if no node remains and the last snapshot fails. The node stops even on error.
     pub async fn leave(self) -> Result<(), NodeError> {
         self.leave_before(std::future::pending()).await
     }
 
     /// Leaves like [`leave`](Self::leave), but abandons the handover of keys when `hurry` completes, and then
-    /// waits at most 7 s for its peers. The other owners of those keys still have them. Use this when the
+    /// waits at most 7 s for its peers. Keys are lost if their other owners stop too. Use this when the
     /// process will be killed after a deadline.
     ///
     /// # Errors
     /// See [`leave`](Self::leave).
     pub async fn leave_before(self, hurry: impl Future<Output = ()> + Send) -> Result<(), NodeError> {
-        self.runtime.leave(Box::pin(hurry)).await
+        self.runtime.leave(Box::pin(hurry), std::time::Duration::ZERO).await
+    }
+
+    /// Leaves like [`leave`](Self::leave), but from the moment that `signal` completes takes no longer than a
+    /// [`stop`](Self::stop) may.
+    ///
+    /// # Errors
+    /// See [`leave`](Self::leave).
+    pub async fn leave_or_stop(self, signal: impl Future<Output = ()> + Send) -> Result<(), NodeError> {
+        self.runtime.leave(Box::pin(signal), self.runtime.handover_timeout).await
     }
 
     /// Stops the node temporarily, for example for an upgrade.
@@ -298,13 +309,14 @@ impl Node {
     /// [`rebalance_after`](crate::Tuning::rebalance_after). The node restarts without data and fetches it
     /// from its peers.
     ///
-    /// If [snapshots](NodeBuilder::snapshots) are configured, the node first takes one, without a timeout,
-    /// unless the snapshot settings disable that.
+    /// If the nodes that keep running would lack a copy or a majority, the node first hands its keys over, and
+    /// serves meanwhile. That takes at most [`handover_timeout`](NodeBuilder::handover_timeout).
+    ///
+    /// If [snapshots](NodeBuilder::snapshots) are configured, the node begins with one, without a timeout,
+    /// unless the snapshot settings disable that. If all nodes stop, they take one after their last write.
     ///
     /// # Errors
-    /// [`NodeError::Unacknowledged`] if no peer acknowledged some of the latest writes,
-    /// [`NodeError::IncompleteHandover`], [`NodeError::Unwritten`] or [`NodeError::Snapshot`]. The node stops even
-    /// on error.
+    /// See [`leave`](Self::leave).
     pub async fn stop(self) -> Result<(), NodeError> {
         self.runtime.stop(None).await
     }
@@ -312,7 +324,7 @@ impl Node {
     /// Stops like [`stop`](Self::stop), but `takes_snapshot` overrides the snapshot settings.
     ///
     /// # Errors
-    /// See [`stop`](Self::stop).
+    /// See [`stop`](Self::stop). If `takes_snapshot` is set, a failed snapshot is an error even if other nodes remain.
     pub async fn stop_saving(self, takes_snapshot: bool) -> Result<(), NodeError> {
         self.runtime.stop(Some(takes_snapshot)).await
     }

@@ -78,8 +78,9 @@ pub(super) fn leave(
             Err(_) => None,
         };
         let status = engine.status();
-        // If every node holds every key, there are no slots to hand over.
-        let hands_over = engine.configuration().is_some_and(|known| known.replicas() != Replicas::All);
+        // If every node holds every key, or none remains, there are no slots to hand over.
+        let hands_over = engine.configuration().is_some_and(|known| known.replicas() != Replicas::All)
+            && !engine.has_cluster_stopped();
         let progress = LeaveProgress {
             node: status.node,
             slots: if hands_over { status.slots.held } else { 0 },

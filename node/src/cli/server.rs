@@ -105,7 +105,7 @@ impl Server {
             tracing::info!("leaving faster; a second signal stops at once");
         };
         let signal = signal.boxed().shared();
-        let left = self.node.leave_before(signal.clone()).await;
+        let left = self.node.leave_or_stop(signal.clone()).await;
         self.leave.ended(left.as_ref().err().map(ToString::to_string)).await;
         if stays {
             tracing::info!("the node has left, and the process waits for a signal");

@@ -72,7 +72,10 @@ pub(crate) fn plan(view: &GroupView, voters: &[Share], followers: &Followers) ->
 }
 
 fn stays(view: &GroupView, followers: &Followers, node: u64) -> bool {
-    view.is_member(node) && !view.dead.contains(&node) && !followers.retiring.contains(&node)
+    view.is_member(node)
+        && !view.dead.contains(&node)
+        && !view.departing.contains(&node)
+        && !followers.retiring.contains(&node)
 }
 
 fn in_zone(voters: &[Share], node: &Share) -> usize {

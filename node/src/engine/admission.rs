@@ -131,9 +131,18 @@ impl Engine {
         if self.routing().needs_majority() { self.check_majority() } else { Ok(()) }
     }
 
+    /// Returns whether this node has stopped together with all members.
+    #[cfg(feature = "admin")]
+    pub(crate) fn has_cluster_stopped(&self) -> bool {
+        !self.inner.phase.is_serving() && self.inner.cluster.lock().do_all_members_stop()
+    }
+
     fn check_joined(&self) -> Result<(), NotReady> {
         self.check_serving()?;
         let cluster = self.inner.cluster.lock();
+        if cluster.is_stopping() {
+            return Err(CacheError::Closed.into());
+        }
         let established = check_member(&cluster, ClusterConfig::is_established);
         if established.is_err() && cluster.is_ready_early() {
             return Ok(());

@@ -169,4 +169,13 @@ pub enum NodeError {
     /// The node was stopped while the caller was waiting for it.
     #[error("the node has stopped")]
     Stopped,
+    /// The node stopped before the nodes that keep running had a complete copy of some of its slots.
+    #[error(
+        "the node stopped before it had handed over {slots} slots that no remaining node has, so their keys may be \
+         lost: run `rumour snapshot restore` if there are snapshots, and raise --handover-timeout"
+    )]
+    SlotsAbandoned {
+        /// The number of such slots.
+        slots: usize,
+    },
 }

@@ -16,7 +16,7 @@ use super::settling::Settle;
 use super::stop::{Goodbye, PausePops};
 use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
-use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing};
+use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing, StopNotice};
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::progress::DeliveryRequest;
 use crate::services::Services;
@@ -88,6 +88,7 @@ impl Runtime {
             Probe::KIND => request.serve::<Probe>(peers).await,
             Greeting::KIND => request.serve::<Greeting>(self).await,
             ReadClock::KIND => request.serve::<ReadClock>(self).await,
+            StopNotice::KIND => request.serve::<StopNotice>(self).await,
             Goodbye::KIND => request.serve::<Goodbye>(self).await,
             Standing::KIND => request.serve::<Standing>(self).await,
             agreement::Request::KIND => request.serve::<agreement::Request>(self).await,

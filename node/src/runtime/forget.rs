@@ -30,7 +30,7 @@ impl Runtime {
         let mut incarnations = self.replica.cluster.lock().incarnations_of(node);
         incarnations.extend(self.replica.progress().lost_incarnations(node).into_iter().map(ActorId::get));
         incarnations.extend(self.peers.view.lock().incarnation(node));
-        if incarnations.is_empty() {
+        if incarnations.is_empty() && !self.stop_awaiting(node) {
             return Err(ForgetError::Unknown(node.clone()));
         }
         tracing::warn!(peer = %node, "forgetting a member at an operator's request");
@@ -78,6 +78,7 @@ impl Runtime {
 
     fn forget_locally(self: &Arc<Self>, node: &NodeId, incarnations: &BTreeSet<u64>) {
         self.replica.cluster.lock().forget(incarnations);
+        self.stop_awaiting(node);
         let clock = self.replica.clock.send_time();
         for incarnation in incarnations {
             self.replica.progress().handle_forgotten(ActorId::new(*incarnation), clock);

@@ -122,7 +122,7 @@ impl Runtime {
 
     pub(super) fn member_left(&self, incarnation: u64, for_good: bool) {
         self.replica.cluster.lock().left(incarnation, for_good);
-        if !for_good {
+        if !for_good && self.replica.cluster.lock().has_lost_slots() {
             self.record_lost_slots();
         }
     }

@@ -10,6 +10,7 @@ mod clocks;
 mod configuration;
 mod connections;
 mod control;
+mod departure;
 mod dispatch;
 mod forget;
 mod handler;
@@ -33,6 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat::ChitchatHandle;
@@ -62,6 +64,7 @@ pub(crate) struct Runtime {
     pub(crate) me: PeerInfo,
     pub(crate) replica: Arc<Replica>,
     tuning: Tuning,
+    pub(crate) handover_timeout: Duration,
     seeds: Vec<Seed>,
     /// The only strong reference, so that the socket closes with the node and not with its last cache handle.
     transport: Arc<Transport>,

@@ -115,6 +115,7 @@ impl Runtime {
             outcome: watch::channel(Outcome::Joining).0,
             progress: Notify::new(),
             tuning: config.tuning,
+            handover_timeout: config.handover_timeout,
         });
         runtime.services.pubsub.start_with_events(config.keyspace_events);
         if let Some(disk) = disk {

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, join_all, join4};
+use futures_util::future::{BoxFuture, join_all, join3};
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::departure::{Departure, Release};
 use super::{Outcome, Runtime};
+use crate::cluster::configuration::StopStage;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
 use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::services::sync::Thoroughness;
 
-/// How long a leaving node waits while its handover makes no progress.
-const HAND_OVER_STALL: Duration = Duration::from_secs(30);
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
 const DRAIN_STALL: Duration = Duration::from_secs(5);
 /// Total time limit for draining the queues, regardless of progress.
@@ -25,15 +25,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
 /// seconds.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
+/// Drain time limit if the whole cluster stops.
+const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stop waits for the replies to forwarded commands. It is shorter than `GOODBYE_TIMEOUT`.
 const FORWARDED_TIMEOUT: Duration = Duration::from_millis(500);
 const _: () = assert!(FORWARDED_TIMEOUT.as_millis() < GOODBYE_TIMEOUT.as_millis());
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// A future that completes when the node must stop quickly.
-type StopDeadline<'a> = Shared<BoxFuture<'a, ()>>;
 
 impl Runtime {
     /// Stops the node because of `error`. Writes and gossip end, and waiters receive the error.
@@ -66,27 +65,72 @@ impl Runtime {
     }
 
     /// Leaves the cluster permanently. Hands this node's slots to other nodes first, and serves until that is
-    /// done or `hurry` completes.
+    /// done. Once `hurry` completes, the handover goes on for at most `timeout`.
     pub(crate) fn leave<'a>(
         self: &'a Arc<Self>,
         hurry: BoxFuture<'a, ()>,
+        timeout: Duration,
     ) -> BoxFuture<'a, Result<(), NodeError>> {
-        Box::pin(self.leave_before(hurry.shared()))
+        Box::pin(self.depart(Departure { is_leave: true, hurry: hurry.shared(), timeout, saves: None }))
     }
 
-    async fn leave_before(self: &Arc<Self>, hurry: StopDeadline<'_>) -> Result<(), NodeError> {
-        let departs = self.replica.cluster.lock().depart();
-        if departs {
-            tracing::info!("handing over this node's slots before leaving");
-            self.broadcast_standing();
-            tokio::select! {
-                biased;
-                () = hurry.clone() => {}
-                () = self.hand_over() => {}
+    /// Stops gracefully for a restart. The node keeps its place for a while, if the others can do without it.
+    /// `saves` says whether to take a snapshot; if it is `None`, the settings decide.
+    pub(crate) fn stop(self: &Arc<Self>, saves: Option<bool>) -> BoxFuture<'_, Result<(), NodeError>> {
+        let hurry = ready(()).boxed().shared();
+        Box::pin(self.depart(Departure { is_leave: false, hurry, timeout: self.handover_timeout, saves }))
+    }
+
+    async fn depart(self: &Arc<Self>, departure: Departure<'_>) -> Result<(), NodeError> {
+        match self.await_release(&departure).await {
+            Release::OthersStay(saved) => {
+                let ended = self.stop_alone(&departure).await;
+                // Without the snapshot nothing is lost, because the others have the data.
+                if departure.saves == Some(true) {
+                    ended.and(saved.map_err(NodeError::Snapshot))
+                } else {
+                    ended
+                }
             }
+            Release::AllStop(patience) => self.stop_with_all(&departure, patience).await,
         }
-        self.hand_over_commands().await;
-        self.end(true, hurry).await
+    }
+
+    async fn stop_alone(self: &Arc<Self>, departure: &Departure<'_>) -> Result<(), NodeError> {
+        let slots = self.replica.cluster.lock().sole_slots().len();
+        self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
+        self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
+        self.close().await;
+        self.end(departure, self.send_last_writes(departure)).await.and(check_handed_over(slots))
+    }
+
+    /// Stops together with all connected nodes, after one snapshot of everything that any of them has answered.
+    async fn stop_with_all(
+        self: &Arc<Self>,
+        departure: &Departure<'_>,
+        mut patience: Duration,
+    ) -> Result<(), NodeError> {
+        let saves = self.saves_at_stop(departure.saves);
+        self.peers.trace_progress(format_args!("stops with all connected nodes"));
+        self.close().await;
+        if saves {
+            self.flush_before_snapshot().await;
+        }
+        let closed = Instant::now();
+        self.reach_together(StopStage::Closed, &mut patience).await;
+        let saved = if saves { self.final_snapshot(closed).await } else { Ok(()) };
+        self.reach_together(StopStage::Saved, &mut patience).await;
+
+        let is_whole_cluster = self.replica.cluster.lock().do_all_members_stop();
+        let ended = if is_whole_cluster {
+            // The peers need the last writes only in order to pass them on to sources.
+            let send = timeout(LAST_WRITES_TIMEOUT, self.send_last_writes(departure));
+            self.end(departure, send.map(|_| Ok(()))).await
+        } else {
+            let slots = if saves { 0 } else { self.replica.cluster.lock().sole_slots().len() };
+            self.end(departure, self.send_last_writes(departure)).await.and(check_handed_over(slots))
+        };
+        ended.and(saved.map_err(NodeError::Snapshot))
     }
 
     /// Ends this node's part in queues and routing. It must still be serving, or other nodes' clients get its refusals.
@@ -101,74 +145,43 @@ impl Runtime {
         self.services.routing.resign().await;
     }
 
-    /// Stops gracefully for a restart. If nodes own different slots, the cluster keeps this node's place for
-    /// a while. `snapshot` says whether to take a snapshot first; if it is `None`, the settings decide.
-    pub(crate) fn stop(self: &Arc<Self>, snapshot: Option<bool>) -> BoxFuture<'_, Result<(), NodeError>> {
-        Box::pin(async move {
-            self.hand_over_commands().await;
-            let saved = self.snapshot_at_stop(snapshot).await;
-            let now_ms = self.replica.clock.wall_ms();
-            let for_good = {
-                let cluster = self.replica.cluster.lock();
-                !cluster.is_partial() && cluster.maintenance.until_ms(&self.me.node, now_ms).is_none()
-            };
-            let ended = self.end(for_good, ready(()).boxed().shared()).await;
-            ended.and(saved.map_err(NodeError::Snapshot))
-        })
-    }
-
-    /// Waits until other nodes hold all of this node's slots, or the handover stalls.
-    async fn hand_over(&self) {
-        let counters = &self.replica.counters;
-        let mut before = None;
-        let mut stalls = Instant::now();
-        loop {
-            let (epoch, left, is_handing_over) = {
-                let cluster = self.replica.cluster.lock();
-                (cluster.progress().known, cluster.slot_state().holds.len(), cluster.is_handing_over())
-            };
-            // Slots move by sync. Replication is no progress, because clients can keep it busy forever.
-            let synced = counters.sync_entries_sent.get() + counters.sync_entries_handed.get();
-            let moved = (epoch, left, is_handing_over.then_some(synced));
-            if before != Some(moved) {
-                before = Some(moved);
-                stalls = Instant::now() + HAND_OVER_STALL;
-            }
-            if left == 0 {
-                return;
-            }
-            if Instant::now() >= stalls {
-                tracing::warn!(
-                    slots = left,
-                    "no node took over these slots: leaving without handing them over"
-                );
-                return;
-            }
-            sleep(DRAIN_TICK).await;
-        }
-    }
-
-    async fn end(self: &Arc<Self>, for_good: bool, hurry: StopDeadline<'_>) -> Result<(), NodeError> {
+    /// Stops answering clients and voting.
+    async fn close(&self) {
+        self.hand_over_commands().await;
         self.replica.phase.close();
         #[cfg(feature = "redis")]
         self.services.routing.await_routed().await;
         self.services.forwarding.drain_forwarded(None, FORWARDED_TIMEOUT).await;
         self.services.locks.retire().await;
         self.replica.cluster.lock().close();
+    }
+
+    /// Says goodbye once `send` has completed and the sources have their writes.
+    async fn end(
+        self: &Arc<Self>,
+        departure: &Departure<'_>,
+        send: impl Future<Output = Result<(), NodeError>>,
+    ) -> Result<(), NodeError> {
+        let now_ms = self.replica.clock.wall_ms();
+        let for_good = departure.is_leave || {
+            let cluster = self.replica.cluster.lock();
+            !cluster.is_partial() && cluster.maintenance.until_ms(&self.me.node, now_ms).is_none()
+        };
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
-        let (stranded, (), (), unwritten) = join4(
-            self.drain(hurry),
-            self.hand_over_orphans(),
-            self.services.invalidation.flush_invalidations(),
-            self.write_all_dirty(),
-        )
-        .await;
+        let (sent, unwritten, ()) = join3(send, self.write_all_dirty(), self.await_last_notice()).await;
         self.services.locks.stop().await;
         self.services.progress.send_last_confirmation().await;
         self.send_goodbye(for_good).await;
         self.peers.stop.cancel();
         self.transport.close().await;
         self.abort();
+        if unwritten > 0 { Err(NodeError::Unwritten { keys: unwritten }) } else { sent }
+    }
+
+    /// Sends the peers what they still lack.
+    async fn send_last_writes(&self, departure: &Departure<'_>) -> Result<(), NodeError> {
+        let invalidations = self.services.invalidation.flush_invalidations();
+        let (stranded, (), ()) = join3(self.drain(departure), self.hand_over_orphans(), invalidations).await;
         let slots = self.replica.store.count_former_slots();
         if slots > 0 {
             tracing::warn!(
@@ -177,7 +190,6 @@ impl Runtime {
             );
         }
         match stranded {
-            _ if unwritten > 0 => Err(NodeError::Unwritten { keys: unwritten }),
             0 if slots > 0 => Err(NodeError::IncompleteHandover { slots }),
             0 => Ok(()),
             keys => Err(NodeError::Unacknowledged { keys }),
@@ -187,7 +199,7 @@ impl Runtime {
     /// Waits until connected peers have acknowledged their queued writes, as long as the queues shrink, and
     /// syncs the writes that did not fit into the queues. Returns a lower bound on the number of keys that no
     /// peer has.
-    async fn drain(&self, hurry: StopDeadline<'_>) -> usize {
+    async fn drain(&self, departure: &Departure<'_>) -> usize {
         let mut deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut hurried = false;
         let _ = timeout_at(Instant::now() + DRAIN_STALL, self.replica.await_logged()).await;
@@ -202,7 +214,7 @@ impl Runtime {
         };
         let mut sent = progress();
         loop {
-            if !hurried && hurry.clone().now_or_never().is_some() {
+            if !hurried && departure.hurry.clone().now_or_never().is_some() {
                 deadline = deadline.min(Instant::now() + DRAIN_LIMIT);
                 hurried = true;
             }
@@ -273,7 +285,11 @@ impl Runtime {
     }
 }
 
-/// Announces that the sender stops.
+fn check_handed_over(sole_slots: usize) -> Result<(), NodeError> {
+    if sole_slots == 0 { Ok(()) } else { Err(NodeError::SlotsAbandoned { slots: sole_slots }) }
+}
+
+/// Announces that the sender has stopped.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Goodbye {
     /// Whether it leaves the cluster, instead of restarting.

@@ -191,6 +191,9 @@ pub struct RunArgs {
     /// accepts the loss of writes, and how long tombstones wait for an unreachable member: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = time_or_never)]
     pub accept_loss_after: Option<Duration>,
+    /// How long a stop may hand over slots of which the remaining nodes would lack a majority [default: 25s]
+    #[arg(long, env = "RUMOUR_HANDOVER_TIMEOUT", value_name = "TIME")]
+    pub handover_timeout: Option<humantime::Duration>,
     /// Which Redis commands the primary of their keys executes: local for only scripts, blocking commands and
     /// writes to lists and streams, decisions also for conditional writes, increments and transactions, or all to
     /// behave like one Redis [default: local]

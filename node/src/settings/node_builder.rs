@@ -57,6 +57,9 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
     if let Some(cluster) = &args.cluster {
         node = node.cluster(cluster);
     }
+    if let Some(time) = args.handover_timeout {
+        node = node.handover_timeout(time.into());
+    }
     if let Some(time) = args.accept_loss_after {
         node = node.accept_loss_after(Some(time));
     }

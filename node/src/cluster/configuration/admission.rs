@@ -23,7 +23,11 @@ impl ClusterConfig {
     /// Remembers the name of a member that has announced its shutdown. It has passed a trial before, and a
     /// graceful stop is no sign of a crash loop.
     pub(super) fn note_stopped(&mut self, incarnation: u64) {
-        let member = self.current_and_former_members().find(|member| member.incarnation == incarnation);
+        // A member that has handed over its slots may have been removed several configurations ago.
+        let earlier =
+            self.peers.values().map(|peer| &peer.share).filter(|peer| self.history.knows(&peer.node));
+        let member =
+            self.current_and_former_members().chain(earlier).find(|one| one.incarnation == incarnation);
         if let Some(node) = member.map(|member| member.node.clone()) {
             self.stopped.insert(node, None);
         }

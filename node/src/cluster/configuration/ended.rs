@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 /// The maximum number of dead incarnations remembered.
 const DEAD_LIMIT: usize = 4096;
 
 /// The evidence that an incarnation is dead.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum End {
     /// A later incarnation of the node was seen, or it joined another cluster. This is revoked if the
     /// incarnation is seen again.
@@ -62,7 +64,7 @@ impl Ended {
         self.0.retain(|(_, end)| *end != End::Replaced);
     }
 
-    fn get(&self, incarnation: u64) -> Option<End> {
+    pub(super) fn get(&self, incarnation: u64) -> Option<End> {
         self.0.iter().find(|(ended, _)| *ended == incarnation).map(|(_, end)| *end)
     }
 }

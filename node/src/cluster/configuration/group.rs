@@ -36,6 +36,8 @@ pub(crate) struct GroupView {
     pub(crate) present: BTreeSet<u64>,
     /// The members and recorded voters that are known to be dead.
     pub(crate) dead: BTreeSet<u64>,
+    /// The members that have asked to be removed.
+    pub(crate) departing: BTreeSet<u64>,
     /// Whether this node is a member and reaches a majority, so that it can amend the record.
     pub(crate) can_amend: bool,
     /// The number of recoveries of the cluster configuration.
@@ -87,10 +89,12 @@ impl ClusterConfig {
             return GroupView { me, present, ..GroupView::default() };
         };
         let dead = self.known_nodes().filter(|node| self.is_dead(node)).map(|node| node.incarnation);
+        let departing = known.members().iter().filter(|member| self.is_departing(member));
         GroupView {
             me,
             members: known.members().to_vec(),
             dead: dead.collect(),
+            departing: departing.map(|member| member.incarnation).collect(),
             can_amend: !self.closed && known.names(me) && known.is_majority(&present),
             recoveries: known.epoch().generation,
             present,

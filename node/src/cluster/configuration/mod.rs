@@ -27,6 +27,8 @@ mod reachability;
 mod readiness;
 mod slot_state;
 mod standing;
+mod stop_notices;
+mod stopping;
 mod suspension;
 mod tally;
 #[cfg(test)]
@@ -62,6 +64,9 @@ pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
 use readiness::NewNameWait;
 pub(crate) use slot_state::{Common, Routes, SlotState};
 pub(crate) use standing::Standing;
+use stop_notices::Stops;
+pub(crate) use stop_notices::{StopNotice, StopStage};
+pub(crate) use stopping::StopStep;
 pub(crate) use voters::Voters;
 
 /// The interval at which an attempt resends unanswered requests.
@@ -172,6 +177,9 @@ pub(crate) struct ClusterConfig {
     change_waits_since: Option<Instant>,
     notices: Vec<Notice>,
     slots_lost: u64,
+    stops: Stops,
+    /// Since when some member has been asking to be removed.
+    departures_since: Option<Instant>,
     /// Whether this node has asked to be removed.
     departs: bool,
     /// Whether this node is stopping, and so no longer votes or proposes.
@@ -231,6 +239,8 @@ impl ClusterConfig {
             change_waits_since: None,
             notices: Vec::new(),
             slots_lost: 0,
+            stops: Stops::default(),
+            departures_since: None,
             departs: false,
             closed: false,
         }
@@ -281,6 +291,11 @@ impl ClusterConfig {
     pub(crate) fn lost(&mut self, node: &NodeId, incarnation: u64) {
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.share.incarnation == incarnation) {
             peer.connected = false;
+            let share = peer.share.clone();
+            // The last notice is as good as a goodbye, which does not reach a node that has only just connected.
+            if self.stop_stage_of(&share) == StopStage::Saved {
+                self.left(incarnation, false);
+            }
         }
         if self.peers.len() > PEERS_LIMIT {
             let members = self.configuration().map(Configuration::members).unwrap_or_default();
@@ -299,11 +314,9 @@ impl ClusterConfig {
     }
 
     /// Requests this node's removal from the configuration. The node keeps running until it has handed over
-    /// its slots. Returns `false` if there is nothing to hand over or no node to receive it.
+    /// its slots. Returns whether the request is new.
     pub(crate) fn depart(&mut self) -> bool {
-        let members = self.configuration().map_or(0, |known| known.members().len());
-        self.departs = self.is_partial() && self.is_member() && members > 1;
-        self.departs
+        !std::mem::replace(&mut self.departs, true)
     }
 
     /// Returns whether data may be moving on behalf of this node's departure: it has been removed, or its removal
@@ -408,6 +421,7 @@ impl ClusterConfig {
         self.record_absences(alive, now);
         self.count_quiet_time(now);
         self.note_newcomers(now, now_ms);
+        self.note_departures(now);
         self.note_former_owners();
         self.note_blocker(now, now_ms);
         self.note_loss_timer(now, now_ms);

@@ -14,6 +14,8 @@ use crate::cluster::placement::{Configuration, MEMBERS_LIMIT, Share};
 const PROPOSER_DELAY: Duration = Duration::from_millis(1500);
 /// Changes that become due within this time share one configuration, so that slots move once.
 const GATHERING: Duration = Duration::from_secs(4);
+/// How long departures wait for a member that stays to become a voter of the lock group.
+const NEW_VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addition, removal or replacement of one member.
 pub(super) struct Change {
@@ -34,7 +36,7 @@ impl ClusterConfig {
             _ => now,
         };
         self.wished = wish.clone().map(|wish| (wish, since));
-        let wish = wish?;
+        let wish = wish.filter(|_| self.stops.stage.proposes())?;
         (now >= since + PROPOSER_DELAY * self.turn()).then_some(wish)
     }
 
@@ -48,10 +50,18 @@ impl ClusterConfig {
     /// connected incarnation of a member's name counts.
     fn turn(&self) -> u32 {
         let Some(base) = self.configuration() else { return 0 };
+        if base.incarnation_of(&self.me.node).is_none() {
+            // Even the first waits, so that the nodes that start with it can connect.
+            return 1 + self.new_names(base).filter(|other| other.node < self.me.node).count() as u32;
+        }
         let is_member = base.names(self.me.incarnation);
         let present = self.present();
         let is_here = |member: &&Share| {
-            if is_member { present.contains(&member.incarnation) } else { self.is_met(&member.node) }
+            if is_member {
+                present.contains(&member.incarnation) && self.stop_stage_of(member).proposes()
+            } else {
+                self.is_met(&member.node)
+            }
         };
         let before = base.members().iter().take_while(|member| member.node != self.me.node);
         before.filter(is_here).count() as u32
@@ -98,31 +108,11 @@ impl ClusterConfig {
         for member in dead.clone().filter(|member| !self.ended.is_expected_back(member.incarnation)) {
             add(&member.node, None);
         }
-        let removal_due =
-            |member: &Share| self.away.get(&member.incarnation)?.checked_add(self.settings.rebalance_after);
-        let departs = |member: &&Share| {
-            if member.incarnation == self.me.incarnation {
-                self.departs
-            } else {
-                self.peers.get(&member.node).is_some_and(|peer| peer.departs && peer.connected)
-            }
-        };
-        if let Some(departing) = members.iter().find(departs) {
-            let mut present = self.present();
-            present.remove(&departing.incarnation);
-            let staying = members.iter().filter(|member| present.contains(&member.incarnation)).count();
-            // An absent member is normally kept for a while. Remove it before the departing one if the
-            // remaining members would otherwise lack a majority.
-            let is_silent = |member: &&Share| removal_due(member).is_some_and(|due| now >= due);
-            match dead.chain(members.iter().filter(is_silent)).next() {
-                _ if 2 * staying >= members.len() => add(&departing.node, None),
-                Some(away) => add(&away.node, None),
-                None => {}
-            }
+        for change in self.departure_changes(base, now) {
+            add(&change.node, change.to);
         }
-        let is_new = |node: &&NodeId| base.incarnation_of(node).is_none();
-        let newcomers = self.peers.keys().filter(is_new).filter_map(|node| self.newcomer(node));
-        let newcomers = newcomers
+        let newcomers = self
+            .new_names(base)
             .filter_map(|newcomer| Some((*self.admission_due.get(&newcomer.incarnation)?, newcomer)));
         for newcomer in gathered(newcomers.collect(), now).take(MEMBERS_LIMIT - members.len()) {
             add(&newcomer.node, Some(newcomer.clone()));
@@ -130,11 +120,73 @@ impl ClusterConfig {
         let unkept =
             members.iter().filter(|member| self.maintenance.until_ms(&member.node, now_ms).is_none());
         for member in
-            gathered(unkept.filter_map(|member| Some((removal_due(member)?, member))).collect(), now)
+            gathered(unkept.filter_map(|member| Some((self.removal_due(member)?, member))).collect(), now)
         {
             add(&member.node, None);
         }
         changes
+    }
+
+    pub(super) fn note_departures(&mut self, now: Instant) {
+        let is_asked = self.members().iter().any(|member| self.is_departing(member));
+        self.departures_since = is_asked.then(|| self.departures_since.unwrap_or(now));
+    }
+
+    /// Returns the changes that remove all departing members at once, and leave the others with their quorums.
+    fn departure_changes(&self, base: &Configuration, now: Instant) -> Vec<Change> {
+        let Some(since) = self.departures_since else { return Vec::new() };
+        let members = base.members();
+        let stays = |member: &Share| {
+            self.newcomer(&member.node).is_some() || *member == self.me && !self.is_going(member)
+        };
+        let staying = members.iter().filter(|member| stays(member)).count();
+        let is_short = staying < base.owners_per_slot() || 2 * staying <= members.len();
+        let admitted = self.new_names(base).filter(|_| is_short).take(MEMBERS_LIMIT - members.len());
+        let mut changes =
+            Vec::from_iter(admitted.map(|new| Change { node: new.node.clone(), to: Some(new.clone()) }));
+        let running = staying + changes.len();
+
+        // Only a member can change the voters of the lock group, so one that stays must vote first.
+        let keeps_voter = base.group().is_none_or(|group| {
+            let votes = |member: &&Share| group.sets().all(|set| set.contains(&member.incarnation));
+            members.iter().filter(votes).any(|voter| stays(voter) && !self.is_dead(voter))
+        });
+        if !keeps_voter && now < since + NEW_VOTER_TIMEOUT {
+            return changes;
+        }
+
+        let (mut removed, mut absent): (Vec<_>, Vec<_>) =
+            members.iter().filter(|member| !stays(member)).partition(|member| self.is_departing(member));
+        // An absent member normally keeps its place for a while, but not if a slot could then lack a majority.
+        if 2 * absent.len() >= base.replicas().among(running + absent.len()) {
+            removed.extend(absent.extract_if(.., |member| {
+                self.is_dead(member)
+                    || self.is_going(member)
+                    || self.removal_due(member).is_some_and(|due| now >= due)
+            }));
+        }
+        // Without a majority, not even the restarts of the departing members could be admitted.
+        if running <= absent.len() {
+            removed.extend(absent.extract_if(.., |member| self.is_known_down(member)));
+        }
+        if running <= absent.len() {
+            return Vec::new();
+        }
+        changes.extend(removed.iter().map(|member| Change { node: member.node.clone(), to: None }));
+        changes
+    }
+
+    /// Returns when an unreachable member loses its place.
+    fn removal_due(&self, member: &Share) -> Option<Instant> {
+        self.away.get(&member.incarnation)?.checked_add(self.settings.rebalance_after)
+    }
+
+    /// Returns the [newcomers](Self::newcomer) that have no member's name.
+    fn new_names(&self, base: &Configuration) -> impl Iterator<Item = &Share> {
+        self.peers
+            .keys()
+            .filter(|node| base.incarnation_of(node).is_none())
+            .filter_map(|node| self.newcomer(node))
     }
 
     /// Returns the configuration with which the survivors continue without a majority. This requires that all
@@ -163,9 +215,9 @@ impl ClusterConfig {
     }
 
     /// Returns a configuration of the members' connected new incarnations, if all members are known to be
-    /// dead and no unreachable new incarnation may know a later configuration.
+    /// dead and no unreachable new incarnation may know a later configuration. If no member has restarted, the nodes
+    /// with new names succeed them.
     fn succession(&self, base: &Configuration) -> Option<Configuration> {
-        base.incarnation_of(&self.me.node)?;
         let mut successors = vec![self.me.clone()];
         for member in base.members().iter().filter(|member| member.node != self.me.node) {
             if !self.ended.contains(member.incarnation) {
@@ -178,6 +230,12 @@ impl ClusterConfig {
                 None => {}
             }
         }
+        if base.incarnation_of(&self.me.node).is_none() {
+            if successors.len() > 1 || self.is_stopping() {
+                return None;
+            }
+            successors.extend(self.new_names(base).cloned());
+        }
         base.succeeded_by(successors).ok()
     }
 
@@ -188,10 +246,10 @@ impl ClusterConfig {
             && self.newcomer(&member.node).is_none()
     }
 
-    /// Returns the incarnation of this node that could be admitted: connected, not departing and not known to
+    /// Returns the incarnation of this node that could be admitted: connected, not stopping and not known to
     /// be dead.
-    fn newcomer(&self, node: &NodeId) -> Option<&Share> {
-        let peer = self.peers.get(node).filter(|peer| peer.connected && !peer.departs)?;
+    pub(super) fn newcomer(&self, node: &NodeId) -> Option<&Share> {
+        let peer = self.peers.get(node).filter(|peer| peer.connected && !self.is_going(&peer.share))?;
         Some(&peer.share).filter(|share| !self.ended.contains(share.incarnation))
     }
 

@@ -44,7 +44,7 @@ impl ClusterConfig {
         self.new_name.is_over |= self.new_name.is_resumed && self.is_blocked_by_failure();
         let times_out = !self.new_name.is_over
             && self.has_waited_enough(is_stalled, is_oldest, now)
-            && (self.is_established || is_filled);
+            && (self.is_established || is_filled && self.reaches_any_member());
         if times_out {
             tracing::warn!(
                 nodes = ?self.unreachable_members(),
@@ -55,6 +55,12 @@ impl ClusterConfig {
         }
         let is_excused = times_out || self.new_name.is_over && self.is_blocked_by_failure();
         self.is_ready_early |= !self.is_established && is_filled && is_excused;
+    }
+
+    /// Returns whether this node or a connected one has a member's name. Otherwise nobody answers for any slot.
+    fn reaches_any_member(&self) -> bool {
+        let has_place = |node: &Share| self.members().iter().any(|member| member.node == node.node);
+        self.live_peers().chain([&self.me]).any(has_place)
     }
 
     /// Runs the timers of a new name, and returns whether it stops waiting for the unreachable members.

@@ -62,10 +62,6 @@ pub(crate) struct Routes {
 impl ClusterConfig {
     /// Returns the slots that this node holds and serves.
     pub(crate) fn slot_state(&self) -> SlotState {
-        self.slot_state_with(self.filled.as_ref())
-    }
-
-    fn slot_state_with(&self, filled: Option<&SlotSet>) -> SlotState {
         let Some(owners) = self.partial() else { return SlotState::everything() };
         let me = self.me.incarnation;
         let epoch = Some(owners.placed());
@@ -78,14 +74,14 @@ impl ClusterConfig {
             caught_up if caught_up.is_some() && caught_up >= owners.former_epoch() => &holds & &former,
             _ => SlotSet::none(),
         };
-        let serves = filled.into_iter().fold(serves, |serves, filled| &serves | &(filled & &holds));
+        let serves = self.filled.iter().fold(serves, |serves, filled| &serves | &(filled & &holds));
         SlotState { holds, serves }
     }
 
     /// Returns the slots for which this node has every acknowledged write. It may also serve suspended slots
     /// and slots that were only filled.
     pub(crate) fn complete_slots(&self) -> SlotSet {
-        let serves = self.slot_state_with(None).serves;
+        let serves = self.slots_complete_at(|node| *node == self.me);
         self.suspension().iter().fold(serves, |serves, suspension| &serves & &!&suspension.slots)
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::ended::End;
 use super::founding::Campaign;
 use super::lease::Lease;
-use super::{ClusterConfig, ConfigOutcome, ConfigProgress, Declared, Peer};
+use super::{ClusterConfig, ConfigOutcome, ConfigProgress, Declared, Peer, StopStage};
 use crate::cluster::placement::{Configuration, Quiet, RingEpoch, Share};
 
 /// The cluster state that two nodes exchange when they connect and whenever it changes.
@@ -51,9 +51,12 @@ impl ClusterConfig {
     pub(crate) fn standing(&self, to: &NodeId, incarnation: u64) -> Standing {
         let nodes = self.known_nodes().chain([&self.me]).map(|node| node.incarnation);
         let announced = nodes.filter_map(|node| Some((node, *self.announced.get(&node)?))).collect();
+        // A node that learned of the cluster but not of its end would wait for the members forever.
+        let is_too_late =
+            self.stops.stage == StopStage::Saved && !self.stops.answered.contains_key(&incarnation);
         Standing {
             share: self.me.clone(),
-            configuration: self.configuration().cloned(),
+            configuration: self.configuration().filter(|_| !is_too_late).cloned(),
             knows_you: self.history.knows(to),
             forgot_you: self.ended.is_forgotten(incarnation),
             campaign: self.campaign(),

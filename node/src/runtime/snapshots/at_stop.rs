@@ -3,55 +3,56 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{Outcome, Snapshots};
 use crate::runtime::Runtime;
 use crate::snapshot::{SnapshotError, SnapshotReason};
 
-const TICK: Duration = Duration::from_millis(250);
-/// How long a node without peers writes to its sources before its snapshot at a stop.
-const SOLO_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node writes to its sources before the final snapshot.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a cluster keeps running this long after losing slots, it is assumed not to be in a node-by-node
 /// shutdown.
 const ROLLING_STOP_WINDOW: Duration = Duration::from_secs(600);
 
 impl Runtime {
-    /// Closes the node for writes and takes a snapshot that contains all of them. `wanted` decides whether to
-    /// do so; if it is `None`, the settings decide.
-    pub(in crate::runtime) async fn snapshot_at_stop(self: &Arc<Self>, wanted: Option<bool>) -> Outcome<()> {
-        let is_wanted =
-            self.snapshots().is_ok_and(|snapshots| wanted.unwrap_or(snapshots.archive.settings().at_stop));
-        if !is_wanted || !self.replica.phase.is_serving() {
-            return Ok(());
-        }
-        self.replica.phase.close();
-        let runtime = self.clone();
-        let closed = Instant::now();
-        tracing::info!("taking a snapshot before the node stops");
-        // Flush first, because a cold start replays the queued writes in the snapshot even if the source has
-        // changed since. The flush is short because peers that are also stopping do not wait long. The rest
-        // is written later during the stop.
-        let _ =
-            timeout(if self.parties().len() > 1 { TICK } else { SOLO_FLUSH_TIMEOUT }, self.write_all_dirty())
-                .await;
-        // Wait briefly, so that nodes that are stopped together share one round.
-        sleep_until(closed + TICK).await;
-        let saved =
-            self.detached(async move { runtime.snapshot_after(closed, SnapshotReason::Stop).await }).await;
-        // A node that was stopped slightly later needs another round, in which this node must take part.
-        if self.parties().len() > 1 {
-            self.snapshots()?.round_ended().await;
-            sleep(2 * TICK).await;
-            self.snapshots()?.round_ended().await;
-        }
-        saved.map(drop)
+    /// Returns whether a stop takes snapshots. If `wanted` is `None`, the settings decide.
+    pub(in crate::runtime) fn saves_at_stop(&self, wanted: Option<bool>) -> bool {
+        self.replica.phase.is_serving()
+            && self.snapshots().is_ok_and(|snapshots| wanted.unwrap_or(snapshots.archive.settings().at_stop))
     }
 
-    /// Records the time if some slot has no live owner left. Call it when a member was stopped.
+    /// Returns whether this node takes part in a snapshot.
+    pub(in crate::runtime) fn is_saving(&self) -> bool {
+        self.snapshots().is_ok_and(|snapshots| snapshots.round.lock().is_some())
+    }
+
+    /// Takes a snapshot that has all writes from before `since`, unless another node does.
+    pub(in crate::runtime) async fn snapshot_at_stop(self: &Arc<Self>, since: Instant) -> Outcome<()> {
+        tracing::info!("taking a snapshot before the node stops");
+        let runtime = self.clone();
+        self.detached(async move { runtime.snapshot_after(since, SnapshotReason::Stop).await.map(drop) })
+            .await
+    }
+
+    /// Sends queued writes to their sources before the final snapshot, because a cold start replays those in the
+    /// snapshot even if the source has changed since. The rest is written later during the stop.
+    pub(in crate::runtime) async fn flush_before_snapshot(self: &Arc<Self>) {
+        let _ = timeout(FLUSH_TIMEOUT, self.write_all_dirty()).await;
+    }
+
+    /// Takes the snapshot with which all connected nodes stop. This node has refused writes since `closed`.
+    pub(in crate::runtime) async fn final_snapshot(self: &Arc<Self>, closed: Instant) -> Outcome<()> {
+        self.snapshot_at_stop(closed).await?;
+        if self.replica.cluster.lock().do_all_members_stop() {
+            self.mark_final().await;
+        }
+        Ok(())
+    }
+
+    /// Records that a member has stopped with the last copies of some slots.
     pub(in crate::runtime) fn record_lost_slots(&self) {
-        let Ok(snapshots) = self.snapshots() else { return };
-        if self.replica.cluster.lock().has_lost_slots() {
+        if let Ok(snapshots) = self.snapshots() {
             *snapshots.slots_lost.lock() = Some(Instant::now());
         }
     }
@@ -62,9 +63,9 @@ impl Runtime {
         let lost = snapshots.slots_lost.lock().filter(|lost| lost.elapsed() < ROLLING_STOP_WINDOW);
         let saved = snapshots.latest_round.lock().map(|(joined, _)| joined);
         let latest = snapshots.status.lock().latest.as_ref().map(|latest| latest.number);
-        match latest.filter(|_| lost > saved && !self.replica.phase.is_serving()) {
+        match latest.filter(|_| lost > saved) {
             Some(number) => Err(SnapshotError::Unavailable(format!(
-                "all owners of some keys were stopped before this node, so snapshot {number} stays the latest: stop all nodes at once next time"
+                "all owners of some keys stopped before they had handed them over, so snapshot {number} stays the latest: raise --handover-timeout"
             ))),
             None => Ok(()),
         }

@@ -7,7 +7,6 @@ use tokio::time::{Instant, sleep};
 
 use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
-use crate::cluster::slot_set::SlotSet;
 use crate::progress::Transfer;
 use crate::report::events::Event;
 use crate::runtime::Runtime;
@@ -56,8 +55,7 @@ impl Runtime {
             }
             Step::Offer => {
                 self.deliver_unsaved_copies(round).await?;
-                let cluster = self.replica.cluster.lock();
-                let slots = if cluster.is_established() { cluster.complete_slots() } else { SlotSet::none() };
+                let slots = self.replica.cluster.lock().complete_slots();
                 Ok(Reply::Offered { slots, clock: self.replica.clock.send_time() })
             }
             Step::Write { slots, clocks } => {

@@ -138,10 +138,10 @@ impl LockService {
         let _ = timeout(RETIRE_LIMIT, async { tokio::join!(join_all(releases), removal) }).await;
     }
 
-    /// Returns whether this node votes, and another member could take over.
+    /// Returns whether this node votes, and another node could take over.
     fn is_needed(&self) -> bool {
-        let has_others = || self.view().live_members().any(|member| member.incarnation != self.me());
-        self.record().is_some_and(|record| record.includes(self.me())) && has_others()
+        self.record().is_some_and(|record| record.includes(self.me()))
+            && self.peers.replica.cluster.lock().may_be_succeeded()
     }
 
     /// Stops voting for good. Call it before the node says goodbye, after which it counts as dead.

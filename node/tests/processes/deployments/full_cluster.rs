@@ -49,7 +49,7 @@ impl Load {
         for (command, reply) in commands.iter().zip(client.say_all(&commands)) {
             match reply {
                 Reply::Number(total) => {
-                    assert!(total > START, "{command} returned {total}: the key was reset")
+                    assert!(total > START, "{command} returned {total}: the key was reset");
                 }
                 // A request to an owner can time out on a busy machine.
                 _ => refused += 1,

@@ -94,7 +94,9 @@ impl Run {
         });
         let result = timeout(self.setup.grace_ms.map_or(EXIT_BOUND, Duration::from_millis), &mut exit).await;
         cluster.world().network().kill(cluster.address(node));
-        cluster.process(node).inspect(|process| process.kill());
+        if let Some(process) = cluster.process(node) {
+            process.kill();
+        }
         self.stopping.borrow_mut().remove(&node);
         self.last_event.set(Instant::now());
 

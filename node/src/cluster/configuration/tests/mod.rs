@@ -3,6 +3,7 @@ mod healing;
 mod moves;
 mod quorum;
 mod replacement;
+mod stops;
 mod world;
 
 use rand::SeedableRng;

@@ -7,7 +7,7 @@ use crate::cluster::placement::testing::copies;
 const FIRST_MINUTE: Duration = Duration::from_secs(60);
 
 /// Returns three members past their first minute, and two stopped nodes with new names.
-fn three_of_five() -> World {
+pub(super) fn three_of_five() -> World {
     let mut world = World::seeded(5);
     world.trial = REBALANCE_AFTER;
     (0..5).for_each(|node| world.stop(node));
@@ -17,7 +17,12 @@ fn three_of_five() -> World {
 }
 
 /// Ticks until a node no longer waits for the members, and returns how long that took.
-fn time_to_ready(world: &mut World, node: usize, is_oldest: bool, limit: Duration) -> Option<Duration> {
+pub(super) fn time_to_ready(
+    world: &mut World,
+    node: usize,
+    is_oldest: bool,
+    limit: Duration,
+) -> Option<Duration> {
     let began = world.now;
     while world.cluster(node).awaits_members() && world.now < began + limit {
         world.tick();

@@ -330,7 +330,7 @@ impl World {
         Standing { clock, ..self.cluster(from).standing(&name(to), incarnation) }
     }
 
-    fn exchange_with_peers(&mut self, node: usize) {
+    pub(super) fn exchange_with_peers(&mut self, node: usize) {
         for peer in Vec::from_iter(self.nodes[node].connected.keys().copied()) {
             if self.reaches(node, peer) {
                 self.exchange(node, peer);

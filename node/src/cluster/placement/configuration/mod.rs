@@ -359,8 +359,8 @@ impl Configuration {
 
     /// Returns whether `next` is a valid direct successor. It must have either the next number, with any
     /// members or only a wider suspension, or the next [generation](RingEpoch::generation), with members only
-    /// removed or replaced by incarnations of the same name. A successor may instead change only the record of
-    /// the lock group.
+    /// removed or replaced by incarnations of the same name, or with new names only. A successor may instead
+    /// change only the record of the lock group.
     #[must_use]
     pub fn precedes(&self, next: &Self) -> bool {
         match &next.group {
@@ -387,7 +387,8 @@ impl Configuration {
             }
             epoch if epoch == self.epoch.recovered(self.branch_of(&next.members)) => {
                 let succeeds = |member: &Share| self.incarnation_of(&member.node).is_some();
-                next.members.iter().all(succeeds) && next.suspension() == self.suspension()
+                (next.members.iter().all(succeeds) || !next.members.iter().any(succeeds))
+                    && next.suspension() == self.suspension()
             }
             _ => false,
         };

@@ -1,0 +1,206 @@
+//! Announces a stop or a leave, and keeps the node serving for as long as the others need it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use rumour_transport::{PeerInfo, RequestRefused};
+use tokio::time::{Instant, sleep};
+
+use super::Runtime;
+use crate::cluster::configuration::{StopNotice, StopStage, StopStep};
+use crate::cluster::placement::RingEpoch;
+use crate::peers::{Jobs, Rpc, Serve, VERSION_5};
+use crate::snapshot::SnapshotError;
+
+const TICK: Duration = Duration::from_millis(10);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node waits for its last notice to be answered.
+const LAST_NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a leaving node waits while its handover makes no progress.
+const HAND_OVER_STALL: Duration = Duration::from_secs(30);
+/// How long a node waits for others that stop with it, apart from their snapshots.
+const STOP_ALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stop delays its snapshot, so that nodes that are stopped together share one.
+const GATHERING: Duration = Duration::from_millis(250);
+
+/// The way in which a node is asked to go.
+pub(super) struct Departure<'a> {
+    pub(super) is_leave: bool,
+    /// Completes when the node should hand over only what the others cannot do without.
+    pub(super) hurry: Shared<BoxFuture<'a, ()>>,
+    /// How long the handover may go on after that.
+    pub(super) timeout: Duration,
+    /// Whether to take snapshots. If it is `None`, the settings decide.
+    pub(super) saves: Option<bool>,
+}
+
+/// The reason why a node no longer needs to serve.
+pub(super) enum Release {
+    /// Other nodes keep running. This has the result of the snapshot before the handover.
+    OthersStay(Result<(), SnapshotError>),
+    /// All connected nodes stop, and this much of the time to wait for them is left.
+    AllStop(Duration),
+}
+
+/// Changes whenever a handover advances.
+#[derive(PartialEq, Eq)]
+struct HandoverProgress {
+    epoch: Option<RingEpoch>,
+    synced: Option<u64>,
+}
+
+impl Runtime {
+    /// Announces the stop, and returns once the node may close or has run out of time.
+    pub(super) async fn await_release(self: &Arc<Self>, departure: &Departure<'_>) -> Release {
+        if self.peers.stop.is_cancelled() {
+            return Release::OthersStay(Ok(()));
+        }
+        self.replica.cluster.lock().set_stop_stage(StopStage::Announced);
+        let announced = Instant::now();
+        self.peers.spawn(self.clone().notice_loop());
+        let mut must_save = !departure.is_leave && self.saves_at_stop(departure.saves);
+        if must_save {
+            sleep(GATHERING).await;
+        }
+
+        let mut saved = Ok(());
+        let mut hurried_at = None;
+        let mut progress = self.handover_progress();
+        let mut progressed_at = Instant::now();
+        let mut patience = STOP_ALL_TIMEOUT;
+        while !self.peers.stop.is_cancelled() {
+            let now = Instant::now();
+            hurried_at = hurried_at.or_else(|| departure.hurry.clone().now_or_never().map(|()| now));
+            if std::mem::replace(&mut progress, self.handover_progress()) != progress {
+                progressed_at = now;
+            }
+            let is_overdue =
+                hurried_at.map_or(now - progressed_at >= HAND_OVER_STALL, |at| now - at >= departure.timeout);
+
+            let now_ms = self.replica.clock.wall_ms();
+            let step = self.replica.cluster.lock().stop_step(hurried_at.is_none(), now, now_ms);
+            match step {
+                StopStep::StopAll => return Release::AllStop(patience),
+                StopStep::AwaitSeals if patience.is_zero() => return Release::AllStop(patience),
+                StopStep::AwaitSeals => {
+                    self.spend_patience(&mut patience).await;
+                    continue;
+                }
+                StopStep::AwaitAnswers => {}
+                StopStep::AwaitAdmission if is_overdue => return Release::AllStop(patience),
+                // The snapshot comes first, because the process may be killed during the handover.
+                _ if must_save && self.replica.cluster.lock().may_be_succeeded() => {
+                    saved = self.snapshot_at_stop(announced).await;
+                    must_save = false;
+                    hurried_at = None;
+                }
+                // The snapshot of another node's stop would fail without this node.
+                StopStep::Exit if is_overdue || !self.is_saving() || !self.does_any_peer_stop() => break,
+                _ if is_overdue => {
+                    tracing::warn!("no node took over in time: stopping without handing over the slots");
+                    break;
+                }
+                StopStep::HandOver => self.ask_for_removal(),
+                StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitAdmission => {}
+            }
+            sleep(TICK).await;
+        }
+        Release::OthersStay(saved)
+    }
+
+    /// Enters a stage of the whole cluster's stop, and waits for the peers to reach it.
+    pub(super) async fn reach_together(&self, stage: StopStage, patience: &mut Duration) {
+        self.replica.cluster.lock().set_stop_stage(stage);
+        let is_behind = |peer: StopStage| peer != stage && peer != StopStage::Saved;
+        while !patience.is_zero() && self.replica.cluster.lock().peer_stop_stages().any(is_behind) {
+            self.spend_patience(patience).await;
+        }
+    }
+
+    pub(super) async fn await_last_notice(&self) {
+        let deadline = Instant::now() + LAST_NOTICE_TIMEOUT;
+        while Instant::now() < deadline
+            && !self.peers.stop.is_cancelled()
+            && !self.replica.cluster.lock().unnotified_peers().is_empty()
+        {
+            sleep(TICK).await;
+        }
+    }
+
+    /// Waits for a tick, which counts only if no snapshot is being taken.
+    async fn spend_patience(&self, patience: &mut Duration) {
+        let began = Instant::now();
+        sleep(TICK).await;
+        if !self.is_saving() || self.peers.stop.is_cancelled() {
+            *patience = patience.saturating_sub(began.elapsed());
+        }
+    }
+
+    fn does_any_peer_stop(&self) -> bool {
+        self.replica.cluster.lock().peer_stop_stages().next().is_some()
+    }
+
+    fn ask_for_removal(self: &Arc<Self>) {
+        if self.replica.cluster.lock().depart() {
+            tracing::info!("handing over this node's slots before leaving");
+            self.peers.trace_progress(format_args!("asks for its removal"));
+            self.broadcast_standing();
+        }
+    }
+
+    fn handover_progress(&self) -> HandoverProgress {
+        let counters = &self.replica.counters;
+        // Slots move by sync. Replication is no progress, because clients can keep it busy forever.
+        let synced = counters.sync_entries_sent.get() + counters.sync_entries_handed.get();
+        let cluster = self.replica.cluster.lock();
+        HandoverProgress {
+            epoch: cluster.progress().known.map(|(_, epoch)| epoch),
+            synced: cluster.is_handing_over().then_some(synced),
+        }
+    }
+
+    /// Sends each stage of the stop to all peers, also to those that connect later.
+    async fn notice_loop(self: Arc<Self>) {
+        let sending = Jobs::default();
+        loop {
+            let due = self.replica.cluster.lock().unnotified_peers();
+            for incarnation in due {
+                sending.spawn(&self.peers, incarnation, self.clone().send_notice(incarnation));
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    async fn send_notice(self: Arc<Self>, incarnation: u64) {
+        let Some(peer) = self.peers.by_incarnation(incarnation) else { return };
+        let notice = self.replica.cluster.lock().stop_notice();
+        if !StopNotice::is_supported_by(&peer) {
+            self.replica.cluster.lock().handle_stop_reply(incarnation, &notice, None);
+        } else if let Ok(reply) = notice.send(&peer, NOTICE_TIMEOUT).await {
+            self.replica.cluster.lock().handle_stop_reply(incarnation, &notice, Some(&reply));
+        }
+    }
+}
+
+impl Rpc for StopNotice {
+    const KIND: u8 = 140;
+    const SINCE: u16 = VERSION_5;
+    type Reply = Self;
+}
+
+impl Serve<StopNotice> for Runtime {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        notice: StopNotice,
+    ) -> Result<StopNotice, RequestRefused> {
+        if matches!(notice.stage, StopStage::Exiting { abandons_slots: true }) {
+            self.record_lost_slots();
+        }
+        let mut cluster = self.replica.cluster.lock();
+        cluster.handle_stop_notice(from.incarnation, &notice);
+        Ok(cluster.stop_notice())
+    }
+}
