@@ -369,10 +369,11 @@ impl Replica {
         (floor, settled)
     }
 
-    /// Returns whether to send a peer the progress of all owners, because local tombstones may be waiting for it or
-    /// no report was sent for a while.
+    /// Returns whether to send a peer the progress of all owners, because local tombstones or spent shares may be waiting
+    /// for it, or no report was sent for a while.
     pub(crate) fn should_send_progress(&self, now: Instant) -> bool {
-        self.store.tombstones() > 0 || self.progress().watermarks().is_due(now)
+        let is_sweeping = self.removals.state.lock().is_sweeping;
+        is_sweeping || self.store.tombstones() > 0 || self.progress().watermarks().is_due(now)
     }
 
     fn advance_watermarks(&self, now: Instant) -> Hlc {
