@@ -1,6 +1,6 @@
 //! Merges the parts of a snapshot into the store.
 
-use rumour_crdt::VersionVector;
+use rumour_crdt::{Hlc, VersionVector};
 
 use super::Replica;
 use crate::cluster::slot::slot_of;
@@ -9,9 +9,12 @@ use crate::snapshot::Part;
 use crate::store::Delivery;
 use crate::store::invalidations::Hidden;
 
+/// A counter or collection was in use if it was written this shortly before the snapshot.
+const IN_USE_MS: u64 = 60_000;
+
 impl Replica {
-    /// Merges the entries of a snapshot part that are in `slots`, keeping their stamps.
-    pub(crate) fn load_part(&self, part: Part, slots: &SlotSet) {
+    /// Merges the entries of a snapshot part that are in `slots`, keeping their stamps. The snapshot was `taken` then.
+    pub(crate) fn load_part(&self, part: Part, slots: &SlotSet, taken: Hlc) {
         self.apply_local_invalidations(&part.invalidations);
         let invalidations = self.store.invalidations();
         invalidations.note_folded(part.folded_tags, self.clock.send_time());
@@ -23,8 +26,14 @@ impl Replica {
             if invalidations.hides_incoming(&key, entry.stamp(), entry.tags()) == Some(Hidden::ByTag) {
                 entry = entry.invalidated();
             }
+            let was_in_use =
+                entry.contents().is_some() && entry.newest().time.millis() + IN_USE_MS > taken.millis();
             // Pass time zero, because nothing may expire before the peers' clocks have been read.
             self.apply_observed(&key, entry, 0, Delivery::FromSnapshot);
+            // A snapshot has no use counts, so a full node would evict these keys as early as any other.
+            if was_in_use {
+                self.store.mark_in_use(&key, self.clock.due_ms());
+            }
         }
     }
 }
@@ -50,7 +59,7 @@ mod tests {
         of_writer.swept(of_writer.last(), engine.clock.send_time());
         let (invalidations, folded_tags) =
             (of_writer.after(0, usize::MAX).0, of_writer.folded_since(Hlc::ZERO));
-        engine.load_part(Part { invalidations, folded_tags, entries }, &SlotSet::all());
+        engine.load_part(Part { invalidations, folded_tags, entries }, &SlotSet::all(), Hlc::ZERO);
         assert_eq!(Engine::offline(engine).get(b"key"), None);
     }
 }

@@ -214,7 +214,8 @@ impl Runtime {
         let _pinned = self.replica.load_for_merge(&part.entries).await;
         // Data read for an abandoned plan must not enter a cluster that is already running.
         if self.awaits_snapshot() {
-            worker::occupy(|| self.replica.load_part(part, &reading.slots));
+            let taken = self.snapshots()?.loaded.get().copied().unwrap_or_default();
+            worker::occupy(|| self.replica.load_part(part, &reading.slots, taken));
             self.services.libraries.start_with(libraries);
         }
         Ok(())

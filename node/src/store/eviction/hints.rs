@@ -18,6 +18,8 @@ pub(in crate::store) const HINTS_PER_SHARD: usize = 64;
 const USES_TO_FETCH: u8 = 2;
 /// Maximum number of missed keys that wait for a background recall.
 const MISSED_LIMIT: usize = 1024;
+/// The use count of a key of which it is only known that it is in use.
+const USES_IN_USE: u8 = 4;
 /// Maximum size of an entry that is sent in response to a hint.
 const FETCHED_BYTES_LIMIT: usize = 64 * 1024;
 
@@ -66,6 +68,12 @@ impl Store {
             });
         }
         hints
+    }
+
+    /// Gives a key that has arrived without its use count that of a key in use.
+    pub(crate) fn mark_in_use(&self, key: &[u8], now_ms: u64) {
+        let (slot, hash) = self.locate(key);
+        self.apply_hints(vec![Hint { at: Position { slot: slot as u16, hash }, uses: USES_IN_USE }], now_ms);
     }
 
     /// Counts the reads of another owner. Returns the keys that are absent here and worth sending.
