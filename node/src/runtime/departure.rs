@@ -20,8 +20,8 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 const LAST_NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a leaving node waits while its handover makes no progress.
 const HAND_OVER_STALL: Duration = Duration::from_secs(30);
-/// How long a node waits for others that stop with it, apart from their snapshots.
-const STOP_ALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node waits for others that stop with it to reach a stage, apart from their snapshots.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a stop delays its snapshot, so that nodes that are stopped together share one.
 const GATHERING: Duration = Duration::from_millis(250);
 
@@ -40,8 +40,8 @@ pub(super) struct Departure<'a> {
 pub(super) enum Release {
     /// Other nodes keep running. This has the result of the snapshot before the handover.
     OthersStay(Result<(), SnapshotError>),
-    /// All connected nodes stop, and this much of the time to wait for them is left.
-    AllStop(Duration),
+    /// All connected nodes stop.
+    AllStop,
 }
 
 /// Changes whenever a handover advances.
@@ -58,10 +58,14 @@ impl Runtime {
             return Release::OthersStay(Ok(()));
         }
         self.replica.cluster.lock().set_stop_stage(StopStage::Announced);
+        if departure.is_leave {
+            tracing::info!("handing over this node's slots before leaving");
+        }
         let announced = Instant::now();
         self.peers.spawn(self.clone().notice_loop());
-        let mut must_save = !departure.is_leave && self.saves_at_stop(departure.saves);
-        if must_save {
+        let may_take_time = !(departure.is_leave && departure.timeout.is_zero());
+        let mut must_save = may_take_time && self.saves_at_stop(departure.saves);
+        if must_save && !departure.is_leave {
             sleep(GATHERING).await;
         }
 
@@ -69,7 +73,7 @@ impl Runtime {
         let mut hurried_at = None;
         let mut progress = self.handover_progress();
         let mut progressed_at = Instant::now();
-        let mut patience = STOP_ALL_TIMEOUT;
+        let mut patience = STAGE_TIMEOUT;
         while !self.peers.stop.is_cancelled() {
             let now = Instant::now();
             hurried_at = hurried_at.or_else(|| departure.hurry.clone().now_or_never().map(|()| now));
@@ -82,16 +86,17 @@ impl Runtime {
             let now_ms = self.replica.clock.wall_ms();
             let step = self.replica.cluster.lock().stop_step(hurried_at.is_none(), now, now_ms);
             match step {
-                StopStep::StopAll => return Release::AllStop(patience),
-                StopStep::AwaitSeals if patience.is_zero() => return Release::AllStop(patience),
+                StopStep::StopAll => return Release::AllStop,
+                StopStep::AwaitSeals if patience.is_zero() => return Release::AllStop,
                 StopStep::AwaitSeals => {
                     self.spend_patience(&mut patience).await;
                     continue;
                 }
                 StopStep::AwaitAnswers => {}
-                StopStep::AwaitAdmission if is_overdue => return Release::AllStop(patience),
+                StopStep::AwaitSuccessor if is_overdue => return Release::AllStop,
+                StopStep::Exit if !departure.is_leave && self.may_peers_stop_unannounced() => break,
                 // The snapshot comes first, because the process may be killed during the handover.
-                _ if must_save && self.replica.cluster.lock().may_be_succeeded() => {
+                _ if must_save && hurried_at.is_some() && self.replica.cluster.lock().may_be_succeeded() => {
                     saved = self.snapshot_at_stop(announced).await;
                     must_save = false;
                     hurried_at = None;
@@ -103,7 +108,7 @@ impl Runtime {
                     break;
                 }
                 StopStep::HandOver => self.ask_for_removal(),
-                StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitAdmission => {}
+                StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitSuccessor => {}
             }
             sleep(TICK).await;
         }
@@ -111,11 +116,16 @@ impl Runtime {
     }
 
     /// Enters a stage of the whole cluster's stop, and waits for the peers to reach it.
-    pub(super) async fn reach_together(&self, stage: StopStage, patience: &mut Duration) {
+    pub(super) async fn reach_together(&self, stage: StopStage) {
         self.replica.cluster.lock().set_stop_stage(stage);
-        let is_behind = |peer: StopStage| peer != stage && peer != StopStage::Saved;
-        while !patience.is_zero() && self.replica.cluster.lock().peer_stop_stages().any(is_behind) {
-            self.spend_patience(patience).await;
+        let mut patience = STAGE_TIMEOUT;
+        // A peer that is further behind has already been awaited in vain.
+        let is_awaited = |peer: StopStage| match stage {
+            StopStage::Closed => matches!(peer, StopStage::Sealed(_)),
+            _ => peer == StopStage::Closed,
+        };
+        while !patience.is_zero() && self.replica.cluster.lock().peer_stop_stages().any(is_awaited) {
+            self.spend_patience(&mut patience).await;
         }
     }
 
@@ -144,7 +154,7 @@ impl Runtime {
 
     fn ask_for_removal(self: &Arc<Self>) {
         if self.replica.cluster.lock().depart() {
-            tracing::info!("handing over this node's slots before leaving");
+            tracing::info!("asking the remaining nodes to take over this node's slots");
             self.peers.trace_progress(format_args!("asks for its removal"));
             self.broadcast_standing();
         }
@@ -196,11 +206,13 @@ impl Serve<StopNotice> for Runtime {
         from: &PeerInfo,
         notice: StopNotice,
     ) -> Result<StopNotice, RequestRefused> {
-        if matches!(notice.stage, StopStage::Exiting { abandons_slots: true }) {
+        self.replica.cluster.lock().handle_stop_notice(from.incarnation, &notice);
+        // Another node that is still handing over may have the sender's slots.
+        if matches!(notice.stage, StopStage::Exiting { abandons_slots: true })
+            && self.replica.cluster.lock().has_abandoned_slots()
+        {
             self.record_lost_slots();
         }
-        let mut cluster = self.replica.cluster.lock();
-        cluster.handle_stop_notice(from.incarnation, &notice);
-        Ok(cluster.stop_notice())
+        Ok(self.replica.cluster.lock().stop_notice())
     }
 }

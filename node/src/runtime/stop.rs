@@ -92,7 +92,7 @@ impl Runtime {
                     ended
                 }
             }
-            Release::AllStop(patience) => self.stop_with_all(&departure, patience).await,
+            Release::AllStop => self.stop_with_all(&departure).await,
         }
     }
 
@@ -100,16 +100,16 @@ impl Runtime {
         let slots = self.replica.cluster.lock().sole_slots().len();
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
+        let may_be_last =
+            !departure.is_leave && self.saves_at_stop(departure.saves) && self.may_peers_stop_unannounced();
         self.close().await;
-        self.end(departure, self.send_last_writes(departure)).await.and(check_handed_over(slots))
+        let saved = if may_be_last { self.snapshot_beside_version_4().await } else { Ok(()) };
+        self.end(departure, self.send_last_writes(departure)).await?;
+        check_handed_over(slots).and(saved.map_err(NodeError::Snapshot))
     }
 
     /// Stops together with all connected nodes, after one snapshot of everything that any of them has answered.
-    async fn stop_with_all(
-        self: &Arc<Self>,
-        departure: &Departure<'_>,
-        mut patience: Duration,
-    ) -> Result<(), NodeError> {
+    async fn stop_with_all(self: &Arc<Self>, departure: &Departure<'_>) -> Result<(), NodeError> {
         let saves = self.saves_at_stop(departure.saves);
         self.peers.trace_progress(format_args!("stops with all connected nodes"));
         self.close().await;
@@ -117,9 +117,9 @@ impl Runtime {
             self.flush_before_snapshot().await;
         }
         let closed = Instant::now();
-        self.reach_together(StopStage::Closed, &mut patience).await;
+        self.reach_together(StopStage::Closed).await;
         let saved = if saves { self.final_snapshot(closed).await } else { Ok(()) };
-        self.reach_together(StopStage::Saved, &mut patience).await;
+        self.reach_together(StopStage::Saved).await;
 
         let is_whole_cluster = self.replica.cluster.lock().do_all_members_stop();
         let ended = if is_whole_cluster {
@@ -236,7 +236,9 @@ impl Runtime {
             }
             let overflowed: Vec<&NodeId> = peers.iter().filter(|peer| fanout.overflowed(peer)).collect();
             if Instant::now() >= deadline.min(stalls) {
-                return fanout.stranded(&peers).max(self.replica.unsent_foreign());
+                // Nodes that stop together must not rely on each other's copies.
+                let exiting = self.replica.cluster.lock().exiting_peers();
+                return fanout.stranded_without(&peers, &exiting).max(self.replica.unsent_foreign());
             }
             for peer in overflowed {
                 // A session that times out keeps the progress that it made.

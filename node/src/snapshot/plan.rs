@@ -137,6 +137,7 @@ pub(crate) enum Next<'a> {
 pub(crate) struct RestoreBarrier {
     /// The longest wait for nodes that may have later data. `None` means no limit.
     pub(crate) accept_loss_after: Option<Duration>,
+    pub(crate) expected_founders: usize,
     /// The latest snapshot in this node's location, if all members said goodbye after it.
     pub(crate) final_snapshot: Option<SnapshotId>,
     /// When the latest snapshot that a stopping node reported began, and the name of that node.
@@ -237,7 +238,7 @@ impl RestoreBarrier {
         if manifest.is_shared && self.final_snapshot == Some(manifest.id) {
             // No later data exists, but fewer nodes may lack the memory for this snapshot.
             let wait = if has_newcomers { Some(GRACE) } else { self.accept_loss_after };
-            if waiting.len() >= members.len() || has_passed(last_arrival, wait) {
+            if waiting.len() >= members.len().max(self.expected_founders) || has_passed(last_arrival, wait) {
                 return true;
             }
         }

@@ -16,8 +16,7 @@ fn assert_stops_in_time(fault: fn(&Cluster, usize)) {
         began.elapsed()
     });
     let took = outcome.unwrap().output.unwrap();
-    // The third node is no majority, so the stop tries a handover for up to 25 s before it drains its queues.
-    assert!(took < Duration::from_secs(50), "{took:?}");
+    assert!(took < Duration::from_secs(25), "{took:?}");
 }
 
 #[test]

@@ -71,6 +71,11 @@ impl Votes {
 }
 
 impl ClusterConfig {
+    /// Returns how many nodes are meant to found a cluster together.
+    pub(crate) fn expected_founders(&self) -> usize {
+        if let Founding::Together(expected) = self.settings.founding { expected } else { 1 }
+    }
+
     pub(super) fn found_alone(&mut self, now_ms: u64) -> ConfigOutcome {
         match self.settings.founding {
             Founding::Alone => self.found(vec![self.me.clone()], now_ms),

@@ -12,6 +12,8 @@ use crate::cluster::placement::{Configuration, MEMBERS_LIMIT, Share};
 /// The delay between proposers. The first connected member proposes immediately, and each further one this
 /// much later if the change is still pending.
 const PROPOSER_DELAY: Duration = Duration::from_millis(1500);
+/// The number of those delays for which new nodes wait before they succeed the members with fewer than expected.
+const FEW_SUCCESSORS_TURNS: u32 = 7;
 /// Changes that become due within this time share one configuration, so that slots move once.
 const GATHERING: Duration = Duration::from_secs(4);
 /// How long departures wait for a member that stays to become a voter of the lock group.
@@ -52,7 +54,9 @@ impl ClusterConfig {
         let Some(base) = self.configuration() else { return 0 };
         if base.incarnation_of(&self.me.node).is_none() {
             // Even the first waits, so that the nodes that start with it can connect.
-            return 1 + self.new_names(base).filter(|other| other.node < self.me.node).count() as u32;
+            let are_few = self.new_names(base).count() + 1 < self.expected_founders();
+            let first = if are_few { FEW_SUCCESSORS_TURNS } else { 1 };
+            return first + self.new_names(base).filter(|other| other.node < self.me.node).count() as u32;
         }
         let is_member = base.names(self.me.incarnation);
         let present = self.present();

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::ClusterConfig;
 use super::ended::End;
+use super::{ClusterConfig, names_of};
 use crate::cluster::placement::{Configuration, RingEpoch, Share};
 
 /// How far a stop or a leave has come.
@@ -137,6 +138,15 @@ impl ClusterConfig {
     /// Returns the stages of the connected peers that stop.
     pub(crate) fn peer_stop_stages(&self) -> impl Iterator<Item = StopStage> {
         self.live_peers().map(|peer| self.stop_stage_of(peer)).filter(|stage| *stage != StopStage::Running)
+    }
+
+    /// Returns the names of the peers that have stopped or will hand over nothing more.
+    pub(crate) fn exiting_peers(&self) -> Vec<NodeId> {
+        names_of(self.peers.values().map(|peer| &peer.share).filter(|peer| self.is_exiting(peer)))
+    }
+
+    pub(super) fn is_exiting(&self, node: &Share) -> bool {
+        self.is_dead(node) || matches!(self.stop_stage_of(node), StopStage::Exiting { .. })
     }
 
     pub(super) fn stop_stage_of(&self, node: &Share) -> StopStage {

@@ -30,8 +30,8 @@ pub(crate) enum StopStep {
     Exit,
     /// No node stays, but some have not found that out yet.
     AwaitSeals,
-    /// This node has sealed, but a member that has not may admit a newcomer.
-    AwaitAdmission,
+    /// Some node may yet take over: a member that has not answered, or a newcomer that an unsealed member admits.
+    AwaitSuccessor,
     /// All connected nodes stop.
     StopAll,
 }
@@ -47,11 +47,13 @@ impl ClusterConfig {
         if !self.has_slots() && (has_live_member || !staying.is_empty()) {
             return StopStep::Exit;
         }
-        if self.peer_stop_stages().any(StopStage::is_final) {
+        let has_running_member =
+            self.live_peers().any(|peer| self.members().contains(peer) && !self.is_going(peer));
+        if !has_running_member && self.peer_stop_stages().any(StopStage::is_final) {
             return StopStep::StopAll;
         }
         if !self.can_hand_over_to(&staying) {
-            return self.seal(&staying);
+            return if has_running_member { StopStep::AwaitSuccessor } else { self.seal(&staying) };
         }
 
         self.set_stop_stage(StopStage::Announced);
@@ -86,6 +88,11 @@ impl ClusterConfig {
     pub(crate) fn sole_slots(&self) -> SlotSet {
         let mine = self.slots_complete_at(|node| node.incarnation == self.me.incarnation);
         &mine & &!&self.slots_complete_at(|node| !self.is_dead(node) && !self.is_going(node))
+    }
+
+    /// Returns whether all complete copies of some slot are on nodes that exit.
+    pub(crate) fn has_abandoned_slots(&self) -> bool {
+        !self.slots_complete_at(|node| !self.is_exiting(node)).is_all()
     }
 
     /// Returns the slots for which one of the selected nodes has every acknowledged write.
@@ -138,7 +145,7 @@ impl ClusterConfig {
         } else if newcomers.is_empty() {
             StopStep::AwaitSeals
         } else {
-            StopStep::AwaitAdmission
+            StopStep::AwaitSuccessor
         }
     }
 

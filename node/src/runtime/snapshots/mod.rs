@@ -12,6 +12,7 @@ mod location;
 mod rewrite;
 mod round;
 mod start;
+mod version_4;
 mod write;
 
 use std::sync::{Arc, OnceLock};

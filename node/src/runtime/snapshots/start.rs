@@ -128,6 +128,8 @@ impl Runtime {
         self.probe_location().await;
         let accept_loss_after = self.replica.cluster.lock().accept_loss_after();
         snapshots.start.lock().barrier.accept_loss_after = accept_loss_after;
+        let expected_founders = self.replica.cluster.lock().expected_founders();
+        snapshots.start.lock().barrier.expected_founders = expected_founders;
         while !snapshots.decided.is_cancelled() || snapshots.start.lock().follows.is_some() {
             match self.start_step(snapshots).await {
                 Ok(()) => {}

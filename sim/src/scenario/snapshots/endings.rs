@@ -104,7 +104,9 @@ impl Run {
     }
 
     async fn stop(&self, node: usize) {
-        if let Err(error) = self.cluster.stop(node).await {
+        if let Err(error) = self.cluster.stop(node).await
+            && self.hands_over
+        {
             self.cluster.violation("a graceful exit succeeds", format!("n{node}: {error}"));
         }
     }

@@ -44,6 +44,8 @@ struct Run {
     history: History,
     /// The number of each confirmed snapshot, and the oldest state of each key that it may contain.
     confirmed: Vec<(u64, Vec<usize>)>,
+    /// Whether stopping nodes get the time for a handover.
+    hands_over: bool,
     rng: SmallRng,
 }
 
@@ -62,15 +64,18 @@ async fn script(world: World, nodes: usize) -> Figures {
     let disks: Vec<_> =
         (0..places).map(|place| SimDisk::new(world.rng(&format!("disk {place}")), latency_ms_max)).collect();
     let of_nodes = disks.clone();
+    let hands_over = ending != "stopped in turn" || world.rng("handover").random();
+    world.parameter("hands_over", hands_over);
     cluster.add_stores(move |node, builder| {
         let settings = SnapshotSettings::in_storage(Arc::new(of_nodes[node % places].clone()));
+        let builder = if hands_over { builder } else { builder.handover_timeout(Duration::ZERO) };
         builder.snapshots(settings.keep(KEPT))
     });
     skew_clocks(&cluster, &mut rng);
     start_settled(&cluster).await;
     let history = History::new(&cluster, nodes, KEYS, 0);
     history.change_some(2 * KEYS, 5, &mut rng).await;
-    let mut run = Run { cluster, disks, history, confirmed: Vec::new(), rng };
+    let mut run = Run { cluster, disks, history, confirmed: Vec::new(), hands_over, rng };
     // The third snapshot replaces the first.
     for _ in 0..if run.rng.random_ratio(1, 4) { 3 } else { 1 } {
         if let Err(error) = run.snapshot(None).await {

@@ -169,17 +169,28 @@ impl Fanout {
     /// Returns the number of keys whose latest change no other node is known to have. This is a lower bound
     /// if every node holds every key.
     pub(crate) fn stranded(&self, connected: &[NodeId]) -> usize {
+        self.stranded_without(connected, &[])
+    }
+
+    /// Like [`stranded`](Self::stranded), but the copies of the `exiting` peers do not count.
+    pub(crate) fn stranded_without(&self, connected: &[NodeId], exiting: &[NodeId]) -> usize {
         let queues = self.queues.read();
         let Some(routing) = &queues.routing else {
-            let least = connected.iter().map(|peer| queues.lacking(peer)).min();
+            let least = connected
+                .iter()
+                .filter(|peer| !exiting.contains(peer))
+                .map(|peer| queues.lacking(peer))
+                .min();
             return least.unwrap_or_else(|| queues.max_missing_keys());
         };
         let waiting = queues.waiting();
+        let exiting =
+            Vec::from_iter(exiting.iter().filter_map(|peer| Some(queues.by_node.get(peer)?.number)));
         // Ignore the queues of nodes that no longer hold the key.
         let is_nowhere = |key: &&Bytes| {
             routing.of(slot_of(key)).all(|(queue, _)| {
                 let mut outbox = queue.outbox.lock();
-                !outbox.has_all_waiting() || outbox.is_queued(key)
+                !outbox.has_all_waiting() || outbox.is_queued(key) || exiting.contains(&queue.number)
             })
         };
         let stranded = waiting.iter().filter(is_nowhere).count();
