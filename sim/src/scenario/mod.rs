@@ -227,6 +227,7 @@ pub fn all() -> &'static [Scenario] {
         graceful::RESTARTS,
         deployments::GRACEFUL,
         deployments::KILLED,
+        deployments::BUSY,
         rollout::CALM,
         rollout::PARTITIONED,
         rollout::ORPHANED,

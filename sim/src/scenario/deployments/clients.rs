@@ -117,6 +117,22 @@ impl<'a> Data<'a> {
         }
     }
 
+    /// Increments the hot keys at `One` until `is_done`, so that some write to each is nearly always in flight.
+    pub(super) async fn count(&self, is_done: impl Fn() -> bool) {
+        let mut connected = None;
+        while !is_done() {
+            sleep(Duration::from_millis(self.draw(200))).await;
+            let Some(mut client) = connected.take().or_else(|| self.connect(Consistency::One)) else {
+                continue;
+            };
+            let mut is_answered = true;
+            for number in 0..HOT_KEYS {
+                is_answered &= self.increment(&mut client, number).await.is_some();
+            }
+            connected = is_answered.then_some(client);
+        }
+    }
+
     /// Compares all keys with what the clients were told.
     pub(super) async fn check(&self) -> Option<()> {
         let client = &mut self.connect(Consistency::Quorum)?;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{join, join3};
+use futures_util::future::{join, join_all, join3};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rumour::snapshot::SnapshotSettings;
@@ -23,7 +23,7 @@ use rumour::{Consistency, MemoryLimit, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::clients::Data;
-use self::plan::{Folders, Goal, Phase, Plan, Setup};
+use self::plan::{Folders, Goal, Phase, Plan, Setup, Variant};
 use super::common::require;
 use super::evidence::WRITE;
 use super::{Evidence, Figures, Scenario};
@@ -39,14 +39,21 @@ pub(super) const GRACEFUL: Scenario = Scenario {
     nodes_default: 6,
     nodes_min: 1,
     evidence: &[WRITE],
-    script: |world, nodes_max| Box::pin(script(world, nodes_max, false)),
+    script: |world, nodes_max| Box::pin(script(world, nodes_max, Variant::Graceful)),
 };
 
 pub(super) const KILLED: Scenario = Scenario {
     name: "deployments-killed",
     summary: "deployments kill nodes after a short grace period: the cluster recovers, or names the command for that",
     evidence: &[WRITE, Evidence::new("a kill", |report| report.parameters.contains_key("killed"))],
-    script: |world, nodes_max| Box::pin(script(world, nodes_max, true)),
+    script: |world, nodes_max| Box::pin(script(world, nodes_max, Variant::Killed)),
+    ..GRACEFUL
+};
+
+pub(super) const BUSY: Scenario = Scenario {
+    name: "deployments-busy",
+    summary: "deployments of a full cluster over slow links: counters and hashes that change all the time are not reset",
+    script: |world, nodes_max| Box::pin(script(world, nodes_max, Variant::Busy)),
     ..GRACEFUL
 };
 
@@ -80,8 +87,8 @@ struct Discovery {
     founders: Option<NonZeroUsize>,
 }
 
-async fn script(world: World, nodes_max: usize, kills: bool) -> Figures {
-    let setup = Setup::draw(&mut world.rng("setup"), nodes_max, kills);
+async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
+    let setup = Setup::draw(&mut world.rng("setup"), nodes_max, variant);
     let plan = Plan::draw(setup, world.rng("plan"));
     world.parameter("setup", format!("{setup:?}"));
     for (number, Phase { name, steps, until, .. }) in plan.phases.iter().enumerate() {
@@ -202,7 +209,9 @@ impl Run {
             Some(())
         };
         let work = |level| data.work(level, || is_done.get());
-        join3(play.inspect(|_| is_done.set(true)), work(Consistency::One), work(Consistency::Quorum)).await.0
+        let counting = (0..self.setup.counting_clients).map(|_| data.count(|| is_done.get()));
+        let clients = join3(work(Consistency::One), work(Consistency::Quorum), join_all(counting));
+        join(play.inspect(|_| is_done.set(true)), clients).await.0
     }
 
     /// Takes a snapshot while jobs move, and reads it by crashing and starting all nodes.

@@ -19,6 +19,15 @@ pub(super) struct Setup {
     pub(super) rebalance_after_s: u64,
     /// The time from a signal to the kill.
     pub(super) grace_ms: Option<u64>,
+    /// The number of further clients that increment the hot keys with hardly a pause.
+    pub(super) counting_clients: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Variant {
+    Graceful,
+    Killed,
+    Busy,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +73,9 @@ pub(super) enum Goal {
 pub(super) const ROLLING: &str = "rolling restart";
 
 impl Setup {
-    pub(super) fn draw(rng: &mut SmallRng, nodes_max: usize, kills: bool) -> Self {
+    pub(super) fn draw(rng: &mut SmallRng, nodes_max: usize, variant: Variant) -> Self {
         let policy = pick(rng, &[EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl]);
-        Self {
+        let setup = Self {
             nodes: pick(rng, &[1, 2, 3, 3, 3, 4, 5, nodes_max]).min(nodes_max),
             replicas: NonZeroU16::new(pick(rng, &[3, 3, 3, 3, 1, 2, 0])),
             eviction: rng.random_ratio(2, 5).then_some(policy),
@@ -75,7 +84,21 @@ impl Setup {
             latency_ms: pick(rng, &[1, 1, 3, 10]),
             // A short trial saves CPU time, but only the default outlasts a handover.
             rebalance_after_s: pick(rng, &[10, 30]),
-            grace_ms: kills.then_some(pick(rng, &[2, 10, 50, 200, 500, 1_500])),
+            grace_ms: (variant == Variant::Killed).then_some(pick(rng, &[2, 10, 50, 200, 500, 1_500])),
+            counting_clients: 0,
+        };
+        if variant != Variant::Busy {
+            return setup;
+        }
+        Self {
+            nodes: setup.nodes.max(3).min(nodes_max),
+            eviction: Some(EvictionPolicy::AllKeysLfu),
+            folders: Folders::None,
+            uses_locks: false,
+            latency_ms: pick(rng, &[5, 30, 80]),
+            rebalance_after_s: 10,
+            counting_clients: 2,
+            ..setup
         }
     }
 }
