@@ -97,7 +97,7 @@ impl Runtime {
     }
 
     async fn stop_alone(self: &Arc<Self>, departure: &Departure<'_>) -> Result<(), NodeError> {
-        let slots = self.replica.cluster.lock().sole_slots().len();
+        let slots = self.count_abandoned_slots();
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
         let may_be_last =
@@ -127,7 +127,7 @@ impl Runtime {
             let send = timeout(LAST_WRITES_TIMEOUT, self.send_last_writes(departure));
             self.end(departure, send.map(|_| Ok(()))).await
         } else {
-            let slots = if saves { 0 } else { self.replica.cluster.lock().sole_slots().len() };
+            let slots = if saves { 0 } else { self.count_abandoned_slots() };
             self.end(departure, self.send_last_writes(departure)).await.and(check_handed_over(slots))
         };
         ended.and(saved.map_err(NodeError::Snapshot))
@@ -143,6 +143,14 @@ impl Runtime {
         };
         self.services.waiting.close(pause_peers).await;
         self.services.routing.resign().await;
+    }
+
+    /// Returns the number of slots that no remaining node has, or zero if they are all empty.
+    fn count_abandoned_slots(&self) -> usize {
+        let slots = self.replica.cluster.lock().sole_slots();
+        let now_ms = self.replica.clock.due_ms();
+        let are_empty = slots.iter().all(|slot| self.replica.store.versions(slot, 0, now_ms).is_empty());
+        if are_empty { 0 } else { slots.len() }
     }
 
     /// Stops answering clients and voting.

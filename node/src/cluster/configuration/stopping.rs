@@ -53,7 +53,13 @@ impl ClusterConfig {
             return StopStep::StopAll;
         }
         if !self.can_hand_over_to(&staying) {
-            return if has_running_member { StopStep::AwaitSuccessor } else { self.seal(&staying) };
+            // A leave has the time to wait for unreachable members.
+            let awaits_return = leaves && self.is_partial() && !self.do_all_members_stop();
+            return if has_running_member || awaits_return {
+                StopStep::AwaitSuccessor
+            } else {
+                self.seal(&staying)
+            };
         }
 
         self.set_stop_stage(StopStage::Announced);
