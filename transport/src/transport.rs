@@ -47,6 +47,9 @@ impl Drop for Owner {
 
 /// Maximum time that closing waits for close frames to be sent.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Within that limit, a connection has this time and this many round trips to close.
+const CLOSE_TIME_MIN: Duration = Duration::from_millis(300);
+const CLOSE_ROUND_TRIPS: u32 = 10;
 
 impl Transport {
     /// Opens the endpoint and starts accepting connections. Must be called within a tokio runtime.
@@ -162,11 +165,14 @@ impl Transport {
     pub async fn close(&self) {
         let shared = self.shared();
         shared.endpoint.set_server_config(None);
+        // Only established connections are awaited. An unanswered dial would take the whole timeout to drain.
+        let mut drain_time = CLOSE_TIME_MIN;
         for peer in shared.links.all() {
+            drain_time = drain_time.max(CLOSE_TIME_MIN + CLOSE_ROUND_TRIPS * peer.rtt());
             peer.close_with(close_code::LEAVING, "the node is closing");
         }
         shared.endpoint.close(close_code::LEAVING, b"the node is closing");
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, shared.endpoint.wait_idle()).await;
+        let _ = tokio::time::timeout(drain_time.min(CLOSE_TIMEOUT), shared.endpoint.wait_idle()).await;
         shared.end();
     }
 
