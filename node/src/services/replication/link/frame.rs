@@ -271,15 +271,25 @@ impl<'a> Builder<'a> {
         shared: Option<&Arc<Entry>>,
         joined: &mut Stale,
     ) {
+        let writer = ActorId::new(self.replica.incarnation);
+        let logged = || match record.form() {
+            PayloadForm::Shared => shared.cloned(),
+            PayloadForm::Key => None,
+            _ => record.to_entry(writer).ok().map(Arc::new),
+        };
         if !record.is_delta() {
+            // A quorum write may wait for an old tombstone, which this node can remove at any moment.
+            if self.may_be_lost(record.key)
+                && let Some(dead) = logged().filter(|entry| !entry.is_visible())
+                && dead.newest().time <= self.collected()
+            {
+                return self.push(Item::Entry(segment.share(record.key), dead));
+            }
             joined.is_read = true;
             return self.read_whole(segment, record.key);
         }
         self.bytes += record.key.len() + shared.map_or(record.payload.len(), |shared| shared.payload_bytes());
-        joined.join(match record.form() {
-            PayloadForm::Shared => shared.cloned(),
-            _ => record.to_entry(ActorId::new(self.replica.incarnation)).ok().map(Arc::new),
-        });
+        joined.join(logged());
     }
 
     fn read_whole(&mut self, segment: &Segment, key: &[u8]) {
