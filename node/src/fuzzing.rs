@@ -80,6 +80,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<sync::SyncRequest>(),
     rpc::<sync::Settlement>(),
     rpc::<sync::Purge>(),
+    rpc::<sync::IncludeWrite>(),
     rpc::<progress::Confirm>(),
     rpc::<progress::LastConfirmation>(),
     rpc::<crate::progress::DeliveryRequest>(),

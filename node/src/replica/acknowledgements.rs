@@ -1,20 +1,33 @@
 //! Counts the owners that hold a write.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
 use crate::base::consistency::{Consistency, Shortfalls, Tally};
-use crate::cluster::configuration::ConfigProgress;
+use crate::cluster::configuration::{ConfigProgress, ReroutedWrite};
 use crate::replica::outbox::AckTracker;
+
+/// How long before the wait for its acknowledgements a write may have been routed.
+const ROUTING_AGE_MAX: Duration = Duration::from_millis(250);
 
 impl Replica {
     /// Waits until as many owners hold the tracked writes as the tracker's level requires. Returns the slots in which
     /// too few do, which the tracker then forgets. A slot fails at once if too many of its owners are down.
-    pub(crate) async fn await_acks(&self, tracker: &AckTracker) -> Shortfalls {
+    /// `reach_new_owners` is called at most once, if the writes may have been routed by the previous configuration.
+    pub(crate) async fn await_acks<'a>(
+        &self,
+        tracker: &AckTracker,
+        reach_new_owners: impl Fn(ReroutedWrite) -> BoxFuture<'a, ()>,
+    ) -> Shortfalls {
         let level = tracker.level();
-        let deadline = Instant::now() + self.consistency_patience;
+        let began = Instant::now();
+        let mut reaching = None;
+        let deadline = began + self.consistency_patience;
         let mut shortfalls = Shortfalls::new();
         loop {
             let changed = self.progress_changed.notified();
@@ -27,11 +40,17 @@ impl Replica {
             if self.tally_write(level, tracker).is_none_or(|tally| tally.is_reached()) {
                 break;
             }
+            if reaching.is_none() && self.rerouted_at().is_some_and(|at| at + ROUTING_AGE_MAX >= began) {
+                let acknowledged = tracker.holders_of_each_slot();
+                let rerouted = self.cluster.lock().find_rerouted(level, &acknowledged);
+                reaching = rerouted.map(|write| reach_new_owners(write).fuse());
+            }
             let news = async {
                 tokio::select! {
                     biased;
                     () = tracker.news() => {}
                     () = changed => {}
+                    Some(()) = OptionFuture::from(reaching.as_mut()) => {}
                 }
             };
             if timeout_at(deadline, news).await.is_err() {

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Hlc, Merged};
 use rumour_transport::NodeId;
+use tokio::time::Instant;
 
 use super::Replica;
 use crate::base::consistency::Consistency;
@@ -14,7 +15,7 @@ use crate::caching::tracked_keys::Cause;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::outbox::{OutboundChange, PeerQueue, Priority};
+use crate::replica::outbox::{HolderReach, OutboundChange, PeerQueue, Priority};
 use crate::report::conflicts::overwriter;
 use crate::report::status::SlotsStatus;
 
@@ -35,6 +36,7 @@ pub(crate) struct Departing {
     unsent: BTreeSet<Bytes>,
     /// Whether the routes are changing, so that any foreign key may belong in `unsent`.
     is_rerouting: bool,
+    rerouted_at: Option<Instant>,
     /// The last key of `unsent` that was examined.
     looked_at: Option<Bytes>,
     /// Suspended slots that this node has yet to drain. Their keys stay until it has.
@@ -84,6 +86,7 @@ impl Replica {
         }
         self.progress().set_partial_ownership(routes.is_some());
         if self.fanout.route(&self.node, routes) {
+            self.departing.lock().rerouted_at = Some(Instant::now());
             self.note_undelivered();
             self.store_unstored();
             // These keys were not queued for their new owners, whose queues would look as if they had delivered them.
@@ -97,11 +100,12 @@ impl Replica {
         }
         let gained = &new.holds & &!&slot_state.holds;
         if !gained.is_empty() {
+            let has_outage = self.cluster.lock().has_outage();
             self.store.gain_slots(&gained, self.clock.send_time());
             {
                 let mut filling = self.filling.lock();
                 filling.gain(&gained);
-                self.store.follow_move(true, &filling.gained, self.clock.send_time());
+                self.store.follow_move(!has_outage, &filling.gained, self.clock.send_time());
             }
             self.progress().handle_gained_slots();
         }
@@ -128,6 +132,11 @@ impl Replica {
             departing.note_shown(&given_up);
         }
         *slot_state = new;
+    }
+
+    /// Returns when the owners last changed.
+    pub(super) fn rerouted_at(&self) -> Option<Instant> {
+        self.departing.lock().rerouted_at
     }
 
     /// Returns the keys in slots that this node gives up whose writes may have been left to sync.
@@ -240,8 +249,29 @@ impl Replica {
 
     /// Drops a foreign copy once its owners have all of it.
     pub(crate) fn release(&self, key: &[u8], version: Option<u64>) {
-        if self.store.is_foreign(key) && !self.store.release(key, version, |key| self.owes(key)) {
+        if !self.store.is_foreign(key) {
+            return;
+        }
+        let version = version.or_else(|| self.version_without_debt(key));
+        if !self.store.release(key, version, |key| self.owes(key)) {
             self.drop_if_kept_for_absent(key, Consistency::Quorum);
+        }
+    }
+
+    /// Returns the version of a foreign counter or collection whose changes reach every running holder. The holders
+    /// answer for them from then on. A debt of this node would make new owners drop their current copies, because a
+    /// purge cannot tell that a later version contains an earlier one.
+    fn version_without_debt(&self, key: &[u8]) -> Option<u64> {
+        if !self.store.has_evicted_keys() {
+            return None;
+        }
+        let version = self
+            .store
+            .peek(key, self.clock.due_ms(), |entry| entry.contents().map(|_| entry.version()))??;
+        match self.fanout.reach_of(key) {
+            HolderReach::All => Some(version),
+            HolderReach::Connected => self.cluster.lock().are_absent_members_dead().then_some(version),
+            HolderReach::Incomplete => None,
         }
     }
 
@@ -256,7 +286,10 @@ impl Replica {
             |key: &[u8], level| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key, level));
         if self.store.has_evicted_keys() && self.fanout.waits_only_for_absent(key, Consistency::One) {
             self.fanout.give_up_on_absent(key);
-            self.store.evict_foreign(key, |key| is_needed(key, Consistency::One));
+            match self.version_without_debt(key).filter(|_| !is_needed(key, Consistency::Quorum)) {
+                None => self.store.evict_foreign(key, |key| is_needed(key, Consistency::One)),
+                version => _ = self.store.release(key, version, |key| is_needed(key, Consistency::Quorum)),
+            }
         }
         if self.is_removing_without_absent() && self.fanout.waits_only_for_absent(key, enough) {
             self.fanout.give_up_on_absent(key);

@@ -44,7 +44,7 @@ use crate::services::routing::{
     RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
-use crate::services::sync::{Purge, Settlement, SyncRequest};
+use crate::services::sync::{IncludeWrite, Purge, Settlement, SyncRequest};
 use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
 
@@ -113,6 +113,7 @@ impl Runtime {
             RateLimitCounts::KIND => request.serve::<RateLimitCounts>(rate_limits).await,
             SyncRequest::KIND => request.serve::<SyncRequest>(sync).await,
             Settlement::KIND => request.serve::<Settlement>(sync).await,
+            IncludeWrite::KIND => request.serve::<IncludeWrite>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
             Confirm::KIND => request.serve::<Confirm>(progress).await,
             LastConfirmation::KIND => request.serve::<LastConfirmation>(progress).await,

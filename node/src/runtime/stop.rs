@@ -100,8 +100,10 @@ impl Runtime {
         let slots = self.count_abandoned_slots();
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
-        let may_be_last =
-            !departure.is_leave && self.saves_at_stop(departure.saves) && self.may_peers_stop_unannounced();
+        let may_be_last = !self.peers.stop.is_cancelled()
+            && !departure.is_leave
+            && self.saves_at_stop(departure.saves)
+            && self.may_peers_stop_unannounced();
         self.close().await;
         let saved = if may_be_last { self.snapshot_beside_version_4().await } else { Ok(()) };
         self.end(departure, self.send_last_writes(departure)).await?;

@@ -111,7 +111,7 @@ pub(crate) fn readings(located: &Located, wanted: &SlotSet, me: u64) -> Result<V
     }
     if !missing.is_empty() {
         return Err(SnapshotError::Unavailable(format!(
-            "{} slots of snapshot {} are only in the folders of {}: start these nodes, or copy their files into the folder of another one",
+            "{} slots of snapshot {} are only in the folders of {}: start these nodes, or copy their files into the folder of another one; if they are lost, move all snapshots away to start without data",
             missing.len(),
             manifest.id.number,
             names(away.iter().filter(|portion| !portion.slots.is_empty()).map(|portion| &portion.writer))

@@ -76,6 +76,8 @@ pub(super) struct ProgressTable {
     /// The latest configuration whose former owners are known to be done. Cached because the check scans all
     /// slots and stays true once it holds.
     formers_done: Option<RingEpoch>,
+    /// Only data that was read after this time has the [rerouted](super::rerouted) writes that this node counts for.
+    pub(super) read_after: Hlc,
     others: BTreeMap<u64, ReportedProgress>,
 }
 
@@ -270,7 +272,11 @@ impl ClusterConfig {
             && self.progress.caught_up == placed
             && state.before.iter().any(|former| former.is_dead)
         {
-            let is_unclaimed = |slot| !state.owners_of(slot).any(|(_, owner)| owner.has_caught_up);
+            // This node may not have heard from a running owner yet, whose successors report what it lacks.
+            let members = state.owners.configuration().members();
+            let may_run = |at: usize| !self.is_dead(&members[at]) && !self.is_known_down(&members[at]);
+            let is_unclaimed =
+                |slot| !state.owners_of(slot).any(|(at, owner)| owner.has_caught_up || may_run(at));
             let lost = state.owners.select(|slot| is_unclaimed(slot) && state.may_have_lost(slot));
             self.report_loss(lost);
         }
@@ -318,7 +324,9 @@ impl ClusterConfig {
     pub(super) fn has_fetched_from(&self, incarnation: u64, given: impl Fn(u64) -> Hlc) -> bool {
         let epoch = self.configuration().map(Configuration::epoch);
         let reported = self.progress.others.get(&incarnation);
-        reported.is_some_and(|reported| reported.known >= epoch && given(incarnation) > reported.since)
+        reported.is_some_and(|reported| {
+            reported.known >= epoch && given(incarnation) > reported.since.max(self.progress.read_after)
+        })
     }
 
     /// Returns `None` until this node has received each of its slots from enough nodes. Then returns the

@@ -25,6 +25,7 @@ mod maintenance;
 mod proposals;
 mod reachability;
 mod readiness;
+mod rerouted;
 mod slot_state;
 mod standing;
 mod stop_notices;
@@ -62,6 +63,7 @@ use lease::Lease;
 pub(crate) use lease::LeaseRequest;
 pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
 use readiness::NewNameWait;
+pub(crate) use rerouted::ReroutedWrite;
 pub(crate) use slot_state::{Common, Routes, SlotState};
 pub(crate) use standing::Standing;
 use stop_notices::Stops;
@@ -507,7 +509,9 @@ impl ClusterConfig {
         self.progress.retain(configuration);
         let before = self.owners.replace(Arc::new(Owners::of(configuration)));
         let before = before.as_ref().map(|owners| owners.configuration());
-        self.is_established &= configuration.names(self.me.incarnation);
+        // A node that hands over before it stops has all its data, and must not distrust it like a joining one.
+        self.is_established &=
+            configuration.names(self.me.incarnation) || self.stops.stage != StopStage::Running;
         self.is_ready_early &= before.is_some();
         // If this node skipped a configuration, other nodes may have held its slots under it, so `filled` is
         // reset.

@@ -51,6 +51,18 @@ impl ClusterConfig {
         suffice(level, owners.configuration().members(), owners.now(slot), may_count)
     }
 
+    /// Returns whether every member is connected or known to be dead.
+    pub(crate) fn are_absent_members_dead(&self) -> bool {
+        self.members()
+            .iter()
+            .all(|member| *member == self.me || self.is_met(&member.node) || self.is_dead(member))
+    }
+
+    /// Returns whether a member is down that may still be running.
+    pub(crate) fn has_outage(&self) -> bool {
+        self.members().iter().any(|member| self.is_known_down(member) && !self.is_dead(member))
+    }
+
     /// Returns whether any member may be down. This check is cheap.
     pub(crate) fn has_silent_members(&self) -> bool {
         !self.away.is_empty()

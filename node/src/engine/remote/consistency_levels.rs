@@ -286,7 +286,7 @@ impl Engine {
             return BTreeMap::new();
         };
         self.tracker = Some(tracker.next());
-        let mut shortfalls = self.inner.await_acks(&tracker).await;
+        let mut shortfalls = self.services().sync.await_acks(&tracker).await;
         if !self.inner.is_after_acked_writes(&tracker) {
             shortfalls.extend(self.restamp_blind_writes(&tracker).await);
         }

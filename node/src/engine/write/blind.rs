@@ -73,7 +73,7 @@ impl Engine {
         }
         if let Some(tracker) = self.tracker.replace(overtaken.next()).filter(|tracker| tracker.has_changes())
         {
-            shortfalls.extend(self.inner.await_acks(&tracker).await);
+            shortfalls.extend(self.services().sync.await_acks(&tracker).await);
         }
         shortfalls
     }

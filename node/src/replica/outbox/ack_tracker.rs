@@ -211,6 +211,24 @@ impl AckTracker {
         distinct.into_iter().map(|(slot, changes)| (slot, changes.holders().collect())).collect()
     }
 
+    /// Like [`holders`](Self::holders), but lists every slot.
+    pub(crate) fn holders_of_each_slot(&self) -> Vec<(u16, BTreeMap<u64, ConfigProgress>)> {
+        let state = self.state.lock();
+        let awaited = state.changes.iter().filter(|(_, changes)| !changes.is_abandoned);
+        awaited.map(|(slot, changes)| (*slot, changes.holders().collect())).collect()
+    }
+
+    /// Counts an incarnation as holding all changes in the selected slots. It has no progress, so it counts for no read.
+    pub(crate) fn count_as_holder(&self, incarnation: u64, is_selected: impl Fn(u16) -> bool) {
+        for (_, changes) in self.state.lock().changes.iter_mut().filter(|(slot, _)| is_selected(**slot)) {
+            if changes.holders().all(|(holder, _)| holder != incarnation) {
+                let progress = ConfigProgress::default();
+                changes.acknowledged.push(Acknowledged { incarnation, changes: changes.made, progress });
+            }
+        }
+        self.news.notify_one();
+    }
+
     /// Forgets the changes of each slot for which `has_failed` returns `true`, given the slot's holders.
     pub(crate) fn abandon_if(&self, mut has_failed: impl FnMut(u16, &BTreeMap<u64, ConfigProgress>) -> bool) {
         let State { changes, replaced, cascaded, .. } = &mut *self.state.lock();

@@ -20,7 +20,7 @@ mod routing;
 
 pub(crate) use ack_tracker::{AckTracker, Replaced};
 pub(crate) use buffer::{Buffer, ChangePayload, INLINE_BYTES_LIMIT, KeyWrite, OutboundChange};
-pub(crate) use fanout::{Fanout, PeerQueue};
+pub(crate) use fanout::{Fanout, HolderReach, PeerQueue};
 pub(crate) use log::Segment;
 pub(crate) use peer::{
     Behind, FrameAnswer, FrameEnd, FrameStart, HandoffStatus, LinkStep, Priority, SendWindow, Taken,

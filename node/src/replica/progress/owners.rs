@@ -106,6 +106,7 @@ impl Replica {
             (cluster.routes(), places, progress, cluster.is_established(), cluster.has_caught_up())
         };
 
+        let has_outage = self.cluster.lock().has_outage();
         let has_joined = !self.cluster.lock().is_joining();
         let is_joining = !has_joined || self.is_settling.load(SeqCst);
         if is_joining {
@@ -164,7 +165,8 @@ impl Replica {
         confirmations.finish_tracking(is_joining);
 
         let is_moving = is_any_alive && (filling.is_active || is_joining) || confirmations.is_any_moving();
-        self.store.follow_move(is_moving, &filling.gained, clock);
+        // In an outage, the debts would only come later, and purge a node that has already become ready.
+        self.store.follow_move(is_moving && !has_outage, &filling.gained, clock);
     }
 
     /// Returns the time up to which each peer has this node's own writes.

@@ -18,7 +18,8 @@ const ROLLING_STOP_WINDOW: Duration = Duration::from_secs(600);
 impl Runtime {
     /// Returns whether a stop takes snapshots. If `wanted` is `None`, the settings decide.
     pub(in crate::runtime) fn saves_at_stop(&self, wanted: Option<bool>) -> bool {
-        self.replica.phase.is_serving()
+        // A node that still dials its seeds may already have taken over the data.
+        (self.replica.phase.is_serving() || self.replica.cluster.lock().is_established())
             && self.snapshots().is_ok_and(|snapshots| wanted.unwrap_or(snapshots.archive.settings().at_stop))
     }
 

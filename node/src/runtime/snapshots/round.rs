@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rumour_crdt::Hlc;
 use tokio::time::{Instant, sleep};
 
 use super::write::PortionWriter;
@@ -56,7 +57,9 @@ impl Runtime {
             Step::Offer => {
                 self.deliver_unsaved_copies(round).await?;
                 let slots = self.replica.cluster.lock().complete_slots();
-                Ok(Reply::Offered { slots, clock: self.replica.clock.send_time() })
+                // A node that waits for a snapshot has no data, and refuses to sync.
+                let clock = if self.awaits_snapshot() { Hlc::ZERO } else { self.replica.clock.send_time() };
+                Ok(Reply::Offered { slots, clock })
             }
             Step::Write { slots, clocks } => {
                 let polled = self.in_round(round, |present| {

@@ -274,8 +274,7 @@ impl Runtime {
         loop {
             let asked = self.replica.progress().pulled_until();
             let lacks = |(peer, clock): &&(u64, Hlc)| {
-                *peer != self.me.incarnation
-                    && asked.get(&ActorId::new(*peer)).is_none_or(|asked| asked < clock)
+                *peer != self.me.incarnation && asked.get(&ActorId::new(*peer)).unwrap_or(&Hlc::ZERO) < clock
             };
             let lacking: Vec<u64> = clocks.iter().filter(lacks).map(|(peer, _)| *peer).collect();
             if lacking.is_empty() {

@@ -136,8 +136,9 @@ fn give(
             Found::Entries(held) => {
                 // Until a joining node knows what its peers have evicted, it may mistake deltas for complete
                 // keys.
-                let has_fragments =
-                    replica.phase.state() == MemberState::Joining && replica.store.evicts_any();
+                let has_fragments = replica.phase.state() == MemberState::Joining
+                    && replica.store.evicts_any()
+                    && reply.progress.caught_up.is_none();
                 for (key, entry) in held.into_iter().filter(|(held, _)| held == key) {
                     if has_fragments && entry.contents().is_some() {
                         // The key is withheld, so this answer must not count as a miss.

@@ -17,6 +17,7 @@
 mod exchange;
 mod listing;
 mod messages;
+mod rerouted;
 mod respond;
 mod sending;
 mod service;
@@ -41,6 +42,7 @@ use crate::replica::outbox::{OutboundChange, Priority};
 use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT};
 
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
+pub(crate) use rerouted::IncludeWrite;
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
 
 pub(crate) use respond::{SyncAnswer, respond};

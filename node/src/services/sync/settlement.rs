@@ -212,9 +212,9 @@ impl SyncService {
         let clock = self.replica.clock.send_time();
         let slots: Vec<u16> = unfilled.iter().filter(|_| horizon > Hlc::ZERO).collect();
         for slots in slots.chunks(256) {
+            let has_joined = self.replica.phase.is_serving() || self.replica.cluster.lock().is_established();
             for slot in slots {
-                let is_served =
-                    self.replica.phase.is_serving() && self.replica.store.serves_slot(usize::from(*slot));
+                let is_served = has_joined && self.replica.store.serves_slot(usize::from(*slot));
                 let contents = if is_served {
                     SlotContents::Served
                 } else if untouched.contains(*slot) {

@@ -65,6 +65,7 @@ struct Run {
     cluster: Cluster,
     setup: Setup,
     tracer: Arc<Tracer>,
+    disks: Vec<SimDisk>,
     discovery: Arc<Mutex<Discovery>>,
     rng: RefCell<SmallRng>,
     wanted: RefCell<Vec<usize>>,
@@ -128,11 +129,12 @@ impl Run {
 
         let disks =
             Vec::from_iter((0..names).map(|node| SimDisk::new(world.rng(&format!("disk {node}")), 3)));
+        let of_nodes = disks.clone();
         cluster.add_stores(move |node, builder| {
             let disk = match setup.folders {
                 Folders::None => return builder,
-                Folders::Shared => &disks[0],
-                Folders::Own => &disks[node],
+                Folders::Shared => &of_nodes[0],
+                Folders::Own => &of_nodes[node],
             };
             builder.snapshots(SnapshotSettings::in_storage(Arc::new(disk.clone())))
         });
@@ -147,6 +149,7 @@ impl Run {
             tracer: cluster.trace_unwatched(),
             cluster,
             setup,
+            disks,
             discovery,
             rng: RefCell::new(world.rng("clients")),
             wanted: RefCell::default(),

@@ -14,15 +14,20 @@ use super::clients::Data;
 use super::plan::{Action, Folders, Goal, Phase, ROLLING, Step};
 use super::{Discovery, Run, SECOND};
 use crate::cluster::node_name;
+use crate::disk::SimDisk;
 use crate::scenario::common::require;
 
 const ALL_STOP_BOUND: Duration = Duration::from_secs(5);
 const ORDINARY_STOP_BOUND: Duration = Duration::from_secs(2);
+/// The bound of an ordinary stop is for links of at most this latency, because its last sync takes many round trips.
+const FAST_LINK_MS: u64 = 10;
 const SNAPSHOT_BOUND: Duration = Duration::from_secs(2);
 /// Longer than all timeouts of a stop or a leave together.
 const EXIT_BOUND: Duration = Duration::from_secs(90);
 /// Shorter than `accept_loss_after`, which would end a wait that should not have begun.
 const WAIT_BOUND: Duration = Duration::from_secs(110);
+/// The time in which the status shows the effects of a kill.
+const DETECTION: Duration = Duration::from_secs(12);
 /// How long the operator lets the cluster recover by itself, in addition to `rebalance_after`.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -30,7 +35,8 @@ impl Run {
     pub(super) async fn play(&self, phase: &Phase, data: &Data<'_>) -> Option<()> {
         self.note(format_args!("{phase:?}"));
         self.wanted.replace(phase.wanted.clone());
-        let is_ordinary = phase.name == ROLLING && self.copies() >= 3;
+        let is_ordinary =
+            phase.name == ROLLING && self.copies() >= 3 && self.setup.latency_ms <= FAST_LINK_MS;
         join_all(phase.steps.iter().map(|step| self.step(*step, is_ordinary, data))).await;
         self.reach(phase.until).await
     }
@@ -139,13 +145,16 @@ impl Run {
             Goal::Connected => true,
             _ if engine.check_ready().is_err() => false,
             Goal::Ready => true,
+            Goal::Settled if self.has_killed.get() && self.last_event.get().elapsed() < DETECTION => false,
             Goal::Settled => {
                 let running = Vec::from_iter(self.cluster.running().into_iter().map(node_name));
                 let is_exact = known.members().len() == running.len()
                     && known.members().iter().all(|member| running.contains(&member.node.to_string()));
                 is_exact && engine.check_caught_up().is_ok() && {
                     let status = engine.status();
-                    !status.slots.moving && status.membership.suspended.is_none()
+                    !status.slots.moving
+                        && status.membership.suspended.is_none()
+                        && status.membership.blocked.is_none()
                 }
             }
         }
@@ -197,8 +206,12 @@ impl Run {
                 if text.contains("rumour snapshot restore") {
                     let restored = self.cluster.restore(node).await;
                     self.note(format_args!("operator restores at n{node} because of {text:?}: {restored:?}"));
-                    if matches!(restored, Some(Ok(_))) {
-                        return;
+                    match restored {
+                        Some(Ok(_)) => return,
+                        Some(Err(error)) if error.to_string().contains("move all snapshots away") => {
+                            return self.disks.iter().for_each(SimDisk::clear);
+                        }
+                        _ => {}
                     }
                 }
                 let gone = (0..self.cluster.len()).filter(|other| !running.contains(other)).map(node_name);

@@ -13,6 +13,15 @@ use super::{Fanout, Routing};
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::{SLOTS, slot_of};
 
+/// The holders of a key that its changes reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HolderReach {
+    /// The queue of a connected holder has dropped changes.
+    Incomplete,
+    Connected,
+    All,
+}
+
 impl Fanout {
     /// Returns whether every write that `peer` lacks is in its queue.
     pub(crate) fn is_all_queued(&self, peer: &NodeId) -> bool {
@@ -101,6 +110,20 @@ impl Fanout {
             }
         });
         delivered >= enough.needed(owners) && is_hinted && !is_awaited
+    }
+
+    /// Returns which holders of `key` receive all its changes from their queues.
+    pub(crate) fn reach_of(&self, key: &[u8]) -> HolderReach {
+        let mut reach = HolderReach::All;
+        self.queues.read().of(key, |queue, _| {
+            let outbox = queue.outbox.lock();
+            if outbox.linked().is_none() {
+                reach = reach.min(HolderReach::Connected);
+            } else if !outbox.takes_copies() || outbox.lacks_dropped() {
+                reach = HolderReach::Incomplete;
+            }
+        });
+        reach
     }
 
     /// Returns whether a majority of the owners of a foreign slot can acknowledge its copies.

@@ -21,6 +21,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::ack_tracker::AckTracker;
 use super::peer::{Behind, LinkStep, Outbox, Priority, SendWindow};
 use super::routing::Routing;
+pub(crate) use backlog::HolderReach;
+
 use crate::base::counters::Counters;
 use crate::base::lock_order::{self, Ranked, RankedMutex};
 use crate::cluster::configuration::Routes;
