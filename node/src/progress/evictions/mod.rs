@@ -114,6 +114,11 @@ impl Progress {
         debts.take_over(handover, clock)
     }
 
+    /// Returns the slots that this node has been filling at or after `time`.
+    pub(crate) fn filled_since(&self, time: Hlc) -> SlotSet {
+        self.owners.lock().debts.filled_since(time)
+    }
+
     pub(crate) fn handle_debt_applied(&self, handover: &Handover, until: Hlc, clock: Hlc) {
         self.owners.lock().debts.note_applied(handover, until, clock);
     }

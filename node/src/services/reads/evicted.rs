@@ -129,15 +129,24 @@ impl ReadService {
             let (rtt, is_complete) = self.recall_round(&mut state, intent, deadline).await;
             // A slow first answer must not use up the time for confirmations.
             let began = *first_round_ended.get_or_insert_with(Instant::now);
-            let is_last = Instant::now() >= deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt);
+            // Copies take longer to prove current during a move, and a write that gave up would reset the key.
+            let is_patient = intent == Intent::Write && self.replica.store.is_protecting_keys();
+            let ends_at =
+                if is_patient { deadline } else { deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt) };
+            let is_last = Instant::now() >= ends_at;
             let ends = |verdict: RecallVerdict| {
-                is_last || !verdict.is_stale() || is_complete && verdict == RecallVerdict::Overdue
+                is_last
+                    || !verdict.is_stale()
+                    || is_complete && !is_patient && verdict == RecallVerdict::Overdue
             };
             for (key, verdict, answered) in state.conclude(&self.replica, ends) {
                 if verdict.is_stale() {
                     self.replica.store.drop_stale(&key);
                 }
-                state.fetched.keys_for(verdict, intent, || self.is_any_silent(&key, &answered)).insert(key);
+                state
+                    .fetched
+                    .keys_for(verdict, intent, || is_patient || self.is_any_silent(&key, &answered))
+                    .insert(key);
             }
             if !state.open.is_empty() {
                 sleep(RECHECK_INTERVAL).await;

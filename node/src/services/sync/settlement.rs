@@ -149,8 +149,12 @@ impl SyncService {
         store.note_evictions();
         let doubted = store.progress().take_over_debt(&handover, clock);
         self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
-        let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
-        if let Some((slots, until)) = doubted {
+        let exposed = self.earliest_exposed_fill(handover.creditor);
+        let doubted = doubted.filter(|(_, until)| exposed <= Some(*until));
+        if let Some((mut slots, until)) = doubted {
+            if let Some(exposed) = exposed {
+                slots = &slots & &store.progress().filled_since(exposed);
+            }
             let applied = store.progress().applied_part(&handover, until);
             store.purge_parked(&handover.debt);
             let mut purged = Purged::default();
@@ -185,15 +189,15 @@ impl SyncService {
         Ok(self.replica.clock.send_time())
     }
 
-    /// Returns whether a creditor has started only after this node's fill, which counts until `filled`. This node
-    /// cannot have copied its stale values then.
-    fn has_started_after_fill(&self, creditor: ActorId, filled: Hlc) -> bool {
-        let Some(peer) = self.peers.by_incarnation(creditor.get()) else { return false };
+    /// Returns the earliest end of a fill that may have copied the stale values of a connected creditor. Earlier fills
+    /// ended before that node started.
+    fn earliest_exposed_fill(&self, creditor: ActorId) -> Option<Hlc> {
+        let peer = self.peers.by_incarnation(creditor.get())?;
         let skew_ms = self.replica.clock.max_skew().as_millis() as u64;
         // Its own clock may be wrong, and this node may have met it late.
         let met_ms = self.replica.progress().met_at(creditor).millis();
         let started_ms = peer.info().started_ms.saturating_sub(skew_ms).min(met_ms);
-        later(Hlc::from_parts(started_ms, 0), NEW_OWNER_GRACE) > filled
+        Some(later(Hlc::from_parts(started_ms, 0), NEW_OWNER_GRACE))
     }
 
     /// Adopts a peer's horizon for the unfilled slots that this node is about to copy from that peer.

@@ -18,6 +18,8 @@ use crate::progress::confirmations::Confirmations;
 
 /// Maximum number of creditors for which peers can hand over debts.
 const CREDITORS_LIMIT: usize = 256;
+/// Maximum number of fills that are told apart. The earliest ones count as one.
+const FILLS_LIMIT: usize = 16;
 
 /// Keys of which one owner, the creditor, may hold stale copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,9 +67,8 @@ pub(crate) struct Debts {
     /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
     /// copied from may have been stale, or may have copied from a stale owner in turn.
     filled: Option<(SlotSet, Hlc)>,
-    /// The slots of the latest fill. The other filled slots were complete at `earlier_fills_ended`.
-    latest_fill: SlotSet,
-    earlier_fills_ended: Hlc,
+    /// The slots and the end of each of those fills, oldest first.
+    fills: Vec<(SlotSet, Hlc)>,
     /// A time that increases with every addition, even while the clock stands still.
     added: Hlc,
 }
@@ -141,14 +142,7 @@ impl Account {
 
 impl Debts {
     pub(crate) fn new(me: ActorId) -> Self {
-        Self {
-            me,
-            accounts: BTreeMap::new(),
-            filled: None,
-            latest_fill: SlotSet::none(),
-            earlier_fills_ended: Hlc::ZERO,
-            added: Hlc::ZERO,
-        }
+        Self { me, accounts: BTreeMap::new(), filled: None, fills: Vec::new(), added: Hlc::ZERO }
     }
 
     /// Records that this node has evicted a write that the creditor may lack.
@@ -264,8 +258,13 @@ impl Debts {
             return Some((debt.slots.clone(), Hlc::MAX));
         }
         let (slots, until) = self.filled.as_ref().filter(|(_, until)| debt.oldest <= *until)?;
-        let slots = if debt.oldest <= self.earlier_fills_ended { slots } else { &self.latest_fill };
-        Some((slots & &debt.slots, *until))
+        Some((&(slots & &debt.slots) & &self.filled_since(debt.oldest), *until))
+    }
+
+    /// Returns the slots whose fill had not ended before `time`.
+    pub(crate) fn filled_since(&self, time: Hlc) -> SlotSet {
+        let recent = self.fills.iter().filter(|(_, until)| time <= *until);
+        recent.fold(SlotSet::none(), |all, (slots, _)| &all | slots)
     }
 
     /// Returns an earlier form of an inherited debt, whose [copies](Debt::covers) need no second purge up to the epoch
@@ -308,9 +307,12 @@ impl Debts {
     /// Records all slots of the current fill, in which this node may receive stale copies until the given time.
     pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
         let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
-        let before = &std::mem::replace(&mut self.latest_fill, slots.clone()) & &*filled;
-        if !(&before & &!slots).is_empty() {
-            self.earlier_fills_ended = *ended;
+        let before = self.fills.last().map_or_else(SlotSet::none, |(latest, _)| latest & &*filled);
+        self.fills.retain(|(earlier, ended)| *ended > until || !(earlier & &!slots).is_empty());
+        self.fills.push((slots.clone(), until));
+        if self.fills.len() > FILLS_LIMIT {
+            let (oldest, _) = self.fills.remove(0);
+            self.fills[0].0 = &self.fills[0].0 | &oldest;
         }
         *ended = until.max(*ended);
         if !(slots & &!&before).is_empty() {

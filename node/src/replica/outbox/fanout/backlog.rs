@@ -119,7 +119,7 @@ impl Fanout {
             let outbox = queue.outbox.lock();
             if outbox.linked().is_none() {
                 reach = reach.min(HolderReach::Connected);
-            } else if !outbox.takes_copies() || outbox.lacks_dropped() {
+            } else if !outbox.takes_copies() {
                 reach = HolderReach::Incomplete;
             }
         });

@@ -113,6 +113,11 @@ impl Store {
         moves.clock.store(if is_protecting { clock.bits() } else { 0 }, Relaxed);
     }
 
+    /// Returns whether slots are moving or have just moved, without an outage.
+    pub(crate) fn is_protecting_keys(&self) -> bool {
+        self.memory.moves.clock() > Hlc::ZERO
+    }
+
     /// Returns whether slots are moving, and a record is a counter or collection in use.
     pub(super) fn is_protected(&self, record: &Record, actors: &Actors) -> bool {
         self.memory.moves.protects(|| record.newest(actors).time)
