@@ -509,14 +509,14 @@ impl ClusterConfig {
         self.progress.retain(configuration);
         let before = self.owners.replace(Arc::new(Owners::of(configuration)));
         let before = before.as_ref().map(|owners| owners.configuration());
-        // A node that hands over before it stops has all its data, and must not distrust it like a joining one.
-        self.is_established &=
-            configuration.names(self.me.incarnation) || self.stops.stage != StopStage::Running;
         self.is_ready_early &= before.is_some();
         // If this node skipped a configuration, other nodes may have held its slots under it, so `filled` is
         // reset.
         let is_next = before.is_some_and(|before| before.precedes_in_placement(configuration));
         self.filled = self.filled.take().filter(|_| is_next);
+        // A node that hands over before it stops has all its data, and must not distrust it like a joining one.
+        self.is_established &=
+            configuration.names(self.me.incarnation) || is_next && self.stops.stage != StopStage::Running;
         self.unfill_given_up();
         // In a skipped configuration, a similar suspension may have ended and started again.
         self.loss_timer = self.loss_timer.filter(|_| is_next);

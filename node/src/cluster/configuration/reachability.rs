@@ -51,11 +51,12 @@ impl ClusterConfig {
         suffice(level, owners.configuration().members(), owners.now(slot), may_count)
     }
 
-    /// Returns whether every member is connected or known to be dead.
+    /// Returns whether every node that holds slots is connected or known to be dead.
     pub(crate) fn are_absent_members_dead(&self) -> bool {
-        self.members()
-            .iter()
-            .all(|member| *member == self.me || self.is_met(&member.node) || self.is_dead(member))
+        let Some(owners) = &self.owners else { return false };
+        let still_holds = |node: &&Share| self.stands(node.incarnation).moved_on < Some(owners.placed());
+        let mut holders = self.members().iter().chain(owners.former_members().iter().filter(still_holds));
+        holders.all(|node| *node == self.me || self.is_met(&node.node) || self.is_dead(node))
     }
 
     /// Returns whether a member is down that may still be running.

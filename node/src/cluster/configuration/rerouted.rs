@@ -61,7 +61,9 @@ impl ClusterConfig {
 
     /// Makes this node catch up only with data that is read after `clock`. Returns `false` if it is too late for that.
     pub(crate) fn postpone_catch_up(&mut self, write: &ReroutedWrite, clock: Hlc) -> bool {
-        let is_in_time = self.placed() <= Some(write.placed) && self.progress.caught_up < Some(write.placed);
+        let is_in_time = self.placed() <= Some(write.placed)
+            && self.progress.caught_up < Some(write.placed)
+            && self.filled.is_none();
         if is_in_time {
             self.progress.read_after = self.progress.read_after.max(clock);
         }

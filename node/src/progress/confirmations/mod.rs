@@ -403,7 +403,9 @@ impl Confirmations {
     pub(crate) fn answers_for_writes(&self, writer: ActorId) -> bool {
         let answers = |writer: &ActorId| {
             let has_ended = |report: &Confirmed| report.0.contains_key(&END_OF_WRITES);
-            self.is_connected(*writer) || self.writers.get(writer).is_some_and(has_ended)
+            *writer == self.me
+                || self.is_connected(*writer)
+                || self.writers.get(writer).is_some_and(has_ended)
         };
         if writer == ANY_WRITER { self.owners.keys().all(answers) } else { answers(&writer) }
     }

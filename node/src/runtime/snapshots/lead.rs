@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rand::RngExt;
+use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -243,7 +244,7 @@ impl Leader<'_> {
         for (party, reply) in self.parties.iter().zip(offered) {
             let Reply::Offered { slots, clock } = reply else { return Err(party.unexpected_reply()) };
             offers.insert(party.incarnation, slots);
-            clocks.push((party.incarnation, clock));
+            clocks.extend((clock > Hlc::ZERO).then_some((party.incarnation, clock)));
         }
         let assigned = self.attempts.assign(&owners, offers, &dead, is_shared)?;
         let step = |party: &Party| Step::Write {

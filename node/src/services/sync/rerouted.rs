@@ -42,6 +42,10 @@ impl SyncService {
     }
 
     async fn reach_new_owners(&self, tracker: &AckTracker, write: ReroutedWrite) {
+        // This node's clock does not follow the acknowledgements of a faulty one.
+        if self.replica.clock.offs().iter().any(|clock| clock.faulty) {
+            return;
+        }
         let request = &IncludeWrite { write, clock: self.replica.clock.send_time() };
         let peers = request.write.new_owners.iter().filter_map(|owner| self.peers.by_incarnation(*owner));
         let asked = peers.map(|peer| async move {

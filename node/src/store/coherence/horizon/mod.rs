@@ -331,8 +331,8 @@ impl Store {
                 shard.recent.forget(time);
             } else if time > floor {
                 let write = EvictedWrite { time, version };
-                // No other node answers for this node's own writes.
-                let is_parked = is_parked && writer != self.actor;
+                // No other node answers for this node's own writes, unless the former owners still serve the slot.
+                let is_parked = is_parked && (writer != self.actor || !self.served.contains(slot));
                 shard.recent.push_or_park(slot, hash, writer, write, false, is_parked);
             }
         };
