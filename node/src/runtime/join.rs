@@ -37,10 +37,7 @@ impl Runtime {
             };
             if has_all_clocks {
                 self.initialize_clock();
-                let is_established = self.replica.cluster.lock().is_established();
                 let filled = match self.pick_fill_peer() {
-                    // The node has caught up while it waited for an unreachable peer.
-                    Some(_) if is_established => true,
                     Some(peer) => tokio::select! {
                         filled = self.fill_from(&peer) => filled,
                         () = self.fill_timed_out() => {

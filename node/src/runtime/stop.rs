@@ -127,7 +127,7 @@ impl Runtime {
         let ended = if is_whole_cluster {
             // The peers need the last writes only in order to pass them on to sources.
             let send = timeout(LAST_WRITES_TIMEOUT, self.send_last_writes(departure));
-            self.end(departure, send.map(|_| Ok(()))).await
+            self.end(departure, send.map(|_| 0)).await
         } else {
             let slots = if saves { 0 } else { self.count_abandoned_slots() };
             self.end(departure, self.send_last_writes(departure)).await.and(check_handed_over(slots))
@@ -166,11 +166,11 @@ impl Runtime {
         self.replica.cluster.lock().close();
     }
 
-    /// Says goodbye once `send` has completed and the sources have their writes.
+    /// Says goodbye once `send` has returned the number of stranded keys, and the sources have their writes.
     async fn end(
         self: &Arc<Self>,
         departure: &Departure<'_>,
-        send: impl Future<Output = Result<(), NodeError>>,
+        send: impl Future<Output = usize>,
     ) -> Result<(), NodeError> {
         let now_ms = self.replica.clock.wall_ms();
         let for_good = departure.is_leave || {
@@ -178,20 +178,13 @@ impl Runtime {
             !cluster.is_partial() && cluster.maintenance.until_ms(&self.me.node, now_ms).is_none()
         };
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
-        let (sent, unwritten, ()) = join3(send, self.write_all_dirty(), self.await_last_notice()).await;
+        let (stranded, unwritten, ()) = join3(send, self.write_all_dirty(), self.await_last_notice()).await;
         self.services.locks.stop().await;
         self.services.progress.send_last_confirmation().await;
         self.send_goodbye(for_good).await;
         self.peers.stop.cancel();
         self.transport.close().await;
         self.abort();
-        if unwritten > 0 { Err(NodeError::Unwritten { keys: unwritten }) } else { sent }
-    }
-
-    /// Sends the peers what they still lack.
-    async fn send_last_writes(&self, departure: &Departure<'_>) -> Result<(), NodeError> {
-        let invalidations = self.services.invalidation.flush_invalidations();
-        let (stranded, (), ()) = join3(self.drain(departure), self.hand_over_orphans(), invalidations).await;
         let slots = self.replica.store.count_former_slots();
         if slots > 0 {
             tracing::warn!(
@@ -200,10 +193,18 @@ impl Runtime {
             );
         }
         match stranded {
+            _ if unwritten > 0 => Err(NodeError::Unwritten { keys: unwritten }),
             0 if slots > 0 => Err(NodeError::IncompleteHandover { slots }),
             0 => Ok(()),
             keys => Err(NodeError::Unacknowledged { keys }),
         }
+    }
+
+    /// Sends the peers what they still lack. Returns a lower bound on the number of keys that none of them has.
+    async fn send_last_writes(&self, departure: &Departure<'_>) -> usize {
+        let invalidations = self.services.invalidation.flush_invalidations();
+        let (stranded, (), ()) = join3(self.drain(departure), self.hand_over_orphans(), invalidations).await;
+        stranded
     }
 
     /// Waits until connected peers have acknowledged their queued writes, as long as the queues shrink, and

@@ -59,9 +59,12 @@ impl ClusterConfig {
         holders.all(|node| *node == self.me || self.is_met(&node.node) || self.is_dead(node))
     }
 
-    /// Returns whether a member is down that may still be running.
+    /// Returns whether a member is down that may still be running. Only new members get the time to connect.
     pub(crate) fn has_outage(&self) -> bool {
-        self.members().iter().any(|member| self.is_known_down(member) && !self.is_dead(member))
+        let former = self.owners.as_ref().map(|owners| owners.former_members()).unwrap_or_default();
+        let is_out =
+            |member: &Share| self.is_known_down(member) || self.is_down(member) && former.contains(member);
+        self.members().iter().any(|member| is_out(member) && !self.is_dead(member))
     }
 
     /// Returns whether any member may be down. This check is cheap.
