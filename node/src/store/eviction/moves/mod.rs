@@ -135,7 +135,8 @@ impl Store {
         let moves = &self.memory.moves;
         let is_wanted = moves.protects(|| entry.newest().time)
             && entry.contents().is_some()
-            && self.held.contains(at.slot)
+            // A writer may learn before this node that it gains the slot.
+            && (self.held.contains(at.slot) || entry.is_delta())
             && self.may_evict(at.key, || entry.expiry().at_ms.is_some());
         if is_wanted && self.served.contains(at.slot) {
             self.hints.note_missed_within(at.key, RECALLED_LIMIT);
