@@ -76,11 +76,12 @@ impl Moves {
 
     fn add(&self, at: Position, entry: &Entry, writer: ActorId, now_ms: u64) -> bool {
         let parking = &mut *self.parking.lock();
-        if !parking.is_gained(at.slot) || parking.bytes + entry.payload_bytes() > PARKED_BYTES_LIMIT {
+        if parking.bytes + entry.payload_bytes() > PARKED_BYTES_LIMIT {
             return false;
         }
         self.has_parked.store(true, Relaxed);
-        let parked = parking.keys.entry(at).or_insert_with(|| ParkedKey::new(self.clock()));
+        let parked =
+            parking.keys.entry(at).or_insert_with(|| ParkedKey::new(self.clock().max(entry.newest().time)));
         parking.bytes -= parked.bytes();
         let is_added = parked.add(entry, writer, now_ms);
         parking.bytes += parked.bytes();
@@ -133,15 +134,18 @@ impl Store {
         now_ms: u64,
     ) -> bool {
         let moves = &self.memory.moves;
-        let is_wanted = moves.protects(|| entry.newest().time)
+        // A writer may learn before this node that it gains the slot.
+        let is_held = self.held.contains(at.slot);
+        let is_early = !is_held && entry.is_delta();
+        let is_wanted = (is_early || is_held && moves.protects(|| entry.newest().time))
             && entry.contents().is_some()
-            // A writer may learn before this node that it gains the slot.
-            && (self.held.contains(at.slot) || entry.is_delta())
             && self.may_evict(at.key, || entry.expiry().at_ms.is_some());
         if is_wanted && self.served.contains(at.slot) {
             self.hints.note_missed_within(at.key, RECALLED_LIMIT);
         }
-        let is_parked = is_wanted && moves.add(position_of(at), entry, writer, now_ms);
+        let is_gained = || moves.parking.lock().is_gained(at.slot as u16);
+        let is_parked =
+            is_wanted && (is_early || is_gained()) && moves.add(position_of(at), entry, writer, now_ms);
         if !is_parked {
             moves.distrust_deltas(position_of(at));
         }
@@ -222,7 +226,8 @@ impl Store {
             let mut shard = self.shard(slot);
             let mut parking = moves.parking.lock();
             let Some(parked) = parking.keys.get(&at) else { continue };
-            let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PARKING_TIMEOUT);
+            let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PARKING_TIMEOUT)
+                || !self.held.contains(slot) && clock < later(parked.since, MOVE_GRACE);
             let held = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next();
             match held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms))) {
                 None if may_wait => continue,
