@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Runtime;
+use crate::cluster::membership::MemberState;
 use crate::peers::{Rpc, Serve, VERSION_4};
 use crate::replica::NEW_OWNER_GRACE;
 use crate::services::sync::Thoroughness;
@@ -109,6 +110,8 @@ impl Runtime {
         }
         let replies = join_all(asked).await;
         let mut is_busy = replies.iter().any(|reply| matches!(reply, Ok(false)));
+        // The fill at the end of the join can cause further repairs.
+        is_busy |= self.replica.phase.state() == MemberState::Joining;
         for peer in &peers {
             is_busy |= self.sync_if_due(peer.info());
         }
