@@ -99,6 +99,8 @@ impl Absences {
         clock: Hlc,
     ) {
         self.since.retain(|member, _| absent.iter().any(|(absent, _)| absent == member));
+        // The clock of a starting node is zero at first, and such an absence would seem to have lasted for decades.
+        self.since.retain(|_, since| since.millis() > 0);
         self.left_behind.retain(|member, _| is_owner(member));
         for (member, reported) in absent {
             // A node that has just started must not begin the wait again.
@@ -215,6 +217,16 @@ mod tests {
             absences.readmit(at(second), |_| delivered.map(at));
             assert_eq!(absences.is_left_behind(member), is_behind, "at {second}");
         }
+    }
+
+    #[test]
+    fn absence_counts_only_from_the_first_reading_of_the_clock() {
+        let mut absences = Absences::default();
+        for clock in [Hlc::ZERO, at(1_000)] {
+            absences.track(&[(ActorId::new(1), Hlc::ZERO)], |_| true, clock);
+        }
+        let wait = Some(Duration::from_secs(20));
+        assert!(!absences.have_lasted(wait, at(1_019)) && absences.have_lasted(wait, at(1_020)));
     }
 
     #[test]
