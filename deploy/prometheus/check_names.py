@@ -124,8 +124,8 @@ def scrape(binary: str) -> str:
             awaited = ["rumour_conflicts_total{", "rumour_clock_off_seconds{", "rumour_copies_missing 1", "rumour_lock_holders "]
             if not healthy and all(f"\n{series}" in text for series in awaited):
                 healthy = text
-                two.terminate()
-            problem = f"the first lacks one of {awaited}, or rumour_membership_blocked after the second has stopped"
+                two.kill()
+            problem = f"the first lacks one of {awaited}, or rumour_membership_blocked after the second has crashed"
     sys.exit(f"{Path('nodes.log').read_text()}\nthe nodes did not get ready: {problem}")
 
 
