@@ -89,7 +89,7 @@ fn copy_that_a_delta_has_overtaken_is_completed_and_causes_no_debt() {
 #[test]
 fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_writer() {
     let (store, _) = with_parked_delta();
-    assert_eq!([30_099, 30_100].map(|ms| owes_purge_at(&store, ms)), [false, true]);
+    assert_eq!([30_199, 30_200].map(|ms| owes_purge_at(&store, ms)), [false, true]);
 
     let (store, _) = with_parked_delta();
     store.follow_move(false, &SlotSet::all(), at(6_000));
