@@ -119,7 +119,7 @@ impl Runtime {
     pub(super) async fn reach_together(&self, stage: StopStage) {
         self.replica.cluster.lock().set_stop_stage(stage);
         let mut patience = STAGE_TIMEOUT;
-        // A peer that is further behind has already been awaited in vain.
+        // Wait only for peers in the previous stage. The others have already missed a timeout.
         let is_awaited = |peer: StopStage| match stage {
             StopStage::Closed => matches!(peer, StopStage::Sealed(_)),
             _ => peer == StopStage::Closed,

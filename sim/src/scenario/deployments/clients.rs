@@ -136,7 +136,8 @@ impl<'a> Data<'a> {
     /// Compares all keys with what the clients were told.
     pub(super) async fn check(&self) -> Option<()> {
         let client = &mut self.connect(Consistency::Quorum)?;
-        let (cluster, node) = (&self.run.cluster, client.node);
+        let cluster = &self.run.cluster;
+        let node = client.node;
         let keys = Vec::from_iter(self.strings.borrow().keys().cloned());
         let replies = self.call(client, &format!("MGET {}", keys.join(" "))).await?.items().ok()?;
         for ((key, Expected { values, history }), reply) in self.strings.borrow().iter().zip(replies) {
@@ -242,7 +243,8 @@ impl<'a> Data<'a> {
     /// Returns `None` after an error, which leaves the command in doubt.
     async fn call(&self, client: &mut Client, command: &str) -> Option<Reply> {
         let Client { connection, node, incarnation, level } = client;
-        let (cluster, sent_ms) = (&self.run.cluster, self.run.now_ms());
+        let cluster = &self.run.cluster;
+        let sent_ms = self.run.now_ms();
         let reply = connection.call(&Vec::from_iter(command.split(' '))).await;
         let event = format!("{command:.60} sent to {incarnation} at {sent_ms} ms, {level:?}: {reply:?}");
         self.run.note(format_args!("client {event:.400}"));

@@ -82,7 +82,8 @@ impl Run {
 
     /// Makes a node stop or leave, and returns how long that took.
     async fn signal(&self, node: usize, action: Action) -> Duration {
-        let (cluster, began) = (&self.cluster, Instant::now());
+        let cluster = &self.cluster;
+        let began = Instant::now();
         let others = cluster.running().into_iter().filter(|other| *other != node);
         let others = Vec::from_iter(others.filter_map(|other| cluster.engine(other)));
         self.all_stop_since.set(others.is_empty().then_some(began));
@@ -162,7 +163,8 @@ impl Run {
 
     /// Waits until nothing is `amiss`. Returns `None` after reporting a violation.
     pub(super) async fn supervise(&self, rule: &str, amiss: impl AsyncFn() -> Option<String>) -> Option<()> {
-        let (cluster, began) = (&self.cluster, Instant::now());
+        let cluster = &self.cluster;
+        let began = Instant::now();
         let mut patience = cluster.tuning().rebalance_after + PATIENCE;
         let bound = if self.has_killed.get() { 2 * WAIT_BOUND } else { WAIT_BOUND };
         loop {

@@ -172,7 +172,9 @@ async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
     // With only two owners, the stop would hand its slots over.
     let evictors = [WRITER, 3];
     found(cluster, 4).await;
-    let (writer, witness, mut keys) = (cache_of(cluster, WRITER)?, cache_of(cluster, WITNESS)?, keys(80));
+    let writer = cache_of(cluster, WRITER)?;
+    let witness = cache_of(cluster, WITNESS)?;
+    let mut keys = keys(80);
     keys.retain(|key| key.is_string() && !witness.engine().holds(key.name.as_bytes()));
     cluster.stop(STALE).await?;
     sleep(SPREAD).await;
