@@ -178,6 +178,21 @@ fn handles_recall_what_a_plain_read_misses() {
 }
 
 #[test]
+fn full_owner_recalls_keys_that_are_only_written_elsewhere() {
+    let held = after_eviction(async |cluster, cache| {
+        let writer = cluster.cache(1).unwrap();
+        for number in 0..10 {
+            writer.counter(COUNTERS[0]).add(1).await.unwrap();
+            writer.set_of(SET).insert(format!("member-{number}")).await.unwrap();
+            sleep(Duration::from_millis(200)).await;
+        }
+        let lacks = [COUNTERS[0], SET].map(|key| cache.engine().lacks(key.as_bytes(), Access::Write));
+        (lacks, cache.counter(COUNTERS[0]).get().await, cache.set_of(SET).len().await)
+    });
+    assert_eq!(held, ([false, false], Ok(50), Ok(11)));
+}
+
+#[test]
 fn recall_waits_for_an_owner_that_pauses_briefly() {
     let total = after_eviction(async |cluster, cache| {
         cluster.stall(1);

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use serde::{Deserialize, Serialize};
 
+use super::repeated_writes::RepeatedWrites;
 use crate::cluster::slot::SLOTS;
 use crate::store::{PREFETCH_LIMIT, SHARDS, SLOTS_PER_SHARD, Store};
 
@@ -36,8 +37,10 @@ pub(in crate::store) struct Hints {
     /// Whether any other owner may evict.
     pub(in crate::store) are_wanted: AtomicBool,
     pub(in crate::store) are_waiting: AtomicBool,
-    /// Keys that another owner holds, and that clients have missed here or that this node has room for.
+    /// Keys that another owner holds, and that clients have missed here or keep writing, or that this node has room for.
     missed: Mutex<BTreeSet<Bytes>>,
+    /// Locked before `missed`.
+    pub(super) repeated_writes: Mutex<RepeatedWrites>,
 }
 
 impl Hints {
@@ -45,12 +48,14 @@ impl Hints {
         self.note_missed_within(key, MISSED_LIMIT);
     }
 
-    /// Queues a key for a background recall, unless `limit` keys are waiting.
-    pub(super) fn note_missed_within(&self, key: &[u8], limit: usize) {
+    /// Queues a key for a background recall, unless `limit` keys are waiting. Returns whether there was room.
+    pub(super) fn note_missed_within(&self, key: &[u8], limit: usize) -> bool {
         let mut missed = self.missed.lock();
-        if missed.len() < limit && !missed.contains(key) {
+        let has_room = missed.len() < limit;
+        if has_room && !missed.contains(key) {
             missed.insert(Bytes::copy_from_slice(key));
         }
+        has_room
     }
 }
 

@@ -12,6 +12,7 @@ pub(super) mod memory;
 mod moves;
 pub(super) mod newcomers;
 pub(super) mod probation;
+mod repeated_writes;
 pub(super) mod shares;
 mod victims;
 

@@ -125,7 +125,8 @@ impl Store {
             && record.with_writes(actors, |entry, _| entry.contents().is_some()) == Some(true)
     }
 
-    /// Handles an entry that this node cannot store. Returns whether it was parked. The key's shard must be locked.
+    /// Handles an entry that this node cannot store, and recalls its key if that is in use. Returns whether the entry
+    /// was parked. The key's shard must be locked.
     pub(in crate::store) fn park(
         &self,
         at: Located<'_>,
@@ -140,8 +141,14 @@ impl Store {
         let is_wanted = (is_early || is_held && moves.protects(|| entry.newest().time))
             && entry.contents().is_some()
             && self.may_evict(at.key, || entry.expiry().at_ms.is_some());
-        if is_wanted && self.served.contains(at.slot) {
-            self.hints.note_missed_within(at.key, RECALLED_LIMIT);
+        if self.served.contains(at.slot) {
+            let queue_recall = || self.hints.note_missed_within(at.key, RECALLED_LIMIT);
+            if is_wanted {
+                queue_recall();
+            } else if entry.is_delta() && self.evicts_any() {
+                // The other policies ignore use, and would evict the key again at once.
+                self.hints.repeated_writes.lock().handle_write(at.hash, now_ms, queue_recall);
+            }
         }
         let is_gained = || moves.parking.lock().is_gained(at.slot as u16);
         let is_parked =
