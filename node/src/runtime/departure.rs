@@ -16,12 +16,14 @@ use crate::snapshot::SnapshotError;
 
 const TICK: Duration = Duration::from_millis(10);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node waits for its last notice to be answered.
-const LAST_NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a leaving node waits while its handover makes no progress.
 const HAND_OVER_STALL: Duration = Duration::from_secs(30);
-/// How long a node waits for others that stop with it to reach a stage, apart from their snapshots.
-const STAGE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a node waits in total for others that stop with it, apart from their snapshots.
+pub(super) const WAIT_BUDGET: Duration = Duration::from_secs(5);
+// The total wait at which each stage ends. A slow peer must leave the others time for the later stages.
+const SEALED_BY: Duration = Duration::from_millis(3_250);
+const CLOSED_BY: Duration = Duration::from_secs(4);
+const SAVED_BY: Duration = Duration::from_millis(4_500);
 /// How long a stop delays its snapshot, so that nodes that are stopped together share one.
 const GATHERING: Duration = Duration::from_millis(250);
 
@@ -40,8 +42,8 @@ pub(super) struct Departure<'a> {
 pub(super) enum Release {
     /// Other nodes keep running. This has the result of the snapshot before the handover.
     OthersStay(Result<(), SnapshotError>),
-    /// All connected nodes stop.
-    AllStop,
+    /// All connected nodes stop. This has the part of [`WAIT_BUDGET`] that is spent.
+    AllStop(Duration),
 }
 
 /// Changes whenever a handover advances.
@@ -73,7 +75,7 @@ impl Runtime {
         let mut hurried_at = None;
         let mut progress = self.handover_progress();
         let mut progressed_at = Instant::now();
-        let mut patience = STAGE_TIMEOUT;
+        let mut waited = Duration::ZERO;
         while !self.peers.stop.is_cancelled() {
             let now = Instant::now();
             hurried_at = hurried_at.or_else(|| departure.hurry.clone().now_or_never().map(|()| now));
@@ -86,14 +88,13 @@ impl Runtime {
             let now_ms = self.replica.clock.wall_ms();
             let step = self.replica.cluster.lock().stop_step(hurried_at.is_none(), now, now_ms);
             match step {
-                StopStep::StopAll => return Release::AllStop,
-                StopStep::AwaitSeals if patience.is_zero() => return Release::AllStop,
-                StopStep::AwaitSeals => {
-                    self.spend_patience(&mut patience).await;
+                StopStep::StopAll => return Release::AllStop(waited),
+                StopStep::AwaitSeals if waited >= SEALED_BY => return Release::AllStop(waited),
+                StopStep::AwaitAnswers | StopStep::AwaitSeals => {
+                    waited = SEALED_BY.min(waited + self.wait_tick().await);
                     continue;
                 }
-                StopStep::AwaitAnswers => {}
-                StopStep::AwaitSuccessor if is_overdue => return Release::AllStop,
+                StopStep::AwaitSuccessor if is_overdue => return Release::AllStop(waited),
                 StopStep::Exit if !departure.is_leave && self.may_peers_stop_unannounced() => break,
                 // The snapshot comes first, because the process may be killed during the handover.
                 _ if must_save && hurried_at.is_some() && self.replica.cluster.lock().may_be_succeeded() => {
@@ -110,27 +111,28 @@ impl Runtime {
                 StopStep::HandOver => self.ask_for_removal(),
                 StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitSuccessor => {}
             }
+            // Some node may stay, so the stop of all nodes has not begun.
+            waited = Duration::ZERO;
             sleep(TICK).await;
         }
         Release::OthersStay(saved)
     }
 
     /// Enters a stage of the whole cluster's stop, and waits for the peers to reach it.
-    pub(super) async fn reach_together(&self, stage: StopStage) {
+    pub(super) async fn reach_together(&self, stage: StopStage, waited: &mut Duration) {
         self.replica.cluster.lock().set_stop_stage(stage);
-        let mut patience = STAGE_TIMEOUT;
-        // Wait only for peers in the previous stage. The others have already missed a timeout.
+        let limit = if stage == StopStage::Closed { CLOSED_BY } else { SAVED_BY };
         let is_awaited = |peer: StopStage| match stage {
-            StopStage::Closed => matches!(peer, StopStage::Sealed(_)),
-            _ => peer == StopStage::Closed,
+            StopStage::Closed => peer.is_unclosed(),
+            _ => peer != StopStage::Saved,
         };
-        while !patience.is_zero() && self.replica.cluster.lock().peer_stop_stages().any(is_awaited) {
-            self.spend_patience(&mut patience).await;
+        while *waited < limit && self.replica.cluster.lock().peer_stop_stages().any(is_awaited) {
+            *waited = limit.min(*waited + self.wait_tick().await);
         }
     }
 
-    pub(super) async fn await_last_notice(&self) {
-        let deadline = Instant::now() + LAST_NOTICE_TIMEOUT;
+    pub(super) async fn await_last_notice(&self, patience: Duration) {
+        let deadline = Instant::now() + patience;
         while Instant::now() < deadline
             && !self.peers.stop.is_cancelled()
             && !self.replica.cluster.lock().unnotified_peers().is_empty()
@@ -139,13 +141,11 @@ impl Runtime {
         }
     }
 
-    /// Waits for a tick, which counts only if no snapshot is being taken.
-    async fn spend_patience(&self, patience: &mut Duration) {
+    /// Waits for a tick. Returns its length, or zero while a snapshot is being taken.
+    async fn wait_tick(&self) -> Duration {
         let began = Instant::now();
         sleep(TICK).await;
-        if !self.is_saving() || self.peers.stop.is_cancelled() {
-            *patience = patience.saturating_sub(began.elapsed());
-        }
+        if self.is_saving() && !self.peers.stop.is_cancelled() { Duration::ZERO } else { began.elapsed() }
     }
 
     fn does_any_peer_stop(&self) -> bool {

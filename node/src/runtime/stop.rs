@@ -10,7 +10,7 @@ use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::departure::{Departure, Release};
+use super::departure::{Departure, Release, WAIT_BUDGET};
 use super::{Outcome, Runtime};
 use crate::cluster::configuration::StopStage;
 use crate::cluster::membership::Reported;
@@ -25,9 +25,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
 /// seconds.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
-/// Drain time limit if the whole cluster stops.
-const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
+/// The longest wait for the answers to the last notice, and again for those to the goodbye.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stop waits for the replies to forwarded commands. It is shorter than `GOODBYE_TIMEOUT`.
 const FORWARDED_TIMEOUT: Duration = Duration::from_millis(500);
@@ -92,7 +91,7 @@ impl Runtime {
                     ended
                 }
             }
-            Release::AllStop => self.stop_with_all(&departure).await,
+            Release::AllStop(waited) => self.stop_with_all(&departure, waited).await,
         }
     }
 
@@ -100,18 +99,28 @@ impl Runtime {
         let slots = self.count_abandoned_slots();
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
-        let may_be_last = !self.peers.stop.is_cancelled()
-            && !departure.is_leave
-            && self.saves_at_stop(departure.saves)
-            && self.may_peers_stop_unannounced();
+        let saves = !self.peers.stop.is_cancelled() && self.saves_at_stop(departure.saves);
+        let may_be_last = saves && !departure.is_leave && self.may_peers_stop_unannounced();
         self.close().await;
-        let saved = if may_be_last { self.snapshot_beside_version_4().await } else { Ok(()) };
-        self.end(departure, self.send_last_writes(departure)).await?;
+        // The nodes that were to stay may have begun their final snapshot before this one closed.
+        let is_late = self.replica.cluster.lock().peer_stop_stages().any(StopStage::is_final);
+        let saved = if may_be_last {
+            self.snapshot_beside_version_4().await
+        } else if saves && is_late {
+            self.final_snapshot(Instant::now()).await
+        } else {
+            Ok(())
+        };
+        self.end(departure, GOODBYE_TIMEOUT, self.send_last_writes(departure)).await?;
         check_handed_over(slots).and(saved.map_err(NodeError::Snapshot))
     }
 
     /// Stops together with all connected nodes, after one snapshot of everything that any of them has answered.
-    async fn stop_with_all(self: &Arc<Self>, departure: &Departure<'_>) -> Result<(), NodeError> {
+    async fn stop_with_all(
+        self: &Arc<Self>,
+        departure: &Departure<'_>,
+        mut waited: Duration,
+    ) -> Result<(), NodeError> {
         let saves = self.saves_at_stop(departure.saves);
         self.peers.trace_progress(format_args!("stops with all connected nodes"));
         self.close().await;
@@ -119,18 +128,21 @@ impl Runtime {
             self.flush_before_snapshot().await;
         }
         let closed = Instant::now();
-        self.reach_together(StopStage::Closed).await;
+        self.reach_together(StopStage::Closed, &mut waited).await;
         let saved = if saves { self.final_snapshot(closed).await } else { Ok(()) };
-        self.reach_together(StopStage::Saved).await;
+        self.reach_together(StopStage::Saved, &mut waited).await;
 
+        let patience = GOODBYE_TIMEOUT.min(WAIT_BUDGET.saturating_sub(waited) / 2);
         let is_whole_cluster = self.replica.cluster.lock().do_all_members_stop();
         let ended = if is_whole_cluster {
             // The peers need the last writes only in order to pass them on to sources.
-            let send = timeout(LAST_WRITES_TIMEOUT, self.send_last_writes(departure));
-            self.end(departure, send.map(|_| 0)).await
+            let send = timeout(patience, self.send_last_writes(departure));
+            self.end(departure, patience, send.map(|_| 0)).await
         } else {
             let slots = if saves { 0 } else { self.count_abandoned_slots() };
-            self.end(departure, self.send_last_writes(departure)).await.and(check_handed_over(slots))
+            self.end(departure, patience, self.send_last_writes(departure))
+                .await
+                .and(check_handed_over(slots))
         };
         ended.and(saved.map_err(NodeError::Snapshot))
     }
@@ -170,6 +182,7 @@ impl Runtime {
     async fn end(
         self: &Arc<Self>,
         departure: &Departure<'_>,
+        patience: Duration,
         send: impl Future<Output = usize>,
     ) -> Result<(), NodeError> {
         let now_ms = self.replica.clock.wall_ms();
@@ -178,10 +191,11 @@ impl Runtime {
             !cluster.is_partial() && cluster.maintenance.until_ms(&self.me.node, now_ms).is_none()
         };
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
-        let (stranded, unwritten, ()) = join3(send, self.write_all_dirty(), self.await_last_notice()).await;
+        let (stranded, unwritten, ()) =
+            join3(send, self.write_all_dirty(), self.await_last_notice(patience)).await;
         self.services.locks.stop().await;
         self.services.progress.send_last_confirmation().await;
-        self.send_goodbye(for_good).await;
+        self.send_goodbye(for_good, patience).await;
         self.peers.stop.cancel();
         self.transport.close().await;
         self.abort();
@@ -279,14 +293,14 @@ impl Runtime {
         }
     }
 
-    async fn send_goodbye(&self, for_good: bool) {
+    async fn send_goodbye(&self, for_good: bool, patience: Duration) {
         let peers = self.peers.connected();
         let mut goodbyes = tokio::task::JoinSet::new();
         for peer in peers {
             goodbyes.spawn(async move { Goodbye { for_good }.send(&peer, GOODBYE_TIMEOUT).await });
         }
         // A peer that misses the goodbye finds out through gossip or failure detection.
-        let _ = timeout(GOODBYE_TIMEOUT, goodbyes.join_all()).await;
+        let _ = timeout(patience, goodbyes.join_all()).await;
     }
 
     fn stop_tasks(&self) {

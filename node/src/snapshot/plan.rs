@@ -9,7 +9,7 @@ use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::protocol::{Located, State};
+use super::protocol::{Located, Predecessor, State};
 use super::{Manifest, PartFile, SnapshotError, SnapshotId};
 use crate::cluster::placement::Owners;
 use crate::cluster::slot::SLOTS;
@@ -140,6 +140,10 @@ pub(crate) struct RestoreBarrier {
     pub(crate) expected_founders: usize,
     /// The latest snapshot in this node's location, if all members said goodbye after it.
     pub(crate) final_snapshot: Option<SnapshotId>,
+    /// The nodes whose locations the waiting nodes with new names have.
+    pub(crate) predecessors: Vec<Predecessor>,
+    /// The predecessors that count as present, because the latest snapshot is final.
+    pub(crate) replaced: BTreeSet<NodeId>,
     /// When the latest snapshot that a stopping node reported began, and the name of that node.
     reported: Option<(u64, NodeId)>,
     majority_since: Option<Instant>,
@@ -195,7 +199,10 @@ impl RestoreBarrier {
         }
         let waits = |node: &NodeId| matches!(states.get(node), Some(State::Waits(_)));
         let waiting: Vec<&NodeId> = states.keys().filter(|node| waits(node)).collect();
-        self.away = manifest.awaited();
+        let writers = self.predecessors.iter().filter(|writer| writer.snapshot == manifest.id);
+        let is_final = writers.clone().any(|writer| writer.is_final);
+        self.replaced = writers.filter(|_| is_final).map(|writer| writer.node.clone()).collect();
+        self.away = &manifest.awaited() - &self.replaced;
         self.away.retain(|node| !waits(node) && !self.forgotten.contains(node));
         let number = manifest.id.number;
         if !self.has_gathered(manifest, &waiting, now) {

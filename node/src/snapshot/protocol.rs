@@ -29,6 +29,8 @@ pub(crate) enum Request {
     Load(Box<Located>, Configuration),
     /// Asks which snapshot the receiver's cluster was founded from. Since wire version 5.
     Loaded,
+    /// Asks whose location a waiting node has. Since wire version 5.
+    Predecessor,
 }
 
 /// The steps of a round, in order. All nodes complete each step before the next one begins.
@@ -79,6 +81,15 @@ pub(crate) enum Reply {
     Read(Bytes),
     /// The snapshot's [time](Manifest::until), if the receiver knows it.
     Loaded(Option<Hlc>),
+    Predecessor(Option<Predecessor>),
+}
+
+/// The only node that wrote parts of the latest snapshot in a location.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Predecessor {
+    pub(crate) node: NodeId,
+    pub(crate) snapshot: SnapshotId,
+    pub(crate) is_final: bool,
 }
 
 /// The state of a node, as a starting node needs to know it.

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::envelope::{Unreadable, open, seal};
 use super::plan::{Next, RestoreBarrier, assign, latest, readings};
-use super::protocol::{Located, State};
+use super::protocol::{Located, Predecessor, State};
 use super::{Manifest, NodeShare, PartFile, SnapshotId, SnapshotReason};
 use crate::cluster::placement::testing::{LINEAGE, founded, members, name};
 use crate::cluster::placement::{Owners, Replicas};
@@ -203,5 +203,30 @@ fn all_nodes_load_a_slot_from_the_same_writer() {
     for me in 1..=3 {
         let readings = readings(&located, &SlotSet::all(), me).unwrap();
         assert_eq!(Vec::from_iter(readings.into_iter().map(|reading| reading.writer)), [name(1)]);
+    }
+}
+
+#[test]
+fn new_names_replace_the_writers_of_a_final_snapshot() {
+    let manifest = at_stop(false);
+    let earlier = SnapshotId { number: 6, ..manifest.id };
+    for (snapshot, is_final, writers, seconds) in [
+        (manifest.id, true, &[1, 2, 3][..], Some(2)),
+        (manifest.id, true, &[1, 2], Some(120)),
+        (manifest.id, true, &[1, 1, 1], None),
+        (manifest.id, false, &[1, 2, 3], None),
+        (earlier, true, &[1, 2, 3], None),
+    ] {
+        let mut barrier = RestoreBarrier::default();
+        barrier.predecessors.extend(writers.iter().map(|node| Predecessor {
+            node: name(*node),
+            snapshot,
+            is_final,
+        }));
+        assert_eq!(
+            seconds_to_load(&mut barrier, &manifest, &[4, 5, 6]),
+            seconds,
+            "{snapshot} {is_final} {writers:?}"
+        );
     }
 }

@@ -63,6 +63,11 @@ impl StopStage {
         matches!(self, Self::Closed | Self::Saved)
     }
 
+    /// Returns whether the node has announced its stop, but still answers writes.
+    pub(crate) fn is_unclosed(self) -> bool {
+        matches!(self, Self::Announced | Self::Sealed(_))
+    }
+
     pub(super) fn proposes(self) -> bool {
         matches!(self, Self::Running | Self::Announced)
     }
@@ -143,6 +148,12 @@ impl ClusterConfig {
     /// Returns the names of the peers that have stopped or will hand over nothing more.
     pub(crate) fn exiting_peers(&self) -> Vec<NodeId> {
         names_of(self.peers.values().map(|peer| &peer.share).filter(|peer| self.is_exiting(peer)))
+    }
+
+    /// Returns a stopping member that may still answer writes, even if it is unreachable.
+    pub(crate) fn unclosed_member(&self) -> Option<NodeId> {
+        let mut living = self.members().iter().filter(|member| !self.is_dead(member));
+        living.find(|member| self.stop_stage_of(member).is_unclosed()).map(|member| member.node.clone())
     }
 
     pub(super) fn is_exiting(&self, node: &Share) -> bool {

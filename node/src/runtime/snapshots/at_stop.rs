@@ -44,8 +44,17 @@ impl Runtime {
 
     /// Takes the snapshot with which all connected nodes stop. This node has refused writes since `closed`.
     pub(in crate::runtime) async fn final_snapshot(self: &Arc<Self>, closed: Instant) -> Outcome<()> {
+        let is_early = self.replica.cluster.lock().unclosed_member().is_some();
         self.snapshot_at_stop(closed).await?;
         if self.replica.cluster.lock().do_all_members_stop() {
+            if let Some(late) = self.replica.cluster.lock().unclosed_member() {
+                return Err(SnapshotError::Unavailable(format!(
+                    "{late} did not stop in time, so the snapshot may lack its last writes: check its exit code"
+                )));
+            }
+            if is_early {
+                self.snapshot_at_stop(Instant::now()).await?;
+            }
             self.mark_final().await;
         }
         Ok(())

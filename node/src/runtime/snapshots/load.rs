@@ -109,6 +109,7 @@ impl Runtime {
         if snapshots.decided.is_cancelled() || start.follows.is_some() {
             return Err(refused());
         }
+        let awaited = &located.manifest.awaited() - &start.barrier.replaced;
         let loading = start.loading.get_or_insert_with(|| {
             tracing::info!(number = id.number, "loading a snapshot");
             snapshots.origin.get_or_init(|| located.manifest.origin);
@@ -116,11 +117,7 @@ impl Runtime {
             Loading {
                 id,
                 snapshot: located.manifest.info(),
-                awaited: if located.manifest.is_shared {
-                    BTreeSet::new()
-                } else {
-                    located.manifest.awaited()
-                },
+                awaited: if located.manifest.is_shared { BTreeSet::new() } else { awaited },
                 slots: Arc::new(SlotSet::none().into()),
                 plans: VecDeque::new(),
             }

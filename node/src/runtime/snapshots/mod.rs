@@ -251,6 +251,7 @@ impl Runtime {
                 self.snapshots()?.archive.read_part(id, &writer, number, Some(range)).await.map(Reply::Read)
             }
             Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
+            Request::Predecessor => Ok(Reply::Predecessor(self.snapshots()?.start.lock().writer.clone())),
             Request::Loaded => Ok(Reply::Loaded(
                 self.snapshots.as_ref().and_then(|snapshots| snapshots.loaded.get().copied()),
             )),

@@ -19,9 +19,10 @@ use super::{Outcome, Party, Snapshots, ask};
 use crate::cluster::membership::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
 use crate::error::NodeError;
+use crate::peers::VERSION_5;
 use crate::runtime::Runtime;
 use crate::snapshot::plan::{Next, RestoreBarrier};
-use crate::snapshot::protocol::{Reply, Request, State};
+use crate::snapshot::protocol::{Predecessor, Reply, Request, State};
 use crate::snapshot::{Manifest, RestoreOptions, Restored, SnapshotError, plan};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -33,6 +34,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Start {
     /// `None` until the node has scanned its storage.
     survey: Option<Survey>,
+    pub(super) writer: Option<Predecessor>,
     /// Set once loading starts. From then on the store holds data that must not reach another cluster.
     pub(super) loading: Option<Loading>,
     /// The incarnations that hold the data, while a running cluster fills this node.
@@ -165,6 +167,9 @@ impl Runtime {
         if !self.awaits_snapshot() || !has_tried_all {
             return Ok(());
         }
+        let asked = parties.iter().map(|party| self.predecessor_of(party, &states[&party.node]));
+        let predecessors = join_all(asked).await;
+        snapshots.start.lock().barrier.predecessors = predecessors.into_iter().flatten().collect();
         let is_due =
             snapshots.start.lock().survey.as_ref().is_none_or(|survey| survey.at.elapsed() > SURVEY_INTERVAL);
         let may_go_on = !matches!(
@@ -274,6 +279,19 @@ impl Runtime {
         }
     }
 
+    /// Returns whose location a party has, if it waits under a new name.
+    async fn predecessor_of(self: &Arc<Self>, party: &Party, state: &State) -> Option<Predecessor> {
+        let State::Waits(Some(latest)) = state else { return None };
+        let is_too_old = party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_5);
+        if is_too_old || latest.is_shared || latest.awaited().contains(&party.node) {
+            return None;
+        }
+        match timeout(STATE_TIMEOUT, self.call_participant(party, Request::Predecessor)).await {
+            Ok(Ok(Reply::Predecessor(predecessor))) => predecessor,
+            _ => None,
+        }
+    }
+
     async fn survey(&self, snapshots: &Snapshots) -> Outcome<()> {
         let mut latest = None;
         let mut unfinished = None;
@@ -282,6 +300,9 @@ impl Runtime {
         for (id, folder) in archive.folders().await?.into_iter().rev() {
             if folder.has_manifest {
                 final_snapshot = folder.is_final.then_some(id);
+                let writer = folder.writers.first().filter(|_| folder.writers.len() == 1).cloned();
+                snapshots.start.lock().writer =
+                    writer.map(|node| Predecessor { node, snapshot: id, is_final: folder.is_final });
                 latest = Some(Box::new(archive.manifest(id).await?));
                 break;
             }
@@ -346,6 +367,14 @@ impl Runtime {
         // The known holders may have exited after handing their data over.
         let peers = self.peers.met().into_iter().map(|peer| peer.info().incarnation);
         living.extend(peers.filter(|peer| self.replica.cluster.lock().is_caught_up(*peer)));
+        let is_connecting = !snapshots.decided.is_cancelled() || !self.has_tried_seeds();
+        if is_connecting && !has_caught_up {
+            // Members that this node has not reached yet may have the data too.
+            let met = BTreeSet::from_iter(self.parties().into_iter().map(|party| party.node));
+            let Some(known) = self.replica.cluster.lock().configuration().cloned() else { return };
+            let unmet = known.members().iter().filter(|member| !met.contains(&member.node));
+            living.extend(unmet.map(|member| member.incarnation));
+        }
         let has_ended = if has_caught_up {
             !self.parties().iter().any(|party| living.contains(&party.incarnation))
         } else {

@@ -68,3 +68,19 @@ fn nodes_with_new_names_load_the_final_snapshot() {
     wait_all_hold(&new, &written(0..250, "final"));
     assert!(!is_marked());
 }
+
+#[test]
+fn nodes_with_new_names_load_the_final_snapshot_from_separate_folders() {
+    let dir = TempDir::new();
+    let mut old = cluster_with(&dir, 2, with_own_folder);
+    wait_caught_up(&old);
+    write_keys(old[0].addr(), 0..250, "final");
+    stop_together(&mut old);
+
+    let first = Spec::keyed(&dir, "x").with("--snapshots", "a");
+    let second = Spec::keyed(&dir, "y").with("--snapshots", "b").seed(first.peer());
+    let new = [first.start(), second.start()];
+    new.iter().for_each(|node| node.wait_ready(PATIENCE));
+    wait_all_hold(&new, &written(0..250, "final"));
+    assert!(new.iter().all(|node| node.status()["snapshots"]["possible_loss"].is_null()));
+}

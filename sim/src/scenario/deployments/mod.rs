@@ -99,7 +99,7 @@ async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
             format!("{name}: {}until {until:?}", String::from_iter(steps)),
         );
     }
-    let run = Run::new(&setup.replicas.into_iter().fold(world, World::with_replicas), setup, plan.names);
+    let run = Run::new(&setup.replicas.into_iter().fold(world, World::with_replicas), setup, &plan);
     let is_complete = run.deploy(&plan).await.is_some();
     require(&run.cluster, is_complete, "a deployment completes", || {
         "a wait or a client's check failed".to_owned()
@@ -114,7 +114,8 @@ async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
 }
 
 impl Run {
-    fn new(world: &World, setup: Setup, names: usize) -> Self {
+    fn new(world: &World, setup: Setup, plan: &Plan) -> Self {
+        let names = plan.names;
         world.network().set_faults(LinkFaults { latency_ms: setup.latency_ms, ..LinkFaults::NONE });
         let tuning =
             Tuning { rebalance_after: Duration::from_secs(setup.rebalance_after_s), ..Tuning::default() };
@@ -129,7 +130,8 @@ impl Run {
 
         let disks =
             Vec::from_iter((0..names).map(|node| SimDisk::new(world.rng(&format!("disk {node}")), 3)));
-        let of_nodes = disks.clone();
+        let folder_of = |node| plan.predecessors.get(&node).copied().unwrap_or(node);
+        let of_nodes = Vec::from_iter((0..names).map(|node| disks[folder_of(node)].clone()));
         cluster.add_stores(move |node, builder| {
             let disk = match setup.folders {
                 Folders::None => return builder,

@@ -1,5 +1,6 @@
 //! Draws a cluster's settings and the timetable of its orchestrator.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use rand::Rng;
@@ -107,6 +108,8 @@ pub(super) struct Plan {
     pub(super) phases: Vec<Phase>,
     /// The number of names in use. A name that has left or stopped for good is never used again.
     pub(super) names: usize,
+    /// The node whose snapshot folder a new name takes over.
+    pub(super) predecessors: BTreeMap<usize, usize>,
     wanted: Vec<usize>,
     rng: SmallRng,
 }
@@ -114,12 +117,13 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn draw(setup: Setup, rng: SmallRng) -> Self {
         let wanted = Vec::from_iter(0..setup.nodes);
-        let mut plan = Self { phases: Vec::new(), names: setup.nodes, wanted, rng };
+        let mut plan =
+            Self { phases: Vec::new(), names: setup.nodes, predecessors: BTreeMap::new(), wanted, rng };
         for _ in 0..plan.rng.random_range(2..=3) {
             plan.wanted.shuffle(&mut plan.rng);
             match plan.rng.random_range(0..10) {
                 0..4 => plan.mix(),
-                // New names cannot read a final snapshot in the folders of the old ones.
+                // These replacements overlap with the old nodes, so they cannot take over their folders.
                 4 if setup.folders != Folders::Own => plan.replace_all(),
                 4..7 => plan.blue_green(),
                 7 if plan.wanted.len() > 1 => plan.roll(),
@@ -127,6 +131,9 @@ impl Plan {
             }
         }
         plan.settle();
+        if setup.folders == Folders::Own && setup.grace_ms.is_none() && plan.rng.random_ratio(1, 2) {
+            plan.rename_all();
+        }
         plan
     }
 
@@ -180,6 +187,14 @@ impl Plan {
                 step.at_ms += pick(&mut self.rng, &[0, 0, 15_000, 30_000]);
             }
         }
+    }
+
+    fn rename_all(&mut self) {
+        let old = std::mem::take(&mut self.wanted);
+        self.push("all stop", each(&old, Action::Stop), Goal::Connected);
+        let starts = self.add_names(old.len());
+        self.predecessors.extend(self.wanted.iter().copied().zip(old));
+        self.push("new names start on the old folders", starts, Goal::Settled);
     }
 
     fn roll(&mut self) {
