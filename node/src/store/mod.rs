@@ -53,7 +53,7 @@ pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
 pub(crate) use coherence::purge::{Purged, SlotContents};
 use compared_keys::ComparedKeys;
-pub(crate) use cut::{Cut, RelayedWrites};
+pub(crate) use cut::{Cut, LogWait, RelayedWrites};
 pub(crate) use digest::{Found, VersionItem};
 pub(crate) use eviction::Changing;
 pub use eviction::access::KeyUse;

@@ -256,6 +256,13 @@ impl Leader<'_> {
             return Err(SnapshotError::unavailable("its folder was removed while it was being written"));
         }
 
+        // The latest flush applies to all portions, but an earlier cut lacks the rest of its transaction.
+        let flushed = portions.iter().map(|portion| portion.flushed).max();
+        let is_earlier = |portion: &NodeShare| !portion.slots.is_empty() && Some(portion.flushed) < flushed;
+        if replica.phase.is_serving() && portions.iter().any(is_earlier) {
+            return Err(SnapshotError::unavailable("a flush had reached only some nodes: try again"));
+        }
+
         let mut members = self.addresses(owners.configuration());
         if id.is_at_stop() {
             // A start need not wait for members that stopped earlier, because they have no later data.

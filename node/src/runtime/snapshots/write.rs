@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use rumour_crdt::{ActorId, Entry, Hlc};
+use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Outcome;
@@ -19,7 +20,8 @@ use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::Reply;
 use crate::snapshot::{Activity, NodeShare, Part, PartFile, SnapshotError, SnapshotId};
-use crate::store::{Cut, Found, RelayedWrites, VersionItem};
+use crate::store::invalidations::{Invalidation, Scope};
+use crate::store::{Cut, Found, LogWait, RelayedWrites, VersionItem};
 
 /// A part is closed once its entries take this much memory.
 const PART_BYTES: usize = 8 * 1024 * 1024;
@@ -30,10 +32,8 @@ const CONCURRENT_READS: usize = 16;
 /// Time limit for fetching the data that the other nodes held when the round began.
 const SYNC_LIMIT: Duration = Duration::from_secs(120);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a log may take to deliver the rest of a unit.
-const LOG_PATIENCE: Duration = Duration::from_secs(1);
-/// How long the cut waits for a running unit. By default, a script is aborted sooner.
-const UNIT_PATIENCE: Duration = Duration::from_secs(10);
+/// How often a waiting cut asks for a sync, which brings the writes that a log has dropped.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 const CUT_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) struct PortionWriter {
@@ -41,6 +41,8 @@ pub(super) struct PortionWriter {
     /// The number of the latest invalidation known when the round began. All writers have swept out the
     /// entries that it hides.
     invalidated: u64,
+    /// The later invalidations that were known at the cut.
+    invalidations: Vec<Invalidation>,
     began: Hlc,
     relayed: Arc<RelayedWrites>,
     files: Vec<PartFile>,
@@ -60,6 +62,7 @@ impl PortionWriter {
         let mut writer = Self {
             id,
             invalidated,
+            invalidations: Vec::new(),
             began: clock.send_time(),
             relayed: store.watch_relayed_writes(),
             files: Vec::new(),
@@ -85,7 +88,7 @@ impl PortionWriter {
             writer.close_part(runtime).await?;
         }
         if !writer.files.is_empty() {
-            runtime.deliver_units().await;
+            runtime.deliver_units(id).await?;
         }
         Ok(writer)
     }
@@ -111,15 +114,16 @@ impl PortionWriter {
             // Run off the runtime's threads, where even short steps delay clients.
             let evicted;
             (evicted, is_done) = worker::occupy(|| self.copy_from_memory(&runtime.replica, &mut cut));
+            if cut.has_overflowed() {
+                let reason = "keys change faster than they are saved: use faster storage or more memory";
+                return Err(SnapshotError::unavailable(reason));
+            }
             self.copy_from_disk(&runtime, &evicted).await?;
             let mut visited = in_order.iter().take(cut.finished_slots() + 1).skip(first);
             if !visited.all(|slot| store.serves_slot(usize::from(*slot))) {
                 return Err(SnapshotError::unavailable("slots moved while the snapshot was being written"));
             }
             self.close_if_full(&runtime).await?;
-        }
-        if cut.has_overflowed() {
-            warn_of_partial_units("keys changed faster than the storage could write them");
         }
         if !self.part.entries.is_empty() {
             self.close_part(&runtime).await?;
@@ -129,25 +133,27 @@ impl PortionWriter {
         })?;
         self.part.entries.extend(libraries);
         self.part.invalidations = store.invalidations().after(self.invalidated, usize::MAX).0;
+        // A later `FLUSHDB` would lack the rest of its transaction. A later tag may stem from a parent in another portion.
+        self.part.invalidations.retain(|one| matches!(one.scope, Scope::Tag(_)));
+        self.part.invalidations.append(&mut self.invalidations);
         self.part.folded_tags = store.invalidations().folded_since(self.began);
         self.close_part(&runtime).await?;
         Ok(Reply::Written(NodeShare {
             writer: runtime.me.node.clone(),
             slots,
             keys: self.keys,
-            flushed: cut.flushed(),
+            flushed: cut.flushed,
             until: runtime.replica.clock.latest(),
             files: self.files,
         }))
     }
 
-    /// Makes the cut at a moment when the store shows no part of a unit. If none comes, an inexact snapshot is better
-    /// than none, because the node may be stopping.
-    async fn make_cut<'a>(&self, runtime: &'a Runtime, slots: &SlotSet) -> Outcome<Cut<'a>> {
+    /// Makes the cut at a moment when the store shows no part of a unit.
+    async fn make_cut<'a>(&mut self, runtime: &'a Runtime, slots: &SlotSet) -> Outcome<Cut<'a>> {
         let replica = &runtime.replica;
         let store = &replica.store;
         if slots.is_empty() {
-            return Ok(store.cut(slots));
+            return Ok(self.cut_now(replica, slots));
         }
         // A later sweep would keep the hidden values as originals.
         if store.invalidations().is_unswept() {
@@ -155,37 +161,66 @@ impl PortionWriter {
             worker::occupy(|| slots.iter().for_each(|slot| store.sweep_slot(usize::from(slot), now_ms)));
         }
 
-        let began = Instant::now();
-        while began.elapsed() < UNIT_PATIENCE {
+        let mut wait = LogWait::default();
+        let mut repair_at = Instant::now() + REPAIR_INTERVAL;
+        loop {
             runtime.check_round(self.id)?;
-            let is_late = began.elapsed() >= LOG_PATIENCE;
-            if is_late || !self.is_ahead_of_logs(replica) {
+            let now = Instant::now();
+            if let Some(peer) = self.awaited_log(runtime, &mut wait) {
+                if wait.has_stalled(now) {
+                    let reason = format!("replication from {peer} does not catch up: check its links");
+                    return Err(SnapshotError::Unavailable(reason));
+                }
+                if now >= repair_at {
+                    runtime.services.sync.request_sync(&peer);
+                    repair_at = now + REPAIR_INTERVAL;
+                }
+            } else {
                 // Reads and sync merge entries during the pause too, so only a check after the cut is certain.
-                let attempt = || (store.cut(slots), self.is_ahead_of_logs(replica));
-                match runtime.services.execution_lock.between_units(attempt) {
-                    Some((cut, false)) => return Ok(cut),
-                    Some((cut, true)) if is_late => {
-                        warn_of_partial_units("replication from another node is behind");
-                        return Ok(cut);
-                    }
-                    _ => {}
+                let attempt = || (self.cut_now(replica, slots), self.awaited_log(runtime, &mut wait));
+                if let Some((cut, None)) = runtime.services.execution_lock.between_units(attempt) {
+                    tracing::debug!(pause_us = now.elapsed().as_micros() as u64, "made the snapshot's cut");
+                    return Ok(cut);
                 }
             }
             sleep(CUT_RETRY_INTERVAL).await;
         }
-        warn_of_partial_units("a script or command has not ended");
-        Ok(store.cut(slots))
     }
 
-    /// Returns whether a read or a repair has brought a write whose unit may still be on its way in its writer's log.
-    fn is_ahead_of_logs(&self, replica: &Replica) -> bool {
+    fn cut_now<'a>(&mut self, replica: &'a Replica, slots: &SlotSet) -> Cut<'a> {
+        let store = &replica.store;
+        self.invalidations = store.invalidations().after(self.invalidated, usize::MAX).0;
+        // Expiries must not fail the final snapshot. Without clients, the originals only replace stored values.
+        if replica.phase.is_serving() { store.cut(slots) } else { store.cut_within(slots, usize::MAX) }
+    }
+
+    /// Returns a connected peer whose log may hold the rest of a unit that a read, a repair or a flush has shown here.
+    fn awaited_log(&self, runtime: &Runtime, wait: &mut LogWait) -> Option<NodeId> {
+        let replica = &runtime.replica;
         let mut times = self.relayed.lock().clone();
-        let progress = replica.progress();
-        let pulled = progress.pulled_until();
-        times.retain(|writer, time| {
-            *time > progress.received_until(*writer) && pulled.get(writer).is_none_or(|until| *time > *until)
-        });
-        replica.units.await_logs(replica.store.actor(), times, false).now_or_never().is_none()
+        let flushed = replica.store.flushed();
+        let latest = times.entry(flushed.actor).or_default();
+        *latest = flushed.time.max(*latest);
+
+        let pulled = replica.progress().pulled_until();
+        let mut awaited = None;
+        for peer in runtime.peers.met() {
+            let writer = ActorId::new(peer.info().incarnation);
+            let Some(&relayed) = times.get(&writer) else { continue };
+            let lacks = |time| {
+                let logs = replica.units.await_logs(replica.store.actor(), [(writer, time)].into(), false);
+                logs.now_or_never().is_none()
+            };
+            let sends_units = lacks(Hlc::MAX);
+            let received = replica.progress().received_until(writer);
+            let synced = received.max(pulled.get(&writer).copied().unwrap_or_default());
+            let is_delivered = !lacks(relayed) && lacks(Hlc::MAX);
+            let logged = if is_delivered { relayed } else { replica.log_merged_through(writer) };
+            if wait.awaits(writer, relayed, synced.max(logged), sends_units) {
+                awaited = Some(peer.node().clone());
+            }
+        }
+        awaited
     }
 
     /// Copies entries until the part is full, or the keys found to be on disk fill a batch of reads. Returns those
@@ -250,21 +285,20 @@ impl PortionWriter {
     }
 }
 
-fn warn_of_partial_units(reason: &str) {
-    tracing::warn!(reason, "the snapshot may hold a part of a transaction, script or move: take another one");
-}
-
 impl Runtime {
     /// Waits until the peers have this node's units, so that their cuts complete those that foreign copies show in part.
-    async fn deliver_units(&self) {
-        let deliveries = self.parties().into_iter().map(|party| async move {
-            if let Some(tracker) = self.replica.track_units(&party.node).await {
-                tracker.news().await;
+    async fn deliver_units(&self, id: SnapshotId) -> Outcome<()> {
+        let member = |node: &NodeId| self.replica.cluster.lock().configuration()?.incarnation_of(node);
+        let is_member = |peer: &Peer| member(peer.node()) == Some(peer.info().incarnation);
+        for peer in self.peers.met() {
+            let Some(tracker) = self.replica.track_units(peer.node()).await else { continue };
+            // The log drops the tracker if it leaves its writes to sync.
+            let is_pending = || is_member(&peer) && peer.is_open() && Arc::weak_count(&tracker) > 0;
+            while is_pending() && timeout(RECHECK_INTERVAL, tracker.news()).await.is_err() {
+                self.check_round(id)?;
             }
-        });
-        if timeout(LOG_PATIENCE, join_all(deliveries)).await.is_err() {
-            warn_of_partial_units("replication to another node is behind");
         }
+        Ok(())
     }
 
     /// Syncs until this node has all data that these incarnations held at these times, so that keys they

@@ -2,6 +2,8 @@
 //!
 //! The first change of a key that has not been read keeps its original for the reader. An eviction keeps none.
 
+mod log_wait;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +13,8 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use super::layout::originals::{Originals, ShardCut};
 use super::{Copies, Delivery, Found, SHARDS, SLOTS_PER_SHARD, Store, VersionItem};
 use crate::cluster::slot_set::SlotSet;
+
+pub(crate) use log_wait::LogWait;
 
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The waiting originals may take an eighth of the memory limit, and at least this much.
@@ -24,7 +28,7 @@ pub(crate) type RelayedWrites = Mutex<BTreeMap<ActorId, Hlc>>;
 pub(crate) struct Cut<'a> {
     store: &'a Store,
     originals: Arc<Originals>,
-    flushed: Stamp,
+    pub(crate) flushed: Stamp,
     slots: Vec<u16>,
     /// The number of finished slots.
     finished: usize,
@@ -39,7 +43,8 @@ impl Store {
         self.cut_within(slots, ORIGINALS_BYTES_MIN.max(self.memory.bytes_limit() / 8))
     }
 
-    fn cut_within(&self, slots: &SlotSet, bytes_limit: usize) -> Cut<'_> {
+    /// Makes a cut whose waiting originals may take `bytes_limit`.
+    pub(crate) fn cut_within(&self, slots: &SlotSet, bytes_limit: usize) -> Cut<'_> {
         let originals = Arc::new(Originals::new(slots.clone(), bytes_limit));
         for index in 0..SHARDS {
             let cut = Box::new(ShardCut::new(originals.clone(), index * SLOTS_PER_SHARD));
@@ -123,11 +128,6 @@ impl Cut<'_> {
     /// Returns whether the originals have exceeded their limit. Keys may then show changes after the cut.
     pub(crate) fn has_overflowed(&self) -> bool {
         self.originals.has_overflowed()
-    }
-
-    /// Returns the flush watermark that belongs to the keys that were read.
-    pub(crate) fn flushed(&self) -> Stamp {
-        if self.has_overflowed() { self.store.flushed() } else { self.flushed }
     }
 
     fn owns(&self, cut: &ShardCut) -> bool {

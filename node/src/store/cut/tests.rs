@@ -1,4 +1,7 @@
+use std::time::Duration;
+
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::*;
 use crate::engine::testing::engines;
@@ -46,7 +49,7 @@ fn cut_shows_no_later_change() {
         _ => engine.add_members("large", 1_000..1_002),
     });
     assert_eq!(read, expected);
-    assert_eq!(cut.flushed(), Stamp::ZERO);
+    assert_eq!(cut.flushed, Stamp::ZERO);
 }
 
 #[test]
@@ -93,4 +96,32 @@ fn write_is_relayed_unless_its_writer_replicates_it() {
     assert!(relayed.lock().is_empty());
     here.apply(b"fetched", entry, Delivery::AsHeld);
     assert_eq!(*relayed.lock(), BTreeMap::from([(stamp.actor, stamp.time)]));
+}
+
+fn time(seconds: u64) -> Hlc {
+    Hlc::from_parts(seconds * 1_000, 0)
+}
+
+#[test]
+fn slow_log_is_awaited_until_it_stalls() {
+    let writer = ActorId::new(1);
+    let began = Instant::now();
+    let mut wait = LogWait::default();
+    for second in 0..200 {
+        assert!(wait.awaits(writer, time(500), time(second.min(100)), false));
+        assert_eq!(wait.has_stalled(began + Duration::from_secs(second)), second >= 130);
+    }
+    assert!(!wait.awaits(writer, time(600), time(500), false), "later plain writes are not awaited");
+}
+
+#[test]
+fn wait_for_units_that_are_always_overtaken_is_bounded() {
+    let writer = ActorId::new(1);
+    let began = Instant::now();
+    let mut wait = LogWait::default();
+    for second in 0..40 {
+        assert!(wait.awaits(writer, time(second + 2), time(second), second == 0));
+        assert_eq!(wait.has_stalled(began + Duration::from_secs(second)), second >= 32);
+    }
+    assert!(!wait.awaits(writer, time(42), time(42), false));
 }

@@ -1,0 +1,38 @@
+//! Decides how long a cut waits for the logs that complete relayed writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rumour_crdt::{ActorId, Hlc};
+use tokio::time::Instant;
+
+const STALL_LIMIT: Duration = Duration::from_secs(30);
+
+/// The wait for one cut. It covers all writes that were relayed before it began, and later ones if their writer sends
+/// units. Otherwise steady quorum reads of plain keys would prevent every cut.
+#[derive(Default)]
+pub(crate) struct LogWait {
+    /// For each writer, the first relayed time that was seen, and the time up to which its log has approached it.
+    first: BTreeMap<ActorId, (Hlc, Hlc)>,
+    /// Replication stops listing a writer whose log is slow, so these are remembered here.
+    unit_writers: BTreeSet<ActorId>,
+    stalled_since: Option<Instant>,
+}
+
+impl LogWait {
+    /// Records the state of a writer's log, and returns whether the cut must wait for it.
+    pub(crate) fn awaits(&mut self, writer: ActorId, relayed: Hlc, merged: Hlc, sends_units: bool) -> bool {
+        self.unit_writers.extend(sends_units.then_some(writer));
+        let (first, reached) = self.first.entry(writer).or_insert((relayed, merged));
+        if merged.min(*first) > *reached {
+            *reached = merged;
+            self.stalled_since = None;
+        }
+        merged < if self.unit_writers.contains(&writer) { relayed } else { *first }
+    }
+
+    /// Returns whether to give up. Only progress towards the first relayed writes counts, which bounds the wait.
+    pub(crate) fn has_stalled(&mut self, now: Instant) -> bool {
+        now - *self.stalled_since.get_or_insert(now) >= STALL_LIMIT
+    }
+}
