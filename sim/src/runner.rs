@@ -30,7 +30,7 @@ use crate::{panics, seed};
 /// Maximum number of violations kept for one run. Further ones are only counted.
 const VIOLATIONS_LIMIT: usize = 100;
 /// Maximum length of a violation's detail in characters, because values may be long.
-const DETAIL_CHARS_LIMIT: usize = 1_000;
+const DETAIL_CHARS_LIMIT: usize = 2_000;
 /// How long a run may take to react to a stop request before its thread is abandoned.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The stack size of a run's thread. The TLS code nests deeply in debug builds.

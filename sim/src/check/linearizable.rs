@@ -1,4 +1,4 @@
-//! Checks that the operations on each strong key are linearizable.
+//! Checks that operations are linearizable: those on each strong key, or those of any sequential model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,17 +35,26 @@ type Value<'a> = Option<&'a Bytes>;
 const NEVER: i64 = i64::MAX;
 
 #[derive(Debug)]
-struct Operation {
-    called: i64,
-    returned: i64,
-    step: Step,
+pub(crate) struct Operation<S = Step> {
+    pub(crate) called: i64,
+    pub(crate) returned: i64,
+    pub(crate) step: S,
+}
+
+fn is_linearizable(history: &[Operation]) -> bool {
+    has_valid_order(history, None, |step, value| step.apply(*value))
 }
 
 /// Searches depth-first for a valid order of operations that are sorted by their calls (Wing and Gong's algorithm).
-fn is_linearizable(history: &[Operation]) -> bool {
+/// `apply` returns the value after a step, or `None` if the step cannot take place.
+pub(crate) fn has_valid_order<'a, S, V: Clone + Ord>(
+    history: &'a [Operation<S>],
+    initial: V,
+    apply: impl Fn(&'a S, &V) -> Option<V>,
+) -> bool {
     // A state is the operations that may come next, the first one that is not among them yet, the value, and, if
     // the last operations were unconfirmed, the value before them.
-    let mut stack = vec![(Vec::<usize>::new(), 0, None, None)];
+    let mut stack = vec![(Vec::<usize>::new(), 0, initial, None::<V>)];
     let mut visited = BTreeSet::new();
     while let Some((mut open, mut next, value, confirmed)) = stack.pop() {
         while next < history.len() && open.iter().all(|&it| history[next].called < history[it].returned) {
@@ -58,10 +67,15 @@ fn is_linearizable(history: &[Operation]) -> bool {
         for &chosen in &open {
             let Operation { step, returned, .. } = &history[chosen];
             // Unconfirmed operations can wait until a step needs them. Trying all their subsets would not end.
-            let is_premature = confirmed.is_some_and(|before| step.apply(before).is_some());
-            let Some(after) = step.apply(value).filter(|_| !is_premature) else { continue };
+            let is_premature = confirmed.as_ref().is_some_and(|before| apply(step, before).is_some());
+            let Some(after) = apply(step, &value).filter(|_| !is_premature) else { continue };
             let rest = open.iter().copied().filter(|&it| it != chosen).collect();
-            let state = (rest, next, after, (*returned == NEVER).then(|| confirmed.unwrap_or(value)));
+            let state = (
+                rest,
+                next,
+                after,
+                (*returned == NEVER).then(|| confirmed.as_ref().unwrap_or(&value).clone()),
+            );
             if visited.insert(state.clone()) {
                 stack.push(state);
             }

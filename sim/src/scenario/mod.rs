@@ -41,6 +41,7 @@ mod moving;
 mod near_copies;
 mod network;
 mod notices;
+mod one_server;
 mod overfull;
 mod overlapping;
 mod overtaken_copy;
@@ -264,6 +265,7 @@ pub fn all() -> &'static [Scenario] {
         key_memory::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
+        one_server::SCENARIO,
         wide_skew::SCENARIO,
         minority::SCENARIO,
         placement::PLACEMENT,
