@@ -130,7 +130,7 @@ fn connection_chooses_its_consistency_level() {
     client.say("WAIT 3 0");
     let Reply::Many(_, replies) = client.say("EXEC") else { panic!("no replies") };
     assert_eq!(replies, [line(":2")], "a transaction does not wait");
-    // A command that runs in several steps is also confirmed, and has a single reply.
+    // A long removal is also confirmed, and has a single reply.
     let members: Vec<String> = (0..6_000).map(|member| member.to_string()).collect();
     client.call(&["SADD", "many"].into_iter().chain(members.iter().map(String::as_str)).collect::<Vec<_>>());
     client.send(b"SPOP many 3000\r\nSCARD many\r\n");

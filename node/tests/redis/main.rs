@@ -6,6 +6,7 @@
 
 mod administration;
 mod arguments;
+mod atomicity;
 mod bitmaps;
 mod blocking;
 mod client_list;

@@ -246,7 +246,6 @@ fn zremrangebylex_removes_the_same_members_as_redis() {
     }
 }
 
-/// These removals are large enough to run in several steps.
 #[test]
 #[ignore = "needs redis-server"]
 fn large_removals_match_redis() {

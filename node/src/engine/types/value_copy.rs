@@ -99,6 +99,11 @@ impl ValueCopy {
         Self { shown, expiry, is_persistent, tags: view.tags().clone(), database: None }
     }
 
+    #[cfg(feature = "redis")]
+    pub(crate) fn elements(&self) -> usize {
+        self.shown.len()
+    }
+
     pub(crate) fn put(&self, key: &mut Writer<'_>) -> Result<(), CacheError> {
         if let Shown::Text(text) = &self.shown {
             key.set(text.clone(), self.expiry);
@@ -186,29 +191,5 @@ impl Engine {
     #[allow(clippy::needless_pass_by_value, reason = "the signature is part of the released API")]
     pub fn restore(&self, key: &[u8], value_copy: ValueCopy) -> Result<(), CacheError> {
         self.write(key, |key| value_copy.put(key))?
-    }
-
-    /// Like `restore`, but replaces an existing key only if `replaces` is set. Returns whether the copy was
-    /// written.
-    ///
-    /// # Errors
-    /// See [`CacheError`]. On error, nothing is written.
-    #[cfg(feature = "redis")]
-    pub(crate) fn place(
-        &self,
-        key: &[u8],
-        value_copy: &ValueCopy,
-        replaces: bool,
-    ) -> Result<bool, CacheError> {
-        self.overwrite_on_copy(key, value_copy.shown.len(), |key| {
-            if !replaces {
-                key.check_full_state()?;
-            }
-            let is_placed = replaces || key.kind().is_none();
-            if is_placed {
-                value_copy.put(key)?;
-            }
-            Ok(is_placed)
-        })?
     }
 }

@@ -1,7 +1,7 @@
 //! Runs long operations on copies of large collections, so that their shards are not locked meanwhile.
 
 use bytes::Bytes;
-use rumour_crdt::Entry;
+use rumour_crdt::{Entry, Kind};
 
 use super::WriteEffect;
 use crate::engine::{Engine, View, Writer};
@@ -29,13 +29,14 @@ pub(crate) struct Built {
 impl Engine {
     /// Takes a snapshot of a key. This handle reads the snapshot until it is [dropped](Self::drop_snapshots).
     pub(crate) fn take_snapshot(&mut self, key: &[u8]) {
-        let copy = |held: Held<'_>, _| match held {
-            Held::Entry(entry) => Some(entry.clone()),
-            Held::Packed(lazy) => Some(lazy.entry().clone()),
-            Held::Register(_) => None,
-        };
-        let entry = self.inner.store.look(key, || self.now_ms(), copy).flatten();
-        self.snapshots.extend(entry.map(|entry| (Bytes::copy_from_slice(key), entry)));
+        let store = &self.inner.store;
+        let now_ms = self.now_ms();
+        // The lookup counts as a use of the key, which the copy does not.
+        let found = store.look(key, || now_ms, |_, _| ());
+        let entry = found.and_then(|()| store.copy(key, now_ms, Bytes::copy_from_slice));
+        // An empty set reads as an absent key.
+        let entry = entry.unwrap_or_else(|| Entry::grounded(None, Kind::Set, store.floor(key)));
+        self.snapshots.push((Bytes::copy_from_slice(key), entry));
     }
 
     /// Removes and returns the snapshots. Dropping a large one can be slow if it is the last reference to its
@@ -157,7 +158,9 @@ mod tests {
         engine.take_snapshot(b"missing");
         other.write(b"set", |key| add(key, "b")).expect("it serves");
         assert_eq!((engine.member_count("set"), other.member_count("set")), (Some(1), Some(2)));
-        assert_eq!(engine.drop_snapshots().len(), 1);
+        other.write(b"missing", |key| add(key, "a")).expect("it serves");
+        assert!(!engine.exists(b"missing"));
+        assert_eq!(engine.drop_snapshots().len(), 2);
         assert_eq!(engine.member_count("set"), Some(2));
     }
 

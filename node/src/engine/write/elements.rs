@@ -90,6 +90,23 @@ impl<'a, P: Payload> Elements<'a, P> {
             && self.change(|fields, _, delta| fields.remove(name, delta)).unwrap_or(false)
     }
 
+    /// Removes several elements. If there are many, the runtime moves other tasks off this thread.
+    #[cfg(feature = "redis")]
+    pub(crate) fn remove_all<'n>(&mut self, names: impl Iterator<Item = &'n [u8]>) {
+        /// The number of removals that take about a millisecond.
+        const MANY: usize = 250;
+        let mut names: smallvec::SmallVec<[_; 1]> = names.collect();
+        let takes_long = names.len() > MANY;
+        let mut remove = || {
+            // The delta keeps the removed dots in a sorted array, so any other order takes quadratic time.
+            names.sort_by_cached_key(|name| self.present(name)?.field().top().map(|put| put.stamp.dot()));
+            for name in &names {
+                self.remove(name);
+            }
+        };
+        if takes_long { crate::base::worker::occupy(remove) } else { remove() }
+    }
+
     /// Sets the expiry time of an element that was put, in milliseconds since the Unix epoch. `None` removes
     /// the expiry. Returns whether there was such an element, and writes nothing if there was not.
     pub fn expire_at(&mut self, name: &[u8], at_ms: Option<u64>) -> bool {

@@ -36,6 +36,8 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys { first: 2, last: -1, step: 1 })
         .stores_result()
+        // The handler writes directly, so it cannot be prepared from snapshots.
+        .reads_all(false)
         .decides()
         .event(|_, _| "set")
         .run(bitop::bitop),

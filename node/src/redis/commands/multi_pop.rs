@@ -3,6 +3,9 @@
 use crate::redis::commands::arguments::positive_count;
 use crate::redis::protocol::{Args, CommandError};
 
+/// The count above which choosing the members of a pop may take a millisecond or more.
+pub(crate) const MANY_POPPED: usize = 1_000;
+
 /// A request to pop from the first of several keys that exists: `numkeys key... end [COUNT count]`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MultiPop<'a, End> {

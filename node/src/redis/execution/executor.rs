@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use tokio::time::Instant;
 
 use super::connection_stats::ConnectionStats;
@@ -15,18 +15,23 @@ use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
 use crate::engine::{Engine, Intent, PinGuard};
 use crate::error::CacheError;
-use crate::redis::command::{Action, Command, Control, Keys, flag};
+use crate::redis::command::{Action, Command, Control, KeyUse, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
 use crate::redis::protocol::{
     Args, BufferShare, CommandError, CommandResult, Overflow, Reply, UNCOUNTED_BYTES,
 };
 use crate::redis::server_state::{Client, RedisStats, ServerState, TransactionDetails};
-use crate::redis::session::{ReplyMode, Session};
+use crate::redis::session::{PreparedStore, ReplyMode, Session};
 
 /// The number of arguments above which a request may take a millisecond or more.
 const MANY_ARGUMENTS: usize = 1_000;
 /// The number of elements above which reading a collection may take a millisecond or more.
 const MANY_ELEMENTS: usize = 5_000;
+
+#[inline(never)]
+fn uses_several_keys(command: &Command, args: Args<'_>) -> bool {
+    command.key_args(args).nth(1).is_some() || (command.pattern_option)(args).is_some()
+}
 
 /// Executes the requests of one connection, one after the other.
 #[derive(Debug)]
@@ -34,8 +39,6 @@ pub(crate) struct Executor {
     pub(crate) session: Session,
     pub(crate) transaction: TransactionState,
     pub(crate) stats: ConnectionStats,
-    /// An owner's reply to the current request. If set, the request is not executed locally.
-    pub(crate) answer: Option<Bytes>,
     /// Whether the current request is a further attempt of a blocked one, which is not counted or shown again.
     pub(super) is_repeating: bool,
     pub(super) finder: CommandFinder,
@@ -54,7 +57,6 @@ impl Executor {
             session: Session::new(server, client, stats.lookups()),
             transaction: TransactionState::default(),
             stats,
-            answer: None,
             is_repeating: false,
             finder: CommandFinder::default(),
             backlog: 0,
@@ -153,15 +155,14 @@ impl Executor {
         // Monitors and subscribers see the true order only if no other command runs between a write and its report.
         let is_monitored_write = command.has(flag::WRITE)
             && (self.session.server.monitors.has_any() || self.session.engine.notifies());
-        // A primary shows several keys at one moment.
-        let is_routed_on_several = || self.session.is_routed && command.key_args(args).nth(1).is_some();
-        if !command.exclusive && !is_monitored_write && !is_routed_on_several() {
-            return self.run(command, args, reply);
+        let may_have_several_keys = command.keys.last != 1 || command.has(flag::MOVABLE_KEYS);
+        if command.exclusive
+            || is_monitored_write
+            || may_have_several_keys && uses_several_keys(command, args)
+        {
+            return self.run_isolated(command, args, reply, guard);
         }
-        if (command.stores_result || command.prepare.is_some()) && self.takes_long(command, args) {
-            return self.run_on_snapshots(command, args, reply, guard);
-        }
-        guard.exclusive(|| self.run(command, args, reply))
+        self.run(command, args, reply)
     }
 
     /// Queues a command. Returns `false` if no transaction is open.
@@ -184,28 +185,90 @@ impl Executor {
         }
     }
 
-    /// Runs an exclusive command on large keys. The slow work uses snapshots of the keys, so that other
-    /// connections are served meanwhile.
-    fn run_on_snapshots(
+    /// Runs a command so that it reads and changes all its keys at one moment. Slow work on large keys uses
+    /// snapshots, so that other connections are served meanwhile.
+    #[inline(never)]
+    fn run_isolated(
         &mut self,
         command: &'static Command,
         args: Args<'_>,
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
     ) -> CommandResult {
-        guard.exclusive(|| self.take_snapshots(command, args));
-        let Some(prepare) = command.prepare else {
-            let result = self.run(command, args, reply);
-            // Snapshots are dropped in any case, because the next command must read the present values.
-            worker::occupy(|| drop(self.session.engine.drop_snapshots()));
-            return result;
+        // Snapshots are searched one by one, and do not include the keys that a pattern names.
+        let uses_snapshots = (command.reads_keys() || command.stores_result || command.prepare.is_some())
+            && args.len() <= MANY_ARGUMENTS
+            && self.takes_long(command, args)
+            && (command.pattern_option)(args).is_none();
+        if uses_snapshots && command.may_write() && uses_several_keys(command, args) {
+            return self.write_from_snapshots(command, args, reply, guard);
+        }
+        // Tracking begins in `run`, and would miss the changes since the snapshots.
+        let is_tracked = self.session.tracking.is_some() || self.session.key_log.is_some();
+        if !uses_snapshots || is_tracked {
+            return guard.exclusive(|| self.run(command, args, reply));
+        }
+        guard.exclusive(|| command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key)));
+        let result = self.run(command, args, reply);
+        // Snapshots are dropped in any case, because the next command must read the present values.
+        worker::occupy(|| drop(self.session.engine.drop_snapshots()));
+        result
+    }
+
+    /// Prepares a write from snapshots, and applies it exclusively. If a key has changed in between, the work is
+    /// repeated while the other connections wait.
+    fn write_from_snapshots(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> CommandResult {
+        let versions = |engine: &Engine| -> Option<Vec<_>> {
+            command.key_args(args).map(|key| engine.version(key).ok()).collect()
         };
-        worker::occupy(|| prepare(&mut self.session, args));
+        let before = versions(&self.session.engine);
+        command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key));
+        worker::occupy(|| match command.prepare {
+            Some(prepare) => prepare(&mut self.session, args),
+            None => self.prepare_store(command, args),
+        });
         let snapshots = self.session.engine.drop_snapshots();
-        let result = guard.exclusive(|| self.run(command, args, reply));
+
+        let result = guard.exclusive(|| {
+            if before.is_none() || before != versions(&self.session.engine) {
+                self.session.prepared_store = None;
+            }
+            self.run(command, args, reply)
+        });
         self.session.prepared_rename = None;
+        self.session.prepared_store = None;
         worker::occupy(|| drop(snapshots));
         result
+    }
+
+    /// Computes the outcome of a `STORE` command, and changes nothing.
+    fn prepare_store(&mut self, command: &Command, args: Args<'_>) {
+        self.session.prepared_store = Some(Box::default());
+        let mut output = BytesMut::new();
+        let result = self.call(command, args, &mut Reply::new(&mut output, self.session.protocol));
+        match &mut self.session.prepared_store {
+            Some(prepared) if result.is_ok() => prepared.reply = output,
+            prepared => *prepared = None,
+        }
+    }
+
+    /// Applies the prepared outcome of a `STORE` command, if there is a valid one, and returns its reply.
+    fn commit_store(&mut self, command: &Command, args: Args<'_>) -> Option<BytesMut> {
+        let PreparedStore { destination, reply } = *self.session.prepared_store.take()?;
+        let (destination, built) = destination?;
+        for (at, key) in command.key_args(args).enumerate() {
+            if command.use_of_key(args, at) == KeyUse::Read {
+                // This counts the hit or miss.
+                self.session.engine.inspect(key, |_| ());
+            }
+        }
+        self.session.engine.commit_built(&destination, built).then_some(reply)
     }
 
     #[inline]
@@ -236,32 +299,28 @@ impl Executor {
     ) -> CommandResult {
         self.session.last_executed = command.name;
         self.session.has_grown |= command.has(flag::DENYOOM);
-        let answer = self.answer.take();
-        let takes_long = answer.is_none() && self.takes_long(command, args);
+        let takes_long = self.takes_long(command, args);
         if self.session.tracking.is_some() && command.reads_keys() {
             // Track the keys before reading them, so that no change is missed.
-            self.session.track(command.key_args(args), answer.is_some());
+            self.session.track(command.key_args(args));
         }
         if self.session.key_log.is_some() {
             self.log_keys_before(command, args);
         }
         self.stats.begin(&self.session.engine, command, args);
-        let result = match answer {
-            // An owner has just reported the key as large, so it exists.
-            Some(answer) => self.relay_reply(&answer, true, command.key_args(args).next(), reply),
-            None if strong::is_strong(&self.session.engine, command, args) => {
-                strong::defer(&mut self.session, &self.transaction, command, args, reply)
-            }
-            None if self.session.engine.has_sources() => sources::defer(&self.session, command, args)
-                .and_then(|deferred| {
-                    self.session.deferred = deferred;
-                    if self.session.deferred.is_some() {
-                        Ok(())
-                    } else {
-                        self.handle(command, takes_long, args, reply)
-                    }
-                }),
-            None => self.handle(command, takes_long, args, reply),
+        let result = if strong::is_strong(&self.session.engine, command, args) {
+            strong::defer(&mut self.session, &self.transaction, command, args, reply)
+        } else if self.session.engine.has_sources() {
+            sources::defer(&self.session, command, args).and_then(|deferred| {
+                self.session.deferred = deferred;
+                if self.session.deferred.is_some() {
+                    Ok(())
+                } else {
+                    self.handle(command, takes_long, args, reply)
+                }
+            })
+        } else {
+            self.handle(command, takes_long, args, reply)
         };
         if self.session.key_log.is_some() {
             self.log_keys_after(command, args);
@@ -305,6 +364,10 @@ impl Executor {
             return self.call(command, args, reply);
         }
         worker::occupy(|| {
+            if let Some(prepared) = self.commit_store(command, args) {
+                reply.written(&prepared);
+                return Ok(());
+            }
             if command.has(flag::READONLY) {
                 self.take_snapshots(command, args);
             }
@@ -342,7 +405,10 @@ impl Executor {
     /// Returns whether a command may take a millisecond or more.
     #[inline]
     pub(crate) fn takes_long(&self, command: &Command, args: Args<'_>) -> bool {
-        let is_large = |key: &[u8]| self.session.engine.elements(key) > MANY_ELEMENTS;
+        // A prepared outcome must be committed even if a peer has just shrunk the key.
+        let is_large = |key: &[u8]| {
+            self.session.prepared_store.is_some() || self.session.engine.elements(key) > MANY_ELEMENTS
+        };
         args.len() > MANY_ARGUMENTS || command.may_read_all_elements() && command.key_args(args).any(is_large)
     }
 

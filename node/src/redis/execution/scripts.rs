@@ -12,7 +12,6 @@ use crate::base::database::name_of;
 use crate::base::kill_switch::KillSwitch;
 use crate::base::worker;
 use crate::engine::{Engine, Intent};
-use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
 use crate::redis::commands::arguments::integer;
@@ -186,10 +185,7 @@ impl<T: Target> Calls<'_, T> {
             return Err(other("Script killed by user with SCRIPT KILL..."));
         }
         match self.target.execute(command, args, self.declared, reply) {
-            // Clients repeat a request that gets `-TRYAGAIN`, which would repeat the earlier writes.
-            Err(CommandError::Write(CacheError::Evicted)) if self.has_written => {
-                Err(other("a key of the script has been evicted. The script's earlier writes remain"))
-            }
+            Err(error) if self.has_written => Err(CommandError::after_write(error)),
             result => {
                 self.has_written |= command.has(flag::WRITE);
                 result

@@ -259,6 +259,9 @@ pub(crate) enum CommandError {
     /// The command may have been executed.
     #[error("UNCONFIRMED the owner of the key did not reply; the command may have been executed")]
     OwnerLost,
+    /// A temporary failure after the first write of a command or script.
+    #[error("ERR a key became unavailable during the command or script. Its earlier writes remain")]
+    Interrupted,
     #[error("ERR strong and ordinary keys cannot be used in one command or transaction")]
     MixedKeys,
     #[error(
@@ -269,6 +272,15 @@ pub(crate) enum CommandError {
     NotStrong,
     #[error("{} {}", lock_code(.0), .0)]
     Lock(#[from] LockError),
+}
+
+impl CommandError {
+    /// Returns the error for a request that has already written. Clients repeat a request that gets `-TRYAGAIN`,
+    /// which would repeat those writes.
+    pub(crate) fn after_write(error: impl Into<Self>) -> Self {
+        let error = error.into();
+        if error.to_string().starts_with("TRYAGAIN") { Self::Interrupted } else { error }
+    }
 }
 
 impl From<StrongError> for CommandError {

@@ -7,7 +7,6 @@ mod identity;
 mod invalidations;
 mod key_log;
 mod key_search;
-mod long_change;
 mod messages;
 mod reply_mode;
 mod tracking;
@@ -17,18 +16,16 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use forwarded_writes::ForwardedWrites;
-use long_change::{FIRST_STEP_ELEMENTS, finish_long_change};
 use messages::Outgoing;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use crate::base::counters::Lookups;
 use crate::base::route::Route;
-use crate::base::worker;
-use crate::engine::{Built, Engine, Levels};
+use crate::engine::{Built, Engine, Levels, Writer};
 use crate::redis::acl::User;
 use crate::redis::config::ScriptLimits;
-use crate::redis::protocol::{CommandError, Protocol, Reply};
+use crate::redis::protocol::{CommandError, Protocol};
 use crate::redis::server_state::{Client, InputDetails, ServerState, TrackingDetails, TransactionDetails};
 use crate::services::pubsub::Subscriber;
 
@@ -36,7 +33,6 @@ pub(crate) use deferred::DeferredReply;
 pub(crate) use forwarded_tracking::ForwardedTracking;
 pub(crate) use key_log::KeyLog;
 pub(crate) use key_search::{KeySearch, SCAN_COUNT_LIMIT, redis_type};
-pub(crate) use long_change::{LongChange, RemovedElements};
 pub(crate) use reply_mode::ReplyMode;
 pub(crate) use tracking::{Tracking, TrackingMode};
 
@@ -47,6 +43,13 @@ pub(crate) struct PreparedRename {
     /// The version of the source when it was copied.
     pub(crate) source: Option<u64>,
     pub(crate) target: Built,
+}
+
+/// The outcome that a `STORE` command has computed from snapshots. It is used only if no key has changed since.
+#[derive(Debug, Default)]
+pub(crate) struct PreparedStore {
+    pub(crate) destination: Option<(Bytes, Built)>,
+    pub(crate) reply: BytesMut,
 }
 
 /// State of one connection.
@@ -79,6 +82,8 @@ pub(crate) struct Session {
     pub(crate) route: Option<Route>,
     /// Whether this node executes the current command as its primary.
     pub(crate) is_routed: bool,
+    /// Whether this node executes the commands for another node's client, as an owner.
+    pub(crate) is_forwarded: bool,
     /// The primaries that have executed routed writes of this connection.
     pub(crate) written_at: BTreeSet<NodeId>,
     pub(crate) forwarded_writes: ForwardedWrites,
@@ -103,6 +108,7 @@ pub(crate) struct Session {
     pub(crate) deferred: Option<DeferredReply>,
     /// The copy that `RENAME` prepares while other connections are still served.
     pub(crate) prepared_rename: Option<PreparedRename>,
+    pub(crate) prepared_store: Option<Box<PreparedStore>>,
     /// The command of the latest request, even if it was queued or refused.
     pub(crate) last_command: &'static str,
     /// The latest command that ran, which may be one of a transaction.
@@ -134,6 +140,7 @@ impl Session {
             in_script: false,
             route: None,
             is_routed: false,
+            is_forwarded: false,
             written_at: BTreeSet::new(),
             forwarded_writes: ForwardedWrites::default(),
             strong_watches: BTreeMap::new(),
@@ -147,6 +154,7 @@ impl Session {
             select_refused: false,
             deferred: None,
             prepared_rename: None,
+            prepared_store: None,
             last_command: "NULL",
             last_executed: "NULL",
             has_grown: false,
@@ -182,16 +190,6 @@ impl Session {
     #[inline]
     pub(crate) fn expects_messages(&self) -> bool {
         self.subscribed && self.protocol == Protocol::Resp2
-    }
-
-    fn defer_long_change(&mut self, mut change: Box<dyn LongChange>) {
-        self.defer(move |session, reply| {
-            Box::pin(async move {
-                finish_long_change(&mut *change, &session.server.execution_lock, &mut session.engine).await?;
-                worker::occupy(|| change.write(reply));
-                Ok(())
-            })
-        });
     }
 
     /// Suggests routing in the log, unless the conditional command on `key` is routed or the client has chosen.
@@ -234,21 +232,20 @@ impl Session {
         }
     }
 
-    /// Runs the first step of a change and defers the rest, so that other connections are served in between.
-    /// In a transaction, at a primary or with keyspace notifications, all steps run immediately.
-    pub(crate) fn run_long_change(
+    /// Overwrites the destination of a `STORE` command with a result of `elements` elements. While the command is
+    /// being prepared, the change is only built.
+    pub(crate) fn store_result<R>(
         &mut self,
-        mut change: impl LongChange + 'static,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
-        while !change.step(&self.engine, FIRST_STEP_ELEMENTS)? {
-            if !self.in_transaction && !self.is_routed && !self.engine.notifies() {
-                self.defer_long_change(Box::new(change));
-                return Ok(());
-            }
-        }
-        change.write(reply);
-        Ok(())
+        key: &[u8],
+        elements: usize,
+        write: impl Fn(&mut Writer<'_>) -> Result<R, CommandError>,
+    ) -> Result<R, CommandError> {
+        let Some(prepared) = &mut self.prepared_store else {
+            return self.engine.overwrite_on_copy(key, elements, write)?;
+        };
+        let (result, built) = self.engine.build(key, write)?;
+        prepared.destination = Some((Bytes::copy_from_slice(key), built));
+        result
     }
 
     /// Updates the entry in the client list.

@@ -32,16 +32,26 @@ impl CopyOptions {
 }
 
 pub(crate) fn copy(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let engine = &session.engine;
     let source = args.at(1);
     let target = args.at(2);
     let options = CopyOptions::parse(args)?;
     if source == target {
         return Err(CommandError::SameObject);
     }
-    let value_copy = engine.value_copy(source);
-    let copied =
-        value_copy.map_or(Ok(false), |value_copy| engine.place(target, &value_copy, options.replace))?;
+    let Some(value_copy) = session.engine.value_copy(source) else {
+        reply.integer(0);
+        return Ok(());
+    };
+    let copied = session.store_result(target, value_copy.elements(), |key| {
+        if !options.replace {
+            key.check_full_state()?;
+        }
+        let is_copied = options.replace || key.kind().is_none();
+        if is_copied {
+            value_copy.put(key)?;
+        }
+        Ok(is_copied)
+    })?;
     reply.integer(i64::from(copied));
     Ok(())
 }

@@ -51,7 +51,7 @@ struct Match {
     distance: f64,
 }
 
-fn search(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
+fn search(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
     let source = args.at(if form == Form::SearchStore { 2 } else { 1 });
     let (query, mut matches) = session.engine.read(source, |view| {
         let fields = sorted(view)?;
@@ -74,7 +74,7 @@ fn search(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) 
     let scored =
         |found: Match| (found.name, if query.stores_distance { found.distance } else { found.score });
     let members: Vec<Scored> = matches.into_iter().map(scored).collect();
-    session.engine.overwrite_on_copy(destination, members.len(), |key| replace(key, &members))??;
+    session.store_result(destination, members.len(), |key| replace(key, &members))?;
     reply.count(members.len());
     Ok(())
 }

@@ -5,8 +5,9 @@
 use super::elements::end;
 use crate::caching::waiters::Interest;
 use crate::engine::{End, Engine};
+use crate::error::CacheError;
 use crate::redis::commands::arguments::blocking_timeout;
-use crate::redis::protocol::{Args, CommandResult, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn lmove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -38,8 +39,12 @@ fn move_element(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, from: En
         reply.bulk(value);
         !reply.overflowed()
     };
-    if engine.move_element(args.at(1), from, args.at(2), to, fits_reply)?.is_none() {
-        reply.null();
+    match engine.move_element(args.at(1), from, args.at(2), to, fits_reply) {
+        Ok(Some(_)) => {}
+        Ok(None) => reply.null(),
+        // The source was lost after the element had been pushed.
+        Err(CacheError::Unanswered) => return Err(CommandError::Interrupted),
+        Err(error) => return Err(error.into()),
     }
     Ok(())
 }

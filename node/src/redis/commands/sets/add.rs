@@ -60,8 +60,12 @@ pub(crate) fn smove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         Some(there) => {
             engine.read(destination, |view| members(view).map(|_| ()))?;
             if there && source != destination {
+                // This fails before the first change if the source must be recalled.
+                engine.write(source, |_| ())?;
                 add(engine, destination, &std::iter::once(member))?;
-                engine.remove_elements(source, Kind::Set, &std::iter::once(member))?;
+                engine
+                    .remove_elements(source, Kind::Set, &std::iter::once(member))
+                    .map_err(CommandError::after_write)?;
             }
             there
         }

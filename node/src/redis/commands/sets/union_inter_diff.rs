@@ -1,7 +1,7 @@
 //! `SUNION`, `SINTER`, `SDIFF`, and their variants that store or count the result.
 //!
-//! The keys are read one after another, each atomically. An intersection copies only the smallest set, and a
-//! difference only the first. The copied members are then looked up in the other sets.
+//! An intersection copies only the smallest set, and a difference only the first. The copied members are then
+//! looked up in the other sets.
 
 use rumour_crdt::{Fields, OwnedName};
 
@@ -76,10 +76,15 @@ fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: O
 }
 
 /// Overwrites the destination with the result, or deletes it if the result is empty.
-fn store(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: Operation) -> CommandResult {
+fn store(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    operation: Operation,
+) -> CommandResult {
     let keys: Vec<_> = args.from(2).collect();
     let names = operation.of(session, &keys)?;
-    session.engine.overwrite_on_copy(args.at(1), names.len(), |key| {
+    session.store_result(args.at(1), names.len(), |key| {
         if names.is_empty() {
             key.delete();
             return Ok(());
@@ -91,7 +96,7 @@ fn store(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: Op
             elements.put(name, (), None);
         }
         Ok::<_, CommandError>(())
-    })??;
+    })?;
     reply.count(names.len());
     Ok(())
 }

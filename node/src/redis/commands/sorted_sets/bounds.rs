@@ -70,25 +70,8 @@ impl<'a> Bounds<'a> {
         }
     }
 
-    /// Returns the lowest and highest member in the range. If the members have different scores, names
-    /// outside the bounds may lie between the two.
-    pub(crate) fn ends(self, fields: &Fields<Score>) -> Option<(Scored, Scored)> {
-        let order = fields.index();
-        let (first, last) = match self {
-            Self::Nowhere => None,
-            Self::Score(min, max) => ends(order.members_by_score(min, max)),
-            Self::Name(min, max) => ends(order.members_by_name(min, max)),
-            Self::Rank(start, stop) => {
-                let ranks = ranks(start, stop, fields.len());
-                let at = |rank: usize| order.members().nth(rank);
-                if ranks.is_empty() { None } else { at(ranks.start).zip(at(ranks.end - 1)) }
-            }
-        }?;
-        Some((scored(first), scored(last)))
-    }
-
-    /// Returns whether a member between the [ends](Self::ends) is within the bounds.
-    pub(crate) fn has(self, name: &[u8]) -> bool {
+    /// Returns whether a name is within the bounds, if they refer to names.
+    fn has(self, name: &[u8]) -> bool {
         #[cfg(test)]
         tests::CHECKED_NAMES.set(tests::CHECKED_NAMES.get() + 1);
         match self {

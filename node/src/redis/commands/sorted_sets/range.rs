@@ -124,7 +124,7 @@ pub(crate) fn zrangestore(session: &mut Session, args: Args<'_>, reply: &mut Rep
         Request::parse(Form { store: true, ..Form::default() }, args, 3)?;
     let members =
         read(session, args.at(2), Vec::new(), |fields, _| bounds.select(fields, reverse, skip, limit))?;
-    session.engine.overwrite_on_copy(args.at(1), members.len(), |key| replace(key, &members))??;
+    session.store_result(args.at(1), members.len(), |key| replace(key, &members))?;
     reply.count(members.len());
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! `ZUNION`, `ZINTER`, `ZDIFF`, and their variants that store or count the result. The input keys may include
 //! plain sets.
 //!
-//! The keys are read one after another, each atomically. An intersection copies only the smallest set, and a
-//! difference only the first. The copied members are then looked up in the other sets.
+//! An intersection copies only the smallest set, and a difference only the first. The copied members are then
+//! looked up in the other sets.
 
 use std::collections::BTreeMap;
 
@@ -220,7 +220,7 @@ fn answer(
 }
 
 fn store(
-    session: &Session,
+    session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
     operation: Operation,
@@ -229,7 +229,7 @@ fn store(
     let mut request = Request::parse(session, operation, command, args, 2)?;
     request.parse_options(args, false)?;
     let members = request.execute(session);
-    session.engine.overwrite_on_copy(args.at(1), members.len(), |key| replace(key, &members))??;
+    session.store_result(args.at(1), members.len(), |key| replace(key, &members))?;
     reply.count(members.len());
     Ok(())
 }

@@ -164,12 +164,11 @@ pub(crate) fn msetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))))
     };
     if holds {
-        for at in keys {
-            engine.set(
-                args.at(at),
-                owned(args.at(at + 1)),
-                SetOptions { expiry, condition: Condition::Always },
-            )?;
+        let options = SetOptions { expiry, condition: Condition::Always };
+        for (written, at) in keys.enumerate() {
+            let result = engine.set(args.at(at), owned(args.at(at + 1)), options);
+            result
+                .map_err(|error| if written > 0 { CommandError::after_write(error) } else { error.into() })?;
         }
     }
     reply.integer(holds.into());

@@ -11,7 +11,7 @@ use rumour_crdt::ValueType;
 
 use crate::base::database::database_of;
 use crate::base::worker;
-use crate::engine::{End, Engine, PAYLOAD_BYTES_LIMIT, View, Writer};
+use crate::engine::{End, PAYLOAD_BYTES_LIMIT, View, Writer};
 use crate::redis::commands::arguments::owned;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
@@ -20,11 +20,11 @@ use crate::redis::session::Session;
 const MANY_VALUES: usize = 5_000;
 
 pub(crate) fn sort(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    Sorter::new(&session.engine, args, true)?.run(reply)
+    Sorter::new(session, args, true)?.run(reply)
 }
 
 pub(crate) fn sort_ro(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    Sorter::new(&session.engine, args, false)?.run(reply)
+    Sorter::new(session, args, false)?.run(reply)
 }
 
 /// The value by which an element is sorted. All elements of one request have the same variant.
@@ -37,19 +37,19 @@ enum Weight {
 }
 
 struct Sorter<'a> {
-    engine: &'a Engine,
+    session: &'a mut Session,
     key: &'a [u8],
     options: Options<'a>,
 }
 
 impl<'a> Sorter<'a> {
-    fn new(engine: &'a Engine, args: Args<'a>, may_store: bool) -> Result<Self, CommandError> {
-        Ok(Self { engine, key: args.at(1), options: Options::parse(args, may_store)? })
+    fn new(session: &'a mut Session, args: Args<'a>, may_store: bool) -> Result<Self, CommandError> {
+        Ok(Self { session, key: args.at(1), options: Options::parse(args, may_store)? })
     }
 
-    fn run(&self, reply: &mut Reply<'_>) -> CommandResult {
+    fn run(&mut self, reply: &mut Reply<'_>) -> CommandResult {
         let mut elements =
-            self.engine.read(self.key, |view| view.map_or(Ok(Vec::new()), |view| self.copy(view)))?;
+            self.session.engine.read(self.key, |view| view.map_or(Ok(Vec::new()), |view| self.copy(view)))?;
         if !self.options.keeps_order {
             elements = self.sorted(elements)?;
         }
@@ -104,7 +104,7 @@ impl<'a> Sorter<'a> {
         let mut budget = Budget::default();
         for element in elements {
             let value = match self.options.by {
-                Some(pattern) => pattern.look_up(self.engine, database_of(self.key), &element)?,
+                Some(pattern) => pattern.look_up(&self.session.engine, database_of(self.key), &element)?,
                 None => Some(element.clone()),
             };
             let weight = if self.options.compares_bytes {
@@ -128,13 +128,15 @@ impl<'a> Sorter<'a> {
         elements.iter().flat_map(move |element| {
             self.options.outputs.iter().map(move |output| match output {
                 Output::Element => Ok(Some(element.clone())),
-                Output::Lookup(Some(pattern)) => pattern.look_up(self.engine, database_of(self.key), element),
+                Output::Lookup(Some(pattern)) => {
+                    pattern.look_up(&self.session.engine, database_of(self.key), element)
+                }
                 Output::Lookup(None) => Ok(None),
             })
         })
     }
 
-    fn store(&self, elements: &[Bytes], destination: &[u8]) -> CommandResult {
+    fn store(&mut self, elements: &[Bytes], destination: &[u8]) -> CommandResult {
         /// At least the memory that a list needs for an element, apart from its value.
         const ELEMENT_BYTES: usize = 64;
         let mut values = Vec::new();
@@ -144,7 +146,7 @@ impl<'a> Sorter<'a> {
             budget.take(ELEMENT_BYTES + value.len())?;
             values.push(value);
         }
-        self.engine.overwrite_on_copy(destination, values.len(), |key| replace(key, &values))?
+        self.session.store_result(destination, values.len(), |key| replace(key, &values))
     }
 }
 

@@ -68,6 +68,7 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
     }
     let mut parts = BytesMut::with_capacity(REPLY_BYTES_USUAL);
     let mut served = 0;
+    let mut has_new_consumer = false;
     for (key, start) in options.streams(args) {
         let before = parts.len();
         let mut part = Part {
@@ -82,8 +83,12 @@ pub(crate) fn xreadgroup(session: &mut Session, args: Args<'_>, reply: &mut Repl
             Some(after) => part.repeat(writer, reader.consumer, after, options.count).map(Some),
         });
         match outcome.and_then(|it| it.ok_or_else(|| missing(key))) {
-            Ok(true) => notify_new_consumer(session, key),
+            Ok(true) => {
+                has_new_consumer = true;
+                notify_new_consumer(session, key);
+            }
             Ok(false) => {}
+            Err(error) if served == 0 && has_new_consumer => return Err(CommandError::after_write(error)),
             Err(error) if served == 0 => return Err(error),
             // The entries of the earlier streams are delivered by now.
             Err(_) => parts.truncate(before),
