@@ -5,6 +5,7 @@
 
 mod cli;
 mod clocks;
+mod command_costs;
 mod contract;
 mod determinism;
 mod evicted;
