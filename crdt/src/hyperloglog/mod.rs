@@ -11,7 +11,10 @@ mod estimate;
 mod hash;
 mod redis_format;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{HyperLogLog, Lattice};
 use block::{BLOCK_REGISTERS, Block};
@@ -102,6 +105,26 @@ impl Registers {
             let block = self.blocks[register / BLOCK_REGISTERS].get_or_insert_with(|| Box::new(Block::ZERO));
             block.raise(register % BLOCK_REGISTERS, value);
         }
+    }
+}
+
+impl Serialize for Registers {
+    /// Writes only the blocks that are in use, so that a few elements take a few bytes.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.puts(None))
+    }
+}
+
+impl<'de> Deserialize<'de> for Registers {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let puts = BTreeMap::<u8, Bytes>::deserialize(deserializer)?;
+        Ok(Self::from_blocks(|index| {
+            let mut block = Block::ZERO;
+            if let Some(encoded) = puts.get(&(index as u8)) {
+                block.join_encoded(encoded);
+            }
+            block
+        }))
     }
 }
 

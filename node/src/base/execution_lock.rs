@@ -2,7 +2,7 @@
 //!
 //! A batch of requests takes the lock once, in shared mode. `EXEC` and commands that change several keys
 //! atomically take it exclusively, so that no other connection's command runs meanwhile. Replication
-//! takes this lock only to merge units, and the embedding API only to change lists.
+//! takes this lock only to merge units, and the embedding API for the synchronous step of each call.
 //!
 //! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
 //! releases it. The writes made under the exclusive lock are one unit.
@@ -16,6 +16,8 @@ use crate::base::worker;
 
 /// How long a pause waits for the running commands.
 const PATIENCE: Duration = Duration::from_millis(20);
+/// How long an application's task blocks its thread for the lock, and then how long it lets other tasks run.
+const TASK_PATIENCE: Duration = Duration::from_millis(1);
 
 /// How long a thread keeps the records of its writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -63,6 +65,18 @@ impl ExecutionLock {
         let shared = Some(worker::read(&self.lock));
         let before = self.buffers.set_buffering(Buffering::Batch);
         ExecutionGuard { lock: self, shared, exclusive: None, before }
+    }
+
+    /// Like `shared`, for an application's tasks. If they blocked all threads of the runtime, a script that holds
+    /// the lock could neither fetch a key nor be killed.
+    pub(crate) async fn await_shared(&self) -> ExecutionGuard<'_> {
+        loop {
+            if let Some(shared) = self.lock.try_read_for(TASK_PATIENCE) {
+                let before = self.buffers.set_buffering(Buffering::Batch);
+                return ExecutionGuard { lock: self, shared: Some(shared), exclusive: None, before };
+            }
+            Box::pin(tokio::time::sleep(TASK_PATIENCE)).await;
+        }
     }
 
     /// Takes the lock exclusively, for a batch whose writes must be one unit.

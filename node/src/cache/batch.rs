@@ -7,21 +7,26 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 
 use super::Cache;
 use super::access::expiry_ms;
+use super::call::{Call, Reply, SetValue, Update};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Engine, Levels, PinGuard, SetExpiry, SetOptions, tags_of};
+use crate::engine::{Access, Engine, Intent, Levels, SetExpiry, SetOptions, check_value, tags_of};
 use crate::error::CacheError;
 
 /// The keys that are deleted between two waits for room.
 const DELETES_PER_STEP: usize = 1024;
+/// The calls of one batch that are in flight together.
+const CALLS_PER_STEP: usize = 1024;
 
 /// A batch of writes created by [`Cache::set_many`]. Set options, then await it; nothing is written until
 /// then.
 #[must_use = "nothing is written until it is awaited"]
 pub struct SetManyRequest<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     entries: Vec<(Bytes, Bytes)>,
     ttl: Option<Duration>,
     level: Option<Consistency>,
@@ -78,9 +83,48 @@ impl Cache {
         &self,
         keys: &[impl AsRef<[u8]>],
     ) -> Result<Vec<Option<Bytes>>, CacheError> {
-        self.engine.check_serving()?;
-        let _kept = prepare_all(&self.engine, keys.iter().map(AsRef::as_ref)).await?;
-        Ok(keys.iter().map(|key| self.engine.get(key.as_ref())).collect())
+        let engine = &self.engine;
+        engine.check_serving()?;
+        let mut kept = Vec::new();
+        let mut sent = Vec::new();
+        for (level, mut keys) in by_level(engine, Access::Read, keys.iter().map(AsRef::as_ref)) {
+            keys.iter().try_for_each(|key| engine.check_ordinary(key))?;
+            sent.extend(keys.extract_if(.., |key| self.routes(key, &Call::GET)));
+            let mut copies = None;
+            if level == Consistency::One && keys.iter().any(|key| engine.may_forward_key(key)) {
+                copies = engine.fetch_if_small(&keys, Intent::Read).boxed().await;
+            }
+            let pins = if let Some(pins) = copies {
+                pins
+            } else {
+                sent.extend(keys.extract_if(.., |key| engine.may_forward_key(key)));
+                engine.prepare(keys.iter().copied(), Access::Read, level).await?
+            };
+            keys.into_iter().try_for_each(|key| pins.check(key))?;
+            kept.push(pins);
+        }
+
+        let values: Vec<Option<Bytes>> = self.call_each(&sent, |_| Call::GET).await?;
+        let replies = BTreeMap::from_iter(sent.into_iter().zip(values));
+        let value = |key: &[u8]| replies.get(key).cloned().unwrap_or_else(|| engine.get(key));
+        let _guard = engine.borrow_execution_lock().await_shared().await;
+        Ok(keys.iter().map(|key| value(key.as_ref())).collect())
+    }
+
+    /// Makes one call for each key. The calls run concurrently, so that those for the same node can share a request.
+    async fn call_each<R: TryFrom<Reply, Error = CacheError>>(
+        &self,
+        keys: &[&[u8]],
+        call: impl Fn(&[u8]) -> Call<'static>,
+    ) -> Result<Vec<R>, CacheError> {
+        let mut replies = Vec::new();
+        for keys in keys.chunks(CALLS_PER_STEP) {
+            let calls = Vec::from_iter(keys.iter().map(|key| self.call(key, call(key)).boxed()));
+            for reply in join_all(calls).await {
+                replies.push(reply?);
+            }
+        }
+        Ok(replies)
     }
 
     /// Sets the values of several keys: `cache.set_many([("a", "1"), ("b", "2")]).await?`. Each is a separate
@@ -94,7 +138,7 @@ impl Cache {
         entries: impl IntoIterator<Item = (K, V)>,
     ) -> SetManyRequest<'_> {
         let entries = entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        SetManyRequest { engine: &self.engine, entries, ttl: None, level: None, tags: Ok(Vec::new()) }
+        SetManyRequest { cache: self, entries, ttl: None, level: None, tags: Ok(Vec::new()) }
     }
 
     /// Deletes several keys of any type, and returns how many of them existed.
@@ -111,7 +155,11 @@ impl Cache {
             return self.engine.write_to_sources(deletes, None).await;
         }
         let mut removed = 0;
-        for (level, keys) in by_level(&self.engine, Access::Write, keys.iter().map(AsRef::as_ref)) {
+        for (level, mut keys) in by_level(&self.engine, Access::Write, keys.iter().map(AsRef::as_ref)) {
+            let delete = |_: &[u8]| Call::Update(Update::Delete);
+            let sent = Vec::from_iter(keys.extract_if(.., |key| self.may_send(key, &delete(key))));
+            let existed: Vec<bool> = self.call_each(&sent, delete).await?;
+            removed += existed.into_iter().filter(|existed| *existed).count();
             for keys in keys.chunks(DELETES_PER_STEP) {
                 removed += self.remove_at(level, keys).await?;
             }
@@ -123,10 +171,15 @@ impl Cache {
     async fn remove_at(&self, level: Consistency, keys: &[&[u8]]) -> Result<usize, CacheError> {
         let mut removed = 0;
         let mut own = self.engine.at(self.engine.levels());
+        let gate = self.engine.enter_here(keys).await;
         let pins = own.prepare(keys.iter().copied(), Access::Read, level).await?;
-        for key in keys {
-            removed += usize::from(own.delete(key)?);
+        {
+            let _guard = own.borrow_execution_lock().await_shared().await;
+            for key in keys {
+                removed += usize::from(own.delete(key)?);
+            }
         }
+        drop(gate);
         own.confirm().await?;
         drop(pins);
         if removed < keys.len() {
@@ -172,13 +225,14 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            if let Some(backlog) = self.engine.write_backlog() {
+            let levels = self.cache.engine.levels();
+            let cache = self.cache.with(Levels { write: self.level.or(levels.write), ..levels });
+            let engine = &cache.engine;
+            if let Some(backlog) = engine.write_backlog() {
                 backlog.await;
             }
-            let basis = self.engine.basis(&[], self.tags?, [], None)?;
-            let levels = self.engine.levels();
-            let engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
-            let ends_at_ms = self.ttl.map(|ttl| expiry_ms(&engine, ttl));
+            let basis = engine.basis(&[], self.tags?, [], None)?;
+            let ends_at_ms = self.ttl.map(|ttl| expiry_ms(engine, ttl));
             if basis.tags.is_empty() && self.entries.iter().any(|(key, _)| engine.goes_to_source(key)) {
                 let values = self.entries.into_iter().map(|(key, value)| (key, Some(value))).collect();
                 return engine.write_to_sources(values, ends_at_ms).await.map(drop);
@@ -186,22 +240,47 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
             let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
             let options = SetOptions { expiry, ..SetOptions::default() };
             let mut groups: BTreeMap<Consistency, Vec<(Bytes, Bytes)>> = BTreeMap::new();
+            // Concurrent calls have no order, so only the last value of a key is sent.
+            let mut sent = BTreeMap::new();
+            let unconditional = Call::Update(Update::Set(SetValue::default()));
             for (key, value) in self.entries {
-                groups.entry(engine.level(&key, Access::Write)).or_default().push((key, value));
+                if sent.contains_key(&key) || cache.may_send(&key, &unconditional) {
+                    check_value(value.len())?;
+                    sent.insert(key, value);
+                } else {
+                    groups.entry(engine.level(&key, Access::Write)).or_default().push((key, value));
+                }
             }
+
             for (level, entries) in groups {
                 let mut own = engine.at(engine.levels());
+                let keys = Vec::from_iter(entries.iter().map(|(key, _)| &key[..]));
+                let gate = engine.enter_here(&keys).await;
                 let goes_unread = level == Consistency::One
                     || basis.tags.is_empty() && entries.iter().all(|(key, _)| own.goes_unread(key));
-                let keys = entries.iter().map(|(key, _)| &key[..]);
                 let _kept =
                     if goes_unread { None } else { Some(own.prepare(keys, Access::Read, level).await?) };
-                for (key, value) in &entries {
-                    own.set_with_dependencies(key, value.clone(), options, &basis)?;
+                {
+                    let _guard = own.borrow_execution_lock().await_shared().await;
+                    for (key, value) in &entries {
+                        own.set_with_dependencies(key, value.clone(), options, &basis)?;
+                    }
                 }
+                drop(gate);
                 own.confirm().await?;
             }
-            Ok(())
+
+            let keys = Vec::from_iter(sent.keys().map(|key| &key[..]));
+            let set = |key: &[u8]| {
+                let value = sent[key].clone();
+                Call::Update(Update::Set(SetValue {
+                    value,
+                    ends_at_ms,
+                    if_exists: None,
+                    basis: basis.clone(),
+                }))
+            };
+            cache.call_each::<bool>(&keys, set).await.map(drop)
         })
     }
 }
@@ -215,19 +294,4 @@ fn by_level<'a>(
     let mut groups: BTreeMap<Consistency, Vec<&[u8]>> = BTreeMap::new();
     keys.for_each(|key| groups.entry(engine.level(key, access)).or_default().push(key));
     groups
-}
-
-/// Fetches the data that a read of these keys needs from other nodes, and pins it.
-async fn prepare_all(
-    engine: &Engine,
-    keys: impl Iterator<Item = &[u8]>,
-) -> Result<Vec<PinGuard>, CacheError> {
-    let mut kept = Vec::new();
-    for (level, keys) in by_level(engine, Access::Read, keys) {
-        keys.iter().try_for_each(|key| engine.check_ordinary(key))?;
-        let pins = engine.prepare(keys.iter().copied(), Access::Read, level).await?;
-        keys.into_iter().try_for_each(|key| pins.check(key))?;
-        kept.push(pins);
-    }
-    Ok(kept)
 }

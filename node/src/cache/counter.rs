@@ -1,10 +1,9 @@
 //! The counter type.
 
 use bytes::Bytes;
-use rumour_crdt::Kind;
 
-use super::access::{await_room, change, edit_growing, read, write};
-use crate::engine::{Access, Edit, Engine};
+use super::Cache;
+use super::call::{Query, Update};
 use crate::error::CacheError;
 
 /// A number that several nodes can increment concurrently without losing updates.
@@ -31,13 +30,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct Counter<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> Counter<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Adds to the number, which starts at zero, and returns the new total as this node knows it. The total
@@ -46,8 +45,7 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn add(&self, by: i64) -> Result<i64, CacheError> {
-        await_room(self.engine).await?;
-        change(self.engine, &self.key, Access::Write, |engine| engine.add(&self.key, Edit::COUNTER, by)).await
+        self.cache.update(&self.key, Update::Add(by)).await
     }
 
     /// Adds a floating-point number, and returns the new total as this node knows it. [`get`](Self::get)
@@ -56,9 +54,8 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn add_float(&self, by: f64) -> Result<f64, CacheError> {
-        let total =
-            edit_growing(self.engine, &self.key, Edit::COUNTER, |counter| counter.add_float(by)).await?;
-        number(&total).ok_or(CacheError::NotANumber)
+        let total: Option<Bytes> = self.cache.update(&self.key, Update::AddFloat(by)).await?;
+        total.and_then(|total| number(&total)).ok_or(CacheError::NotANumber)
     }
 
     /// Returns the number, or zero if the key does not exist.
@@ -84,15 +81,11 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn reset(&self) -> Result<(), CacheError> {
-        let had_value = write(self.engine, &self.key, Kind::String, |key| Ok(key.delete())).await?;
-        if !had_value {
-            self.engine.await_room_for_tombstones().await;
-        }
-        Ok(())
+        self.cache.update::<bool>(&self.key, Update::Reset).await.map(drop)
     }
 
     async fn text(&self) -> Result<Option<Bytes>, CacheError> {
-        Ok(read(self.engine, &self.key, Kind::String, |view| view.text()).await?.flatten())
+        self.cache.query(&self.key, Query::Number).await
     }
 }
 

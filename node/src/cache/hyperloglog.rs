@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rumour_crdt::{Lattice, Registers};
 
-use super::access::{change, prepare};
-use crate::engine::{Access, Engine, Intent, registers_of};
+use super::Cache;
+use super::call::{Query, Update};
 use crate::error::CacheError;
 
 /// An estimate of the number of distinct elements that were added under one key.
@@ -29,13 +29,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct HyperLogLog<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> HyperLogLog<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Adds elements, creating the key if necessary. Returns whether the HyperLogLog changed. It never changes for
@@ -47,7 +47,7 @@ impl<'a> HyperLogLog<'a> {
         &self,
         elements: impl IntoIterator<Item = E>,
     ) -> Result<bool, CacheError> {
-        self.join(&Registers::of(elements)).await
+        self.cache.update(&self.key, Update::Join(Box::new(Registers::of(elements)))).await
     }
 
     /// Returns the estimated number of distinct elements, or zero if the key does not exist.
@@ -55,7 +55,7 @@ impl<'a> HyperLogLog<'a> {
     /// # Errors
     /// [`CacheError::WrongValueType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn count(&self) -> Result<u64, CacheError> {
-        Ok(self.registers(&self.key).await?.count())
+        self.cache.query(&self.key, Query::Estimate).await
     }
 
     /// Adds the elements of the HyperLogLogs under the keys `sources`, creating this key if necessary. The sources
@@ -81,26 +81,11 @@ impl<'a> HyperLogLog<'a> {
         &self,
         sources: impl IntoIterator<Item = K>,
     ) -> Result<bool, CacheError> {
-        let mut union = Registers::default();
+        let mut union = Box::<Registers>::default();
         for source in sources {
-            union.join(&self.registers(source.as_ref()).await?);
+            let registers: Box<Registers> = self.cache.query(source.as_ref(), Query::Registers).await?;
+            union.join(&registers);
         }
-        self.join(&union).await
-    }
-
-    async fn registers(&self, key: &[u8]) -> Result<Registers, CacheError> {
-        let _span = self.engine.span(key, Access::Read);
-        self.engine.check_serving()?;
-        let _kept = prepare(self.engine, key, Intent::ReadCollection).await?;
-        Ok(self.engine.read(key, |view| {
-            self.engine.count_lookup(key, view.is_some());
-            registers_of(view)
-        })?)
-    }
-
-    async fn join(&self, added: &Registers) -> Result<bool, CacheError> {
-        self.engine.check_memory()?;
-        let join = |engine: &Engine| Ok(engine.write(&self.key, |key| key.join_registers(added))??);
-        change(self.engine, &self.key, Access::Write, join).await
+        self.cache.update(&self.key, Update::Join(union)).await
     }
 }

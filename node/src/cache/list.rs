@@ -4,11 +4,11 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::ValueType;
 use tokio::time::Instant;
 
-use super::access::read;
-use crate::engine::{End, Engine, ListChange, ListOperation};
+use super::Cache;
+use super::call::Query;
+use crate::engine::{End, ListChange, ListOperation};
 use crate::error::CacheError;
 
 /// A sequence of elements under one key, which can serve as a queue. Redis clients see the same list, with its
@@ -52,13 +52,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct List<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> List<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Adds an element at the front, and returns the new length.
@@ -184,10 +184,7 @@ impl<'a> List<'a> {
     /// # Errors
     /// [`CacheError::WrongValueType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn len(&self) -> Result<usize, CacheError> {
-        let len =
-            read(self.engine, &self.key, ValueType::List, |view| view.list().map(rumour_crdt::List::len))
-                .await?;
-        Ok(len.flatten().unwrap_or(0))
+        self.cache.query(&self.key, Query::ListLen).await
     }
 
     /// Returns `true` if the list has no elements, including when the key does not exist.
@@ -205,22 +202,17 @@ impl<'a> List<'a> {
     /// [`CacheError::WrongValueType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range(&self, indices: impl RangeBounds<usize>) -> Result<Vec<Bytes>, CacheError> {
         let indices = half_open(&indices);
-        let elements = read(self.engine, &self.key, ValueType::List, |view| {
-            let elements = view.list().map(|list| list.range(indices)).into_iter().flatten();
-            elements.map(|element| Bytes::copy_from_slice(element.value)).collect()
-        })
-        .await?;
-        Ok(elements.unwrap_or_default())
+        self.cache.query(&self.key, Query::Elements(indices)).await
     }
 
     async fn count(&self, change: ListChange) -> Result<usize, CacheError> {
         let operation = ListOperation::new(self.key.clone(), change);
-        Ok(self.engine.change_list(&operation).await?.count)
+        Ok(self.cache.engine.change_list(&operation).await?.count)
     }
 
     /// Repeats a change until it returns an element. The timeout ends only the waits between the attempts.
     async fn take(&self, change: ListChange, timeout: Duration) -> Result<Option<Bytes>, CacheError> {
-        let engine = self.engine;
+        let engine = &self.cache.engine;
         let deadline = Instant::now().checked_add(timeout);
         let (end, destination) = match &change {
             ListChange::MoveTo(destination) => (End::Head, Some(destination.clone())),

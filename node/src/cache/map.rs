@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Kind, Member};
+use rumour_crdt::Kind;
 
-use super::access::{await_room, change, change_expiry, edit, edit_growing, expiry_ms, read};
-use crate::engine::{Access, Edit, Engine, Ttl, Writer, check_name, check_value};
+use super::Cache;
+use super::access::ttl_of;
+use super::call::{Query, Update};
+use crate::engine::{Ttl, check_name, check_value};
 use crate::error::CacheError;
 
 /// A map from field names to values, under one key.
@@ -40,13 +42,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct Map<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> Map<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Sets the value of a field and removes the field's expiry. Returns whether the field is new.
@@ -58,9 +60,7 @@ impl<'a> Map<'a> {
         let value = value.into();
         check_name(field.len())?;
         check_value(value.len())?;
-        await_room(self.engine).await?;
-        let put = |engine: &Engine| engine.put_field(&self.key, field, &value, Some(&value));
-        change(self.engine, &self.key, Access::Write, put).await
+        self.cache.update(&self.key, Update::PutField(field, value)).await
     }
 
     /// Returns the value of a field, or `None` if there is no such field. A number is returned as its digits.
@@ -68,8 +68,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn get(&self, field: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
-        let text = read(self.engine, &self.key, Kind::Map, |view| view.field_text(field.as_ref())).await?;
-        Ok(text.flatten())
+        self.cache.query(&self.key, Query::Field(field.as_ref())).await
     }
 
     /// Removes a field, and returns whether it existed.
@@ -77,8 +76,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, field: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        let field = field.as_ref();
-        edit(self.engine, &self.key, Edit::one(Kind::Map, field.len()), |map| map.remove(field)).await
+        self.cache.update(&self.key, Update::Remove(Kind::Map, field.as_ref())).await
     }
 
     /// Adds to the integer in a field, which starts at zero, and returns the new total as this node knows it.
@@ -88,15 +86,7 @@ impl<'a> Map<'a> {
     pub async fn add(&self, field: impl AsRef<[u8]>, by: i64) -> Result<i64, CacheError> {
         let field = field.as_ref();
         check_name(field.len())?;
-        edit_growing(self.engine, &self.key, Edit::one(Kind::Map, field.len()), |map| {
-            let present = map.integer(field, |text| std::str::from_utf8(text).ok()?.parse().ok());
-            let total =
-                present.ok_or(CacheError::NotAnInteger)?.checked_add(by).ok_or(CacheError::Overflow)?;
-            map.check_room_for([(field, 0)].into_iter())?;
-            map.increment(field, Amount::Integer(by))?;
-            Ok(total)
-        })
-        .await
+        self.cache.update(&self.key, Update::AddToField(field, by)).await
     }
 
     /// Returns all fields with their values, in no particular order. Copies all names, so the time grows with
@@ -105,12 +95,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn entries(&self) -> Result<Vec<(Bytes, Bytes)>, CacheError> {
-        let entries = read(self.engine, &self.key, Kind::Map, |view| {
-            let fields = view.map().into_iter().flat_map(|fields| fields.members(view.now_ms()));
-            fields.map(|field| (Bytes::copy_from_slice(&field.name()), field.text())).collect()
-        })
-        .await?;
-        Ok(entries.unwrap_or_default())
+        self.cache.query(&self.key, Query::Entries).await
     }
 
     /// Returns the number of fields, or zero if the key does not exist.
@@ -118,11 +103,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn len(&self) -> Result<usize, CacheError> {
-        let len = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map().map_or(0, |fields| fields.count(view.now_ms()))
-        })
-        .await?;
-        Ok(len.unwrap_or(0))
+        self.cache.query(&self.key, Query::MapLen).await
     }
 
     /// Returns whether the map has no fields, which includes a key that does not exist.
@@ -139,21 +120,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn expire(&self, field: impl AsRef<[u8]>, ttl: Option<Duration>) -> Result<bool, CacheError> {
-        let field = field.as_ref();
-        let at_ms = ttl.map(|ttl| expiry_ms(self.engine, ttl));
-        let expire = |key: &mut Writer<'_>| {
-            key.expect(Kind::Map)?;
-            let text = key.view().and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
-            let Some(text) = text else { return Ok(false) };
-            let mut fields = key.map()?;
-            if !fields.expire_at(field, at_ms) && at_ms.is_some() {
-                // The field has only counter increments, and only a value can expire, so store the total as a
-                // value.
-                fields.put(field, text, at_ms);
-            }
-            Ok(true)
-        };
-        change_expiry(self.engine, &self.key, &[field], |engine| engine.write(&self.key, expire)?).await
+        self.cache.update(&self.key, Update::ExpireField(field.as_ref(), ttl)).await
     }
 
     /// Returns when a field expires.
@@ -161,10 +128,6 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn ttl(&self, field: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
-        let end = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map()?.member(field.as_ref(), view.now_ms()).map(Member::expires_at_ms)
-        })
-        .await?;
-        Ok(end.flatten().map_or(Ttl::Missing, |end| end.map_or(Ttl::Persistent, Ttl::At)))
+        self.cache.query(&self.key, Query::FieldExpiry(field.as_ref())).await.map(ttl_of)
     }
 }

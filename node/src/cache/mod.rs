@@ -4,6 +4,7 @@
 
 mod access;
 mod batch;
+mod call;
 mod changes;
 mod counter;
 #[cfg(doctest)]
@@ -29,13 +30,16 @@ mod warm;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::base::traces::TraceParent;
 pub use crate::caching::tracked_keys::Cause;
 use crate::engine::{Access, Engine, Intent, Levels, Ttl};
 use crate::error::CacheError;
-use access::{change, change_expiry, expiry_ms, prepare};
+use access::{prepare, ttl_of};
 pub use batch::SetManyRequest;
+use call::{Call, Query, Update};
+pub(crate) use call::{execute_forwarded, execute_routed};
 pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
 pub use hyperloglog::HyperLogLog;
@@ -66,7 +70,8 @@ pub use warm::{WarmRequest, Warmed};
 /// # When an operation waits for the network
 /// At consistency [`One`](crate::Consistency::One), the default, this node answers from its own memory. It contacts
 /// other nodes only for a key that it does not own or has evicted. At a stronger consistency, selected by
-/// [`with`](Self::with), every operation contacts other owners.
+/// [`with`](Self::with), every operation contacts other owners. An operation on a key that this node does not own
+/// runs at an owner, so a large collection is not transferred.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -88,11 +93,13 @@ pub struct Cache {
     engine: Engine,
     /// Whether `get_with` calls its loader directly while the cache is unavailable.
     loads_when_unavailable: bool,
+    /// Whether all calls follow the route of their key, and not only conditional writes.
+    is_routed: bool,
 }
 
 impl Cache {
     pub(crate) fn new(engine: Engine) -> Self {
-        Self { engine, loads_when_unavailable: false }
+        Self { engine, loads_when_unavailable: false, is_routed: false }
     }
 
     /// Returns a handle to the same cache with a different consistency level, which overrides the level of
@@ -126,6 +133,23 @@ impl Cache {
         Self { engine: self.engine.at(levels.into()), ..*self }
     }
 
+    /// Returns a handle whose calls follow the [route](crate::Route) of their key, as Redis commands do. The key's
+    /// primary executes increments under `Decisions`, and all reads and writes under `All`. Conditional writes
+    /// follow the route with every handle. Loads, and plain values with a source, are not routed.
+    ///
+    /// A routed call fails with [`CacheError::NoPrimary`] after 10 s without a primary.
+    ///
+    /// ```
+    /// # async fn example(cache: rumour::Cache) -> Result<(), rumour::CacheError> {
+    /// let ticket = cache.routed().counter("tickets").add(1).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn routed(&self) -> Self {
+        Self { is_routed: true, ..self.clone() }
+    }
+
     /// Returns a handle whose single-key reads and writes each create a child span of `parent`, plus further
     /// spans on the owners. If `parent` is sampled, the spans are sent to the nodes' trace
     /// [sinks](crate::NodeBuilder::traces).
@@ -150,27 +174,36 @@ impl Cache {
     /// [`CacheError::Unanswered`] if no owner of the key answered, so that this node cannot tell whether there is a value;
     /// [`CacheError::NoQuorum`] at a stronger consistency; [`CacheError::LoadFailed`]; [`CacheError::Joining`] and [`CacheError::Closed`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
-        let _span = self.engine.span(key.as_ref(), Access::Read);
+        let key = key.as_ref();
+        if self.may_send(key, &Call::GET) {
+            let value: Option<Bytes> = self.call(key, Call::GET).boxed().await?;
+            self.engine.count_lookup(key, value.is_some());
+            return Ok(value);
+        }
+        let _span = self.engine.span(key, Access::Read);
         self.engine.check_serving()?;
-        let _kept = prepare(&self.engine, key.as_ref(), Intent::Read).await?;
-        let value = self.engine.get(key.as_ref());
-        self.engine.count_lookup(key.as_ref(), value.is_some());
-        if self.engine.needs_source(key.as_ref(), value.is_some()) {
-            return Ok(self
-                .engine
-                .read_through(vec![(Bytes::copy_from_slice(key.as_ref()), value)])
-                .await?
-                .pop()
-                .flatten());
+        let _kept = prepare(&self.engine, key, Intent::Read).await?;
+        let value = {
+            let _guard = self.engine.borrow_execution_lock().await_shared().await;
+            self.engine.get(key)
+        };
+        self.engine.count_lookup(key, value.is_some());
+        if self.engine.needs_source(key, value.is_some()) {
+            let found = vec![(Bytes::copy_from_slice(key), value)];
+            return Ok(self.engine.read_through(found).await?.pop().flatten());
         }
         Ok(value)
     }
 
     /// Returns the cached value of a key, without counting the lookup or asking the key's source.
     pub(crate) async fn cached(&self, key: &[u8]) -> Result<Option<Bytes>, CacheError> {
+        if self.may_send(key, &Call::GET) {
+            return self.call(key, Call::GET).boxed().await;
+        }
         let _span = self.engine.span(key, Access::Read);
         self.engine.check_serving()?;
         let _kept = prepare(&self.engine, key, Intent::Read).await?;
+        let _guard = self.engine.borrow_execution_lock().await_shared().await;
         Ok(self.engine.get(key))
     }
 
@@ -183,7 +216,7 @@ impl Cache {
     /// # Errors
     /// Awaiting it fails with a [`CacheError`], for instance if the key or the value is too long, the memory is full or this node's clock is wrong.
     pub fn set(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> SetRequest<'_> {
-        SetRequest::new(&self.engine, key.into(), value.into())
+        SetRequest::new(self, key.into(), value.into())
     }
 
     /// Deletes a key of any type, and returns whether it existed.
@@ -198,13 +231,7 @@ impl Cache {
                 .await?
                 > 0);
         }
-        // Only the result depends on the key's state, so an evicted key is not recalled.
-        let had_value =
-            change(&self.engine, key.as_ref(), Access::Read, |engine| engine.delete(key.as_ref())).await?;
-        if !had_value {
-            self.engine.await_room_for_tombstones().await;
-        }
-        Ok(had_value)
+        self.update(key.as_ref(), Update::Delete).await
     }
 
     /// Sets the time-to-live of a key, in whole milliseconds from now. Zero deletes the key immediately.
@@ -213,8 +240,7 @@ impl Cache {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn expire(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<bool, CacheError> {
-        let expire = |engine: &Engine| engine.expire_at(key.as_ref(), Some(expiry_ms(engine, ttl)));
-        change_expiry(&self.engine, key.as_ref(), &[], expire).await
+        self.update(key.as_ref(), Update::Expire(Some(ttl))).await
     }
 
     /// Removes the expiry of a key. Returns whether it had one.
@@ -222,8 +248,7 @@ impl Cache {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn persist(&self, key: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        let expire = |engine: &Engine| engine.expire_at(key.as_ref(), None);
-        change_expiry(&self.engine, key.as_ref(), &[], expire).await
+        self.update(key.as_ref(), Update::Expire(None)).await
     }
 
     /// Returns when a key expires.
@@ -231,46 +256,43 @@ impl Cache {
     /// # Errors
     /// Fails like [`get`](Self::get).
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
-        let _span = self.engine.span(key.as_ref(), Access::Read);
-        self.engine.check_serving()?;
-        let _kept = prepare(&self.engine, key.as_ref(), Intent::Read).await?;
-        Ok(self.engine.expiry(key.as_ref()))
+        self.query(key.as_ref(), Query::Expiry).await.map(ttl_of)
     }
 
     /// Returns a handle to the [`Counter`] stored at `key`, without reading or writing it.
     pub fn counter(&self, key: impl Into<Bytes>) -> Counter<'_> {
-        Counter::new(&self.engine, key.into())
+        Counter::new(self, key.into())
     }
 
     /// Returns a handle to the set stored at `key`, without reading or writing it. See [`SetOf`].
     pub fn set_of(&self, key: impl Into<Bytes>) -> SetOf<'_> {
-        SetOf::new(&self.engine, key.into())
+        SetOf::new(self, key.into())
     }
 
     /// Returns a handle to the [`Map`] stored at `key`, without reading or writing it.
     pub fn map(&self, key: impl Into<Bytes>) -> Map<'_> {
-        Map::new(&self.engine, key.into())
+        Map::new(self, key.into())
     }
 
     /// Returns a handle to the [`SortedSet`] stored at `key`, without reading or writing it.
     pub fn sorted_set(&self, key: impl Into<Bytes>) -> SortedSet<'_> {
-        SortedSet::new(&self.engine, key.into())
+        SortedSet::new(self, key.into())
     }
 
     /// Returns a handle to the [`HyperLogLog`] stored at `key`, without reading or writing it.
     pub fn hyperloglog(&self, key: impl Into<Bytes>) -> HyperLogLog<'_> {
-        HyperLogLog::new(&self.engine, key.into())
+        HyperLogLog::new(self, key.into())
     }
 
     /// Returns a handle to the [`List`] stored at `key`, without reading or writing it.
     pub fn list(&self, key: impl Into<Bytes>) -> List<'_> {
-        List::new(&self.engine, key.into())
+        List::new(self, key.into())
     }
 
     /// Returns a handle to the multi-value register stored at `key`, without reading or writing it. See
     /// [`Values`].
     pub fn values(&self, key: impl Into<Bytes>) -> Values<'_> {
-        Values::new(&self.engine, key.into())
+        Values::new(self, key.into())
     }
 
     /// Deletes every key written before now, across the whole cluster. Other nodes apply the flush when they

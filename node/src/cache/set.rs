@@ -1,10 +1,11 @@
 //! The set collection.
 
 use bytes::Bytes;
-use rumour_crdt::{Fields, Kind, PayloadRef};
+use rumour_crdt::Kind;
 
-use super::access::{edit, edit_growing, read};
-use crate::engine::{Edit, Engine, check_name};
+use super::Cache;
+use super::call::{Query, Update};
+use crate::engine::check_name;
 use crate::error::CacheError;
 
 /// A set of distinct members, under one key.
@@ -34,13 +35,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct SetOf<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> SetOf<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Inserts a member, and returns whether it is new.
@@ -50,12 +51,7 @@ impl<'a> SetOf<'a> {
     pub async fn insert(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let member = member.as_ref();
         check_name(member.len())?;
-        edit_growing(self.engine, &self.key, Edit::one(Kind::Set, member.len()), |set| {
-            set.check_room_for([(member, 0)].into_iter())?;
-            // Write even an existing member, so that this insert wins over a concurrent removal.
-            set.put(member, PayloadRef::Member)
-        })
-        .await
+        self.cache.update(&self.key, Update::Insert(member)).await
     }
 
     /// Removes a member, and returns whether it was present.
@@ -63,8 +59,7 @@ impl<'a> SetOf<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        let member = member.as_ref();
-        edit(self.engine, &self.key, Edit::one(Kind::Set, member.len()), |set| set.remove(member)).await
+        self.cache.update(&self.key, Update::Remove(Kind::Set, member.as_ref())).await
     }
 
     /// Returns whether the set has this member.
@@ -72,10 +67,7 @@ impl<'a> SetOf<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn contains(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        let there =
-            read(self.engine, &self.key, Kind::Set, |view| view.element(member.as_ref(), |_| ()).is_some())
-                .await?;
-        Ok(there.unwrap_or(false))
+        self.cache.query(&self.key, Query::Contains(member.as_ref())).await
     }
 
     /// Returns the number of members, or zero if the key does not exist.
@@ -83,9 +75,7 @@ impl<'a> SetOf<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn len(&self) -> Result<usize, CacheError> {
-        let len =
-            read(self.engine, &self.key, Kind::Set, |view| view.members().map_or(0, Fields::len)).await?;
-        Ok(len.unwrap_or(0))
+        self.cache.query(&self.key, Query::SetLen).await
     }
 
     /// Returns `true` if the set has no members, including when the key does not exist.
@@ -101,11 +91,6 @@ impl<'a> SetOf<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn members(&self) -> Result<Vec<Bytes>, CacheError> {
-        let members = read(self.engine, &self.key, Kind::Set, |view| {
-            let members = view.members().into_iter().flat_map(|set| set.members(view.now_ms()));
-            members.map(|member| Bytes::copy_from_slice(&member.name())).collect()
-        })
-        .await?;
-        Ok(members.unwrap_or_default())
+        self.cache.query(&self.key, Query::Members).await
     }
 }

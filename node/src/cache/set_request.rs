@@ -7,32 +7,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::access::{basis, change, expiry_ms};
+use super::Cache;
+use super::access::{basis, expiry_ms};
+use super::call::{SetValue, Update};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Condition, Engine, Levels, SetExpiry, SetOptions, tags_of};
+use crate::engine::{Access, Levels, check_value, tags_of};
 use crate::error::CacheError;
 
-/// A write prepared by [`Cache::set`](super::Cache::set). Add options, then await it. Nothing is written until it is awaited.
+/// A write prepared by [`Cache::set`]. Add options, then await it. Nothing is written until it is awaited.
 ///
 /// The result is `true` if the value was written, and `false` if [`if_absent`](Self::if_absent) or [`if_present`](Self::if_present) prevented it.
 #[must_use = "nothing is written until it is awaited"]
 pub struct SetRequest<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
     value: Bytes,
     ttl: Option<Duration>,
-    condition: Condition,
+    if_exists: Option<bool>,
     level: Option<Consistency>,
     tags: Result<Vec<u64>, CacheError>,
     parents: Vec<Bytes>,
 }
 
 impl<'a> SetRequest<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes, value: Bytes) -> Self {
-        let condition = Condition::Always;
+    pub(super) fn new(cache: &'a Cache, key: Bytes, value: Bytes) -> Self {
         let tags = Ok(Vec::new());
         let parents = Vec::new();
-        Self { engine, key, value, ttl: None, condition, level: None, tags, parents }
+        Self { cache, key, value, ttl: None, if_exists: None, level: None, tags, parents }
     }
 
     /// Makes the value expire after `ttl`, counted in whole milliseconds from when the request is awaited.
@@ -87,7 +88,7 @@ impl<'a> SetRequest<'a> {
         self
     }
 
-    /// Sets how many owners have to hold the value before the write succeeds, for this write only. See [`Cache::with`](super::Cache::with).
+    /// Sets how many owners have to hold the value before the write succeeds, for this write only. See [`Cache::with`].
     pub fn consistency(mut self, level: Consistency) -> Self {
         self.level = Some(level);
         self
@@ -95,14 +96,17 @@ impl<'a> SetRequest<'a> {
 
     /// Writes only if the key does not exist. This is not a lock: two nodes that write concurrently may both
     /// find the key absent and both return `true`. The later write wins.
+    ///
+    /// If the key's [route](crate::Route) is not `Local`, its primary decides this condition and
+    /// [`if_present`](Self::if_present). A race then has one winner while all nodes are connected.
     pub fn if_absent(mut self) -> Self {
-        self.condition = Condition::IfAbsent;
+        self.if_exists = Some(false);
         self
     }
 
     /// Writes only if the key exists, whatever its type. Another node may delete it concurrently.
     pub fn if_present(mut self) -> Self {
-        self.condition = Condition::IfPresent;
+        self.if_exists = Some(true);
         self
     }
 }
@@ -118,42 +122,25 @@ impl<'a> IntoFuture for SetRequest<'a> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let ends_at_ms = self.ttl.map(|ttl| expiry_ms(self.engine, ttl));
-        let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
-        let options = SetOptions { expiry, condition: self.condition };
+        let ends_at_ms = self.ttl.map(|ttl| expiry_ms(&self.cache.engine, ttl));
         Box::pin(async move {
-            if let Some(backlog) = self.engine.write_backlog() {
-                backlog.await;
+            let levels = self.cache.engine.levels();
+            let at_level = self.level.map(|level| self.cache.with(Levels { write: Some(level), ..levels }));
+            let cache = at_level.as_ref().unwrap_or(self.cache);
+            let engine = &cache.engine;
+            let basis = basis(&self.cache.engine, &self.key, self.tags?, &self.parents, None).await?;
+            if self.if_exists.is_none() && basis.tags.is_empty() && engine.goes_to_source(&self.key) {
+                if let Some(backlog) = engine.write_backlog() {
+                    backlog.await;
+                }
+                let _span = engine.span(&self.key, Access::Write);
+                let own = engine.at(engine.levels()).traced(None);
+                own.write_to_sources(vec![(self.key, Some(self.value))], ends_at_ms).await?;
+                return Ok(true);
             }
-            let levels = self.engine.levels();
-            let _span = self.engine.span(&self.key, Access::Write);
-            let mut engine =
-                self.engine.at(Levels { write: self.level.or(levels.write), ..levels }).traced(None);
-            let key = self.key.clone();
-            let basis = basis(self.engine, &key, self.tags?, &self.parents, None).await?;
-            let is_tagged = !basis.tags.is_empty();
-            let is_blind = options.condition == Condition::Always;
-            if is_blind && !is_tagged && engine.goes_to_source(&key) {
-                return engine
-                    .write_to_sources(vec![(key, Some(self.value))], ends_at_ms)
-                    .await
-                    .map(|_| true);
-            }
-            let set =
-                |engine: &Engine, value: Bytes| engine.set_with_dependencies(&key, value, options, &basis);
-            if is_blind && engine.level(&key, Access::Write) == Consistency::One {
-                // An unconditional write at `One` does not depend on the current value, so skip the fetch.
-                return set(&engine, self.value);
-            }
-            if is_blind && !is_tagged && engine.goes_unread(&key) {
-                let written = set(&engine, self.value)?;
-                engine.confirm().await?;
-                return Ok(written);
-            }
-            // An owner would treat a key that it has evicted as absent, so the key must be fetched first.
-            let is_local = options.condition != Condition::IfPresent && !engine.lacks(&key, Access::Read);
-            let access = if is_blind || is_local { Access::Read } else { Access::Write };
-            change(&engine, &key, access, |engine| set(engine, self.value.clone())).await
+            check_value(self.value.len())?;
+            let set = SetValue { value: self.value, ends_at_ms, if_exists: self.if_exists, basis };
+            cache.update(&self.key, Update::Set(set)).await
         })
     }
 }

@@ -1,12 +1,13 @@
 //! The sorted set collection.
 
-use std::ops::{Bound, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Fields, Kind, Name, PayloadRef};
+use rumour_crdt::Kind;
 
-use super::access::{edit, edit_growing, read};
-use crate::engine::{Edit, Engine, check_name};
+use super::Cache;
+use super::call::{Query, Update};
+use crate::engine::check_name;
 use crate::error::CacheError;
 
 /// A set of members ordered by score, stored under one key. Members with equal scores are ordered by name.
@@ -38,13 +39,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct SortedSet<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> SortedSet<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Sets the score of a member, and returns whether the member is new. The score may be infinite. NaN is
@@ -58,11 +59,7 @@ impl<'a> SortedSet<'a> {
         if score.is_nan() {
             return Err(CacheError::NotANumber);
         }
-        edit_growing(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| {
-            set.check_room_for([(member, 0)].into_iter())?;
-            set.put(member, PayloadRef::Score(score))
-        })
-        .await
+        self.cache.update(&self.key, Update::PutScore(member, score)).await
     }
 
     /// Adds to the score of a member, starting from zero, and returns the new score as seen by this node.
@@ -73,15 +70,8 @@ impl<'a> SortedSet<'a> {
     pub async fn add(&self, member: impl AsRef<[u8]>, by: f64) -> Result<f64, CacheError> {
         let member = member.as_ref();
         check_name(member.len())?;
-        edit_growing(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| {
-            if !by.is_finite() || !(set.score(member).unwrap_or(0.0) + by).is_finite() {
-                return Err(CacheError::NotFinite);
-            }
-            set.check_room_for([(member, 0)].into_iter())?;
-            set.increment(member, Amount::Float(by))?;
-            Ok(set.score(member).unwrap_or(by))
-        })
-        .await
+        let score: Option<f64> = self.cache.update(&self.key, Update::AddToScore(member, by)).await?;
+        Ok(score.unwrap_or(by))
     }
 
     /// Returns the score of a member, or `None` if there is no such member.
@@ -89,11 +79,7 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn score(&self, member: impl AsRef<[u8]>) -> Result<Option<f64>, CacheError> {
-        let score = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            view.element(member.as_ref(), |member| member.score())
-        })
-        .await?;
-        Ok(score.flatten())
+        self.cache.query(&self.key, Query::Score(member.as_ref())).await
     }
 
     /// Removes a member, and returns whether it was present.
@@ -101,8 +87,7 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        let member = member.as_ref();
-        edit(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| set.remove(member)).await
+        self.cache.update(&self.key, Update::Remove(Kind::SortedSet, member.as_ref())).await
     }
 
     /// Returns the members in an inclusive range of ranks, with their scores. The lowest score has rank 0.
@@ -111,13 +96,7 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_rank(&self, ranks: RangeInclusive<usize>) -> Result<Vec<(Bytes, f64)>, CacheError> {
-        let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            let order = view.sorted().into_iter().flat_map(|members| members.index().members());
-            let wanted = ranks.end().saturating_add(1).saturating_sub(*ranks.start());
-            order.skip(*ranks.start()).take(wanted).map(owned).collect()
-        })
-        .await?;
-        Ok(members.unwrap_or_default())
+        self.cache.query(&self.key, Query::ByRank(ranks)).await
     }
 
     /// Returns the members in an inclusive range of scores, with their scores.
@@ -125,15 +104,7 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_score(&self, scores: RangeInclusive<f64>) -> Result<Vec<(Bytes, f64)>, CacheError> {
-        let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            let min = Bound::Included(*scores.start());
-            let max = Bound::Included(*scores.end());
-            let order =
-                view.sorted().into_iter().flat_map(|members| members.index().members_by_score(min, max));
-            order.map(owned).collect()
-        })
-        .await?;
-        Ok(members.unwrap_or_default())
+        self.cache.query(&self.key, Query::ByScore(scores)).await
     }
 
     /// Returns the number of members, or zero if the key does not exist.
@@ -141,9 +112,7 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn len(&self) -> Result<usize, CacheError> {
-        let len = read(self.engine, &self.key, Kind::SortedSet, |view| view.sorted().map_or(0, Fields::len))
-            .await?;
-        Ok(len.unwrap_or(0))
+        self.cache.query(&self.key, Query::SortedLen).await
     }
 
     /// Returns `true` if the set has no members, including when the key does not exist.
@@ -153,8 +122,4 @@ impl<'a> SortedSet<'a> {
     pub async fn is_empty(&self) -> Result<bool, CacheError> {
         Ok(self.len().await? == 0)
     }
-}
-
-fn owned((score, name): (f64, Name<'_>)) -> (Bytes, f64) {
-    (Bytes::copy_from_slice(&name), score)
 }

@@ -1,10 +1,10 @@
 //! A register that keeps all concurrent values.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Kind};
 
-use super::access::{grow, read};
-use crate::engine::{Engine, check_value};
+use super::Cache;
+use super::call::{Query, Update};
+use crate::engine::check_value;
 use crate::error::CacheError;
 
 /// A multi-value register: one value, or several if nodes have set it at the same time. Use it to merge concurrent writes by your own rules.
@@ -31,13 +31,13 @@ use crate::error::CacheError;
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct Values<'a> {
-    engine: &'a Engine,
+    cache: &'a Cache,
     key: Bytes,
 }
 
 impl<'a> Values<'a> {
-    pub(super) fn new(engine: &'a Engine, key: Bytes) -> Self {
-        Self { engine, key }
+    pub(super) fn new(cache: &'a Cache, key: Bytes) -> Self {
+        Self { cache, key }
     }
 
     /// Replaces all values that this node has seen with `value`.
@@ -47,11 +47,7 @@ impl<'a> Values<'a> {
     pub async fn put(&self, value: impl Into<Bytes>) -> Result<(), CacheError> {
         let value = value.into();
         check_value(value.len())?;
-        grow(self.engine, &self.key, Kind::Values, |key| {
-            key.values()?.put(b"", value, None);
-            Ok(())
-        })
-        .await
+        self.cache.update::<bool>(&self.key, Update::PutValue(value)).await.map(drop)
     }
 
     /// Returns all concurrent values, the latest first. The list is empty if the key does not exist.
@@ -59,13 +55,6 @@ impl<'a> Values<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn get(&self) -> Result<Vec<Bytes>, CacheError> {
-        let values = read(self.engine, &self.key, Kind::Values, |view| {
-            let puts = view.values().and_then(|values| values.get(b"", view.now_ms())).map(Field::puts);
-            let mut puts: Vec<_> = puts.unwrap_or_default().iter().collect();
-            puts.sort_by_key(|put| std::cmp::Reverse(put.stamp));
-            puts.into_iter().map(|put| put.value.clone()).collect()
-        })
-        .await?;
-        Ok(values.unwrap_or_default())
+        self.cache.query(&self.key, Query::Values).await
     }
 }

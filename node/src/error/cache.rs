@@ -10,9 +10,8 @@ use crate::source::SourceError;
 
 /// The reason why a cache read or write failed.
 ///
-/// The operation leaves the data unchanged, except after [`Unconfirmed`](Self::Unconfirmed): that write is
-/// stored on this node and may still reach the others. After [`PrimaryLost`](Self::PrimaryLost), a list may have
-/// changed.
+/// The operation leaves the data unchanged, except after [`Unconfirmed`](Self::Unconfirmed): that write may
+/// still take effect. After [`PrimaryLost`](Self::PrimaryLost), a list may have changed.
 ///
 /// [`is_retryable`](Self::is_retryable) tells transient failures from others. New variants can be added at any
 /// time.
@@ -232,9 +231,9 @@ pub enum CacheError {
         /// The number of owners that responded.
         tally: Tally,
     },
-    /// The write is stored on this node, but fewer owners acknowledged it in time than the
-    /// [consistency](crate::Consistency) requires. It may still reach the others. To be sure, repeat the
-    /// write.
+    /// Fewer owners acknowledged the write in time than the [consistency](crate::Consistency) requires, or the
+    /// node that was asked to execute it did not reply, which can happen at every level. The write may still take
+    /// effect. To be sure, repeat it.
     #[error("{level} was not reached: {tally}; the write may still take effect")]
     Unconfirmed {
         /// The requested consistency.
@@ -242,8 +241,9 @@ pub enum CacheError {
         /// The number of owners that acknowledged the write.
         tally: Tally,
     },
-    /// No node became the primary of a [list](crate::List) in time. Nothing was changed.
-    #[error("the list has had no primary for 10 s; nothing was changed, so try again")]
+    /// No node became the primary of a [list](crate::List) or of a [routed](crate::Cache::routed) key in time.
+    /// Nothing was changed.
+    #[error("the key has had no primary for 10 s; nothing was changed, so try again")]
     NoPrimary,
     /// The primary of a [list](crate::List) did not reply. The change may have been made, so repeating it can
     /// push an element twice, and a popped element may be lost.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod caching;
+mod calls;
 mod handles;
 #[cfg(all(feature = "admin", feature = "sessions", feature = "tower"))]
 mod layers;

@@ -10,13 +10,14 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
-use super::access::change;
+use super::call::Update;
 use super::loading::{Step, keeping_error, never_failing};
 use super::{Cache, Loaded, SetManyRequest, SetRequest};
 use crate::codec::envelope::{Options, Unusable};
 use crate::codec::{Decode, Encode, Json};
-use crate::engine::{Access, Engine, Levels};
+use crate::engine::Levels;
 use crate::error::{CacheError, LoadError};
 use format::Migration;
 pub use keys::{ByteKeys, TypedKey};
@@ -355,13 +356,7 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     /// Deletes an undecodable value, which `get_with` would otherwise treat as a hit. Does nothing if the
     /// value was replaced in the meantime.
     async fn remove_undecodable(&self, key: &Bytes, present: Bytes) -> Result<(), CacheError> {
-        let remove = |engine: &Engine| {
-            engine.write(key, |key| {
-                let is_it = key.view().and_then(|view| view.text()).as_ref() == Some(&present);
-                is_it && key.delete()
-            })
-        };
-        change(&self.cache.engine, key, Access::Write, remove).await.map(drop)
+        self.cache.update::<bool>(key, Update::DeleteIfEqual(present)).boxed().await.map(drop)
     }
 }
 

@@ -94,7 +94,6 @@ fn next_expiry(entry: &Entry, after_ms: u64) -> Option<u64> {
     field_end.into_iter().chain(entry.expiry().at_ms).filter(|at_ms| *at_ms > after_ms).min()
 }
 
-#[cfg(feature = "redis")]
 impl Engine {
     /// Records that a caller saw an owner's response for `key`. The age of that response is unknown here.
     pub(crate) fn record_remote_read(&self, key: &[u8]) {
@@ -102,6 +101,7 @@ impl Engine {
     }
 
     /// Returns the hashes of a value's tags.
+    #[cfg(feature = "redis")]
     pub(crate) fn tags(&self, key: &[u8]) -> Vec<u64> {
         let shown = |entry: &Entry| {
             if entry.kind(self.now_ms()).is_some() { entry.tags().hashes().to_vec() } else { Vec::new() }

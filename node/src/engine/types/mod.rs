@@ -14,6 +14,7 @@ pub(super) mod hyperloglog;
 pub(super) mod hyperloglog_writer;
 pub(super) mod list_pops;
 pub(super) mod list_writer;
+mod routed_calls;
 pub(super) mod routed_lists;
 pub(super) mod stream_editor;
 pub(super) mod stream_writer;

@@ -5,21 +5,20 @@ use std::iter::once;
 use std::ops::Range;
 
 use bytes::Bytes;
-use rumour_crdt::{Selection, ValueType};
-use rumour_transport::{NodeId, Peer, codec};
+use futures_util::FutureExt;
+use rumour_crdt::Selection;
+use rumour_transport::{Peer, codec};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::consistency::{Consistency, Tally};
 use crate::base::worker;
 use crate::caching::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, End, Engine, Levels, PinGuard, check_value};
-use crate::error::CacheError;
-use crate::services::routing::{
-    CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult, LaneGuard, Primary, Receipt,
-};
+use crate::error::{CacheError, Failure};
+use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListOperation {
@@ -86,26 +85,36 @@ impl Engine {
     /// Has an operation executed by the primary of its key.
     pub(crate) async fn change_list(&self, operation: &ListOperation) -> ListResult {
         let _span = self.span(&operation.key, Access::Write);
-        let routing = self.routing();
+        let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
         let deadline = Instant::now() + HOLD_LIMIT;
+        let here = || self.change_list_here(operation, deadline).boxed();
+        let job = |_: &Peer| {
+            operation.check_wanted().ok()?;
+            let Levels { read, write } = self.levels;
+            let commands = codec::encode(operation).ok()?;
+            let mut job = Job { kind: JobKind::List, read, write, commands, ..Job::default() };
+            job.extension.waiter = operation.waiter;
+            job.extension.is_return = operation.is_return;
+            Some(job)
+        };
+        let decode = |reply: &[u8]| {
+            let result = codec::decode::<Result<ListReply, Failure>>(reply);
+            result.unwrap_or(Err(Failure::Unknown)).map(Some).map_err(Failure::into_error)
+        };
+        self.run_at_primary(&keys, Access::Write, here, job, decode).await?.ok_or(CacheError::Closed)
+    }
+
+    /// Lets the waiters go first, and then executes an operation of this node if it is the primary.
+    async fn change_list_here(
+        &self,
+        operation: &ListOperation,
+        deadline: Instant,
+    ) -> Result<Option<ListReply>, CacheError> {
         while Instant::now() < deadline {
             self.check_list_operation(operation)?;
-            let Some(visit) = self.visit_keys(operation).await else { continue };
-            if let Some(result) = self.execute_as_primary(operation, None, visit).await {
-                return result;
+            if let Some(visit) = self.visit_keys(operation).await {
+                return self.execute_as_primary(operation, None, visit).await.transpose();
             }
-            routing.barrier().await;
-            operation.check_wanted()?;
-            match routing.primary(slot_of(&operation.key)) {
-                Primary::Here(_) => continue,
-                Primary::Other(primary) => {
-                    if let Some(result) = self.route_to(&primary, operation).await {
-                        return result;
-                    }
-                }
-                Primary::Undecided => {}
-            }
-            routing.await_change().await;
         }
         Err(CacheError::NoPrimary)
     }
@@ -119,13 +128,12 @@ impl Engine {
         let deadline = Instant::now() + CLAIM_PATIENCE;
         operation.waiter = job.extension.waiter;
         operation.is_return = job.extension.is_return;
-        // A node that refuses all writes resigns, so the sender should wait for the next primary.
-        while self.check_accepts_writes().is_ok() {
+        while self.may_lead() {
             let Some(visit) = self.visit_keys(&operation).await else { break };
             if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
                 // The sender then asks for the receipt.
                 let is_void = matches!(result, Err(CacheError::PrimaryLost));
-                let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
+                let replies = codec::encode(&result.map_err(Failure::of_list)).unwrap_or_default();
                 return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
             }
             if !self.routing().await_claim(slot_of(&operation.key), deadline).await {
@@ -191,29 +199,6 @@ impl Engine {
         }
     }
 
-    /// Returns `None` if the operation was certainly not executed.
-    async fn route_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
-        let Levels { read, write } = self.levels;
-        let slot = slot_of(&operation.key);
-        let commands = codec::encode(operation).ok()?;
-        let routing = self.routing();
-        let mut job = Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() };
-        let sent = routing.take_lane();
-        job.extension.id = Some(sent.id);
-        job.extension.waiter = operation.waiter;
-        job.extension.is_return = operation.is_return;
-        let outcome = routing.route(primary, job).await;
-        routing.count_routed(&outcome);
-        let replies = match outcome {
-            Ok(JobResult { executed: 0, .. }) => return None,
-            Ok(JobResult { replies, .. }) => Some(replies),
-            Err(_) => self.recover(&sent, operation).await,
-        };
-        self.forget_copies(operation.keys());
-        let reply = replies.and_then(|replies| codec::decode::<Result<ListReply, Failure>>(&replies).ok());
-        Some(reply.unwrap_or(Err(Failure::Unknown)).map_err(CacheError::from))
-    }
-
     /// Lets the waiters of an operation's keys go first. Returns `None` if they need more than a moment.
     async fn visit_keys(&self, operation: &ListOperation) -> Option<Option<Visit>> {
         let spares = match operation.change {
@@ -233,15 +218,6 @@ impl Engine {
         None
     }
 
-    /// Returns the reply to an operation whose primary has not answered, if the next primaries have its receipt.
-    async fn recover(&self, job: &LaneGuard<'_>, operation: &ListOperation) -> Option<Bytes> {
-        let mut replies = None;
-        for slot in Vec::from_iter(operation.keys().map(slot_of)) {
-            replies = Some(self.routing().find_receipt(job, 0, slot).await?.replies);
-        }
-        replies
-    }
-
     /// Returns `None`, and changes nothing, if this node is not the primary. A forwarded operation has an `id`.
     async fn execute_as_primary(
         &self,
@@ -249,41 +225,26 @@ impl Engine {
         id: Option<JobId>,
         mut visit: Option<Visit>,
     ) -> Option<ListResult> {
-        let routing = self.routing();
-        let needs_primary = self.needs_primary();
-        let lead = || match needs_primary.then(|| routing.primary(slot_of(&operation.key))) {
-            None => Some(None),
-            Some(Primary::Here(term)) => Some(Some(term)),
-            Some(Primary::Other(_) | Primary::Undecided) => None,
-        };
-        lead()?;
+        self.lead(&operation.key)?;
         // A separate handle confirms only the writes of this operation.
         let mut own = self.at(self.levels);
         let level = operation.keys().map(|key| own.level(key, Access::Write)).max().unwrap_or_default();
-        let keys = Vec::from_iter(operation.keys());
+        let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
+        let gate = if id.is_none() { Some(self.enter_here(&keys).await) } else { None };
         // Nothing is pinned before the first eviction, which the push of a move could cause.
         let _moved = (keys.len() > 1 && !self.has_evicted_keys())
             .then(|| PinGuard::new(&self.inner, keys.iter().copied().map(Bytes::copy_from_slice).collect()));
         let execute = || {
-            let lock = self.execution_lock();
+            let lock = self.borrow_execution_lock();
             let mut guard = if id.is_some() { lock.exclusive() } else { lock.shared() };
             // The primary may have changed during the fetch.
-            let Some(term) = lead() else { return Ok(None) };
+            let Some(term) = self.lead(&operation.key) else { return Ok(None) };
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),
             };
-            if let (Some(id), Ok(reply)) = (id, &result)
-                && let Ok(replies) = codec::encode(&Ok::<_, Failure>(reply))
-            {
-                let slots = operation.keys().map(slot_of).collect();
-                let receipt = Receipt { id, first: 0, slots, replies, has_messages: false };
-                own.log_receipt(receipt, slot_of(&operation.key));
-            }
-            // The reply may show another caller's write, and the barrier waits only for writes that are queued.
-            if operation.keys().any(|key| self.has_unqueued_change(key)) {
-                guard.exclusive(|| ());
-            }
+            let encode = || codec::encode(&Ok::<_, Failure>(result.as_ref().ok()?)).ok();
+            own.log_as_primary(&keys, &mut guard, id, encode);
             if let Some(visit) = visit.take_if(|_| !matches!(result, Err(CacheError::Evicted))) {
                 visit.finish(operation.waiter, result.as_ref().is_ok_and(|reply| reply.element.is_some()));
             }
@@ -297,13 +258,12 @@ impl Engine {
                 Ok((result, pins)) => (result?, pins),
                 Err(error) => return Some(Err(error)),
             };
+        drop(gate);
         let confirmed = own.confirm().await;
-        if let Some(mandate) = mandate {
-            routing.count_if_spanning(operation.keys().map(slot_of));
-            routing.count_writes();
-            if !routing.confirm(mandate).await {
-                return Some(Err(Failure::Unknown.into()));
-            }
+        if let Some(mandate) = mandate
+            && let Err(error) = self.confirm_as_primary(&keys, Access::Write, mandate).await
+        {
+            return Some(Err(error));
         }
         Some(confirmed.and(result))
     }
@@ -347,60 +307,5 @@ impl Engine {
             })?,
         };
         Ok(ListReply { count, element })
-    }
-}
-
-/// The wire form of the errors that a primary can find although the receiving node has checked the operation.
-#[derive(Debug, Serialize, Deserialize)]
-enum Failure {
-    WrongType,
-    KeyFull {
-        bytes: usize,
-        limit: usize,
-    },
-    OutOfMemory,
-    Evicted,
-    Outdated(NodeId),
-    Strong,
-    NotForSource,
-    NoQuorum(Consistency, [usize; 3]),
-    Unconfirmed(Consistency, [usize; 3]),
-    /// The primary ceased to accept writes during the operation, or its reply is missing.
-    Unknown,
-}
-
-impl From<CacheError> for Failure {
-    fn from(error: CacheError) -> Self {
-        let counts = |Tally { answered, needed, owners }| [answered, needed, owners];
-        match error {
-            CacheError::WrongValueType { .. } => Self::WrongType,
-            CacheError::KeyFull { bytes, limit } => Self::KeyFull { bytes, limit },
-            CacheError::OutOfMemory => Self::OutOfMemory,
-            CacheError::Evicted => Self::Evicted,
-            CacheError::Outdated { node } => Self::Outdated(node),
-            CacheError::Strong => Self::Strong,
-            CacheError::NotForSource => Self::NotForSource,
-            CacheError::NoQuorum { level, tally } => Self::NoQuorum(level, counts(tally)),
-            CacheError::Unconfirmed { level, tally } => Self::Unconfirmed(level, counts(tally)),
-            _ => Self::Unknown,
-        }
-    }
-}
-
-impl From<Failure> for CacheError {
-    fn from(failure: Failure) -> Self {
-        let tally = |[answered, needed, owners]: [usize; 3]| Tally { answered, needed, owners };
-        match failure {
-            Failure::WrongType => Self::wrong_type(ValueType::List),
-            Failure::KeyFull { bytes, limit } => Self::KeyFull { bytes, limit },
-            Failure::OutOfMemory => Self::OutOfMemory,
-            Failure::Evicted => Self::Evicted,
-            Failure::Outdated(node) => Self::Outdated { node },
-            Failure::Strong => Self::Strong,
-            Failure::NotForSource => Self::NotForSource,
-            Failure::NoQuorum(level, counts) => Self::NoQuorum { level, tally: tally(counts) },
-            Failure::Unconfirmed(level, counts) => Self::Unconfirmed { level, tally: tally(counts) },
-            Failure::Unknown => Self::PrimaryLost,
-        }
     }
 }

@@ -1,0 +1,119 @@
+//! The calls that read a key.
+
+use std::cmp::Reverse;
+use std::ops::{Bound, Range, RangeInclusive};
+
+use bytes::Bytes;
+use rumour_crdt::{Field, Fields, List, Member, Name, ValueType};
+use serde::{Deserialize, Serialize};
+
+use super::Reply;
+use crate::engine::{Engine, Ttl, View, registers_of};
+use crate::error::CacheError;
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::cache) enum Query<'a> {
+    Value,
+    Expiry,
+    Number,
+    Values,
+    Field(&'a [u8]),
+    FieldExpiry(&'a [u8]),
+    Entries,
+    MapLen,
+    Contains(&'a [u8]),
+    Members,
+    SetLen,
+    Score(&'a [u8]),
+    ByRank(RangeInclusive<usize>),
+    ByScore(RangeInclusive<f64>),
+    SortedLen,
+    Elements(Range<usize>),
+    ListLen,
+    Estimate,
+    Registers,
+}
+
+impl Query<'_> {
+    /// Returns the type that the key must have, or `None` if any type will do.
+    pub(super) fn wanted_type(&self) -> Option<ValueType> {
+        Some(match self {
+            Self::Value | Self::Expiry => return None,
+            Self::Number => ValueType::String,
+            Self::Values => ValueType::Values,
+            Self::Field(_) | Self::FieldExpiry(_) | Self::Entries | Self::MapLen => ValueType::Map,
+            Self::Contains(_) | Self::Members | Self::SetLen => ValueType::Set,
+            Self::Score(_) | Self::ByRank(_) | Self::ByScore(_) | Self::SortedLen => ValueType::SortedSet,
+            Self::Elements(_) | Self::ListLen => ValueType::List,
+            Self::Estimate | Self::Registers => ValueType::HyperLogLog,
+        })
+    }
+
+    /// Reads the local state of the key.
+    pub(super) fn apply(&self, engine: &Engine, key: &[u8]) -> Result<Reply, CacheError> {
+        let answer = |view: Option<View<'_>>| view.map_or(Ok(Reply::Missing), |view| self.answer(view));
+        if matches!(self, Self::Expiry) { engine.inspect(key, answer) } else { engine.read(key, answer) }
+    }
+
+    fn answer(&self, view: View<'_>) -> Result<Reply, CacheError> {
+        // `registers_of` checks the type itself, because it also accepts a string.
+        let wanted = self.wanted_type().filter(|wanted| *wanted != ValueType::HyperLogLog);
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != view.value_type()) {
+            return Err(CacheError::wrong_type(wanted));
+        }
+        Ok(match self {
+            Self::Value | Self::Number => Reply::Text(view.text()),
+            Self::Expiry => match view.ttl() {
+                Ttl::Missing => Reply::Missing,
+                Ttl::Persistent => Reply::Expiry(Some(None)),
+                Ttl::At(at_ms) => Reply::Expiry(Some(Some(at_ms))),
+            },
+            Self::Values => {
+                let puts = view.values().and_then(|values| values.get(b"", view.now_ms())).map(Field::puts);
+                let mut puts: Vec<_> = puts.unwrap_or_default().iter().collect();
+                puts.sort_by_key(|put| Reverse(put.stamp));
+                Reply::Texts(puts.into_iter().map(|put| put.value.clone()).collect())
+            }
+            Self::Field(field) => Reply::Text(view.field_text(field)),
+            Self::FieldExpiry(field) => {
+                let field = view.map().and_then(|fields| fields.member(field, view.now_ms()));
+                Reply::Expiry(field.map(Member::expires_at_ms))
+            }
+            Self::Entries => {
+                let fields = view.map().into_iter().flat_map(|fields| fields.members(view.now_ms()));
+                Reply::Entries(fields.map(|it| (Bytes::copy_from_slice(&it.name()), it.text())).collect())
+            }
+            Self::MapLen => Reply::Count(view.map().map_or(0, |fields| fields.count(view.now_ms()))),
+            Self::Contains(member) => Reply::Flag(view.element(member, |_| ()).is_some()),
+            Self::Members => {
+                let members = view.members().into_iter().flat_map(|set| set.members(view.now_ms()));
+                Reply::Texts(members.map(|member| Bytes::copy_from_slice(&member.name())).collect())
+            }
+            Self::SetLen => Reply::Count(view.members().map_or(0, Fields::len)),
+            Self::Score(member) => Reply::Score(view.element(member, |member| member.score())),
+            Self::ByRank(ranks) => {
+                let order = view.sorted().into_iter().flat_map(|set| set.index().members());
+                let wanted = ranks.end().saturating_add(1).saturating_sub(*ranks.start());
+                Reply::Scores(order.skip(*ranks.start()).take(wanted).map(owned).collect())
+            }
+            Self::ByScore(scores) => {
+                let min = Bound::Included(*scores.start());
+                let max = Bound::Included(*scores.end());
+                let order = view.sorted().into_iter().flat_map(|set| set.index().members_by_score(min, max));
+                Reply::Scores(order.map(owned).collect())
+            }
+            Self::SortedLen => Reply::Count(view.sorted().map_or(0, Fields::len)),
+            Self::Elements(indices) => {
+                let elements = view.list().into_iter().flat_map(|list| list.range(indices.clone()));
+                Reply::Texts(elements.map(|element| Bytes::copy_from_slice(element.value)).collect())
+            }
+            Self::ListLen => Reply::Count(view.list().map_or(0, List::len)),
+            Self::Estimate => Reply::Estimate(registers_of(Some(view))?.count()),
+            Self::Registers => Reply::Registers(Box::new(registers_of(Some(view))?)),
+        })
+    }
+}
+
+fn owned((score, name): (f64, Name<'_>)) -> (Bytes, f64) {
+    (Bytes::copy_from_slice(&name), score)
+}
