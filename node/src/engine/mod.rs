@@ -44,10 +44,6 @@ use crate::services::rate_limits::RateLimitService;
 pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 pub(crate) use crate::replica::limits::{check_name, check_value};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
-#[cfg(feature = "redis")]
-pub(crate) use crate::services::forwarding::{
-    ForwardedAnswer, ForwardedCommands, ForwardedOutcome, ForwardedQuery,
-};
 pub use crate::services::reads::Access;
 pub(crate) use crate::services::reads::Intent;
 pub(crate) use control::NodeControl;
@@ -65,6 +61,7 @@ pub(crate) use operator::MemberPlace;
 pub(crate) use read::tracking::ShownVersion;
 pub use remote::consistency_levels::Levels;
 pub use remote::fetch::PinGuard;
+pub(crate) use remote::forwarding::Forwarded;
 #[cfg(feature = "redis")]
 pub(crate) use remote::unseen::Unseen;
 pub use slots::SlotRange;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rumour_crdt::Hlc;
 use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
@@ -14,16 +13,18 @@ use super::control::FiguresRequest;
 use super::forget::Forgotten;
 use super::settling::Settle;
 use super::stop::{Goodbye, PausePops};
+use crate::cache;
 use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing, StopNotice};
-use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
+use crate::peers::{Incoming, Probe, Rpc, Serve};
 use crate::progress::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::ClientRequest;
 use crate::services::eviction::{HotKeysRequest, ReadHints};
+use crate::services::forwarding::version_4::{Forward, ForwardUpdates, QueryRequest};
 use crate::services::forwarding::{
-    AwaitReplication, Forward, ForwardReply, ForwardUpdates, HasMerged, QueryReply, QueryRequest,
+    AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, PayloadPart, Work,
 };
 use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
@@ -40,22 +41,20 @@ use crate::services::reads::{
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
-    Announcement, AwaitHolders, Heartbeat, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply,
-    RoutedRequest,
+    Announcement, AwaitHolders, Heartbeat, Job, JobKind, JobResult, PassReceipts, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{IncludeWrite, Purge, Settlement, SyncRequest};
 use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
 
-/// Maximum number of commands in one request.
-#[cfg(feature = "redis")]
-const QUERIES_LIMIT: usize = crate::services::forwarding::COMMANDS_LIMIT;
-
 impl Runtime {
     /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
     pub(super) fn is_brief(kind: u8) -> bool {
-        matches!(kind, ReadRequest::KIND | PositionsRequest::KIND | Forward::KIND | ForwardUpdates::KIND)
+        matches!(
+            kind,
+            ReadRequest::KIND | PositionsRequest::KIND | Execute::KIND | Forward::KIND | ForwardUpdates::KIND
+        )
     }
 
     /// Two requests with the same kind make a pattern unreachable, which fails the lints.
@@ -132,6 +131,11 @@ impl Runtime {
                 let reply = request.serve::<ForwardUpdates>(self).await?;
                 self.count_reply(reply.clone()).or(Ok(reply))
             }
+            Execute::KIND => {
+                let reply = request.serve::<Execute>(self).await?;
+                self.count_reply(reply.clone()).or(Ok(reply))
+            }
+            AwaitDelivery::KIND => request.serve::<AwaitDelivery>(&self.services.forwarding).await,
             HasMerged::KIND => request.serve::<HasMerged>(&self.services.forwarding).await,
             AwaitReplication::KIND => request.serve::<AwaitReplication>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
@@ -150,7 +154,7 @@ impl Runtime {
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
             PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,
-            PayloadPart::KIND => request.serve::<PayloadPart>(routing).await,
+            PayloadPart::KIND => request.serve::<PayloadPart>(&self.services.forwarding).await,
             _ => Err(request.unknown()),
         }
     }
@@ -158,6 +162,7 @@ impl Runtime {
     async fn execute_job(self: &Arc<Self>, job: Job) -> JobResult {
         match job.kind {
             JobKind::Receipt(query) => Box::pin(self.services.routing.answer_query(query, job.slot)).await,
+            JobKind::Call => Box::pin(cache::execute_routed(self.engine(), job)).await,
             JobKind::List => {
                 self.replica.await_growth().await;
                 Box::pin(self.engine().execute_list_job(job)).await
@@ -176,74 +181,39 @@ impl Runtime {
         let reply = self
             .answerer()
             .count(reply)
-            .ok_or_else(|| unavailable("replies to peers use all of the buffer memory"))?;
+            .ok_or_else(|| crate::peers::unavailable("replies to peers use all of the buffer memory"))?;
         Ok(reply)
     }
 
     #[cfg(feature = "redis")]
-    fn answerer(self: &Arc<Self>) -> &crate::redis::QueryExecutor {
+    pub(super) fn answerer(self: &Arc<Self>) -> &crate::redis::QueryExecutor {
         self.answerer.get_or_init(|| crate::redis::QueryExecutor::new(self.engine()))
     }
 }
 
-/// The runtime answers queries itself, because they run Redis commands and no service may import those.
-impl Serve<QueryRequest> for Runtime {
-    #[cfg(feature = "redis")]
-    async fn serve(
-        self: &Arc<Self>,
-        _: &PeerInfo,
-        request: QueryRequest,
-    ) -> Result<QueryReply, RequestRefused> {
-        let QueryRequest { clock, flushed, resp3, commands } = request;
-        if commands.len() > QUERIES_LIMIT {
-            return Err(crate::peers::malformed("the query has too many commands"));
-        }
-        self.replica.follow(clock, flushed);
-        let replies = self.answerer().answer(commands, resp3).await;
-        Ok(QueryReply { clock: self.replica.clock.send_time(), replies })
-    }
-
-    #[cfg(not(feature = "redis"))]
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: QueryRequest) -> Result<QueryReply, RequestRefused> {
-        Err(unavailable("this node was built without Redis commands"))
-    }
-}
-
-impl Serve<Forward> for Runtime {
-    #[cfg(feature = "redis")]
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: Forward) -> Result<ForwardReply, RequestRefused> {
-        let Forward { clock, flushed, resp3, commands } = request;
-        self.replica.follow(clock, flushed);
-        let (outcomes, replies) = self.answerer().answer_short(commands, resp3, QUERIES_LIMIT);
-        Ok(ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies })
-    }
-
-    #[cfg(not(feature = "redis"))]
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: Forward) -> Result<ForwardReply, RequestRefused> {
-        Err(unavailable("this node was built without Redis commands"))
-    }
-}
-
-impl Serve<ForwardUpdates> for Runtime {
-    #[cfg(feature = "redis")]
-    async fn serve(
-        self: &Arc<Self>,
-        from: &PeerInfo,
-        ForwardUpdates(request): ForwardUpdates,
-    ) -> Result<(ForwardReply, Hlc), RequestRefused> {
-        self.replica.follow(request.clock, request.flushed);
-        let executed = self.answerer().execute_updates(from.incarnation, request, QUERIES_LIMIT).await;
-        let ((outcomes, replies), written) = executed.map_err(unavailable)?;
-        Ok((ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies }, written))
-    }
-
-    #[cfg(not(feature = "redis"))]
-    async fn serve(
-        self: &Arc<Self>,
-        _: &PeerInfo,
-        _: ForwardUpdates,
-    ) -> Result<(ForwardReply, Hlc), RequestRefused> {
-        Err(unavailable("this node was built without Redis commands"))
+/// The runtime answers these requests itself, because no service may import the Redis commands or the Rust API.
+impl Serve<Execute> for Runtime {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, request: Execute) -> Result<Executed, RequestRefused> {
+        let sent = request.clock;
+        #[cfg(feature = "redis")]
+        let has_updates = request.has_updates;
+        let execute = |work, commands| async move {
+            match work {
+                Work::Call => {
+                    let reply = Box::pin(cache::execute_forwarded(self.engine(), commands, sent)).await;
+                    reply.map(ForwardedOutcome::single).unwrap_or_default()
+                }
+                #[cfg(feature = "redis")]
+                work => {
+                    self.answerer()
+                        .execute_forwarded(from.incarnation, sent, work, commands, has_updates)
+                        .await
+                }
+                #[cfg(not(feature = "redis"))]
+                _ => (Vec::new(), Bytes::new()),
+            }
+        };
+        self.services.forwarding.answer(from, request, execute).await
     }
 }
 

@@ -13,6 +13,7 @@ mod control;
 mod departure;
 mod dispatch;
 mod forget;
+mod forwarded_version_4;
 mod handler;
 mod hot_keys;
 mod housekeeping;

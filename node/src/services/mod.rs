@@ -5,7 +5,7 @@
 pub(crate) mod clients;
 pub(crate) mod dropped_pops;
 pub(crate) mod eviction;
-#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards nothing"))]
+#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards only Rust calls"))]
 pub(crate) mod forwarding;
 pub(crate) mod invalidation;
 pub(crate) mod libraries;

@@ -125,7 +125,6 @@ impl TrackingService {
     }
 
     /// Drops the near copies and pending fetches of foreign keys, but notifies no client.
-    #[cfg(feature = "redis")]
     pub(crate) fn drop_near_copies(&self, keys: Vec<(Bytes, Reason)>) {
         for (key, _) in &keys {
             self.replica.tracked.outdate_fetches(key);

@@ -27,7 +27,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const SECOND: Duration = Duration::from_secs(1);
 /// The node of the client. Its clock is ahead, so its requests look younger than they are.
 const RECEIVER: usize = 0;
-const FORWARDED_UPDATES: FaultPoint = FaultPoint::Request(70);
+const FORWARDED_UPDATES: FaultPoint = FaultPoint::Request(142);
 
 async fn script(world: World, nodes: usize) -> Figures {
     let skew = Duration::from_millis(2_000 + world.seed() % 16 * 100);

@@ -219,6 +219,7 @@ impl Engine {
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.store_unstored_of(&keys);
         self.inner.read_keys_from_disk(&keys).await;
+        self.forwarding().await_spread_of(&keys).await;
         let (differing, mut fetched) = self.read_quorum(located, level, intent).await?;
         if !self.serves_all() {
             let others = || keys.iter().filter(|key| !self.inner.store.serves(key));

@@ -1,26 +1,33 @@
-//! Forwards commands to the owners of their keys, instead of fetching the keys.
+//! Forwards commands to the owners of their keys, and keeps the writes of a slot at one site.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rumour_crdt::Hlc;
+use rumour_transport::Peer;
+use smallvec::SmallVec;
 
 use crate::base::consistency::Consistency;
-use crate::base::traces::Tracer;
+use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, PinGuard};
-use crate::services::forwarding::{ForwardedCommands, ForwardedQuery, UPDATE_WAIT_LIMIT};
+use crate::services::forwarding::{
+    ForwardedAnswer, ForwardedCommands, ForwardingService, Site, SlotVisit, TurnUse, UNDECLARED_SLOT, Work,
+};
 use crate::services::reads::Wanted;
 
-impl Engine {
-    /// Returns whether this node holds the complete state of a key, and can serve a read of it.
-    pub(crate) fn has_full_state(&self, key: &[u8], intent: Intent) -> bool {
-        self.inner.store.serves(key) && !self.lacks(key, intent.search())
-    }
+/// The result of a forwarded call.
+pub(crate) enum Forwarded {
+    Reply(Bytes),
+    /// No owner has executed it, so it must run here.
+    Declined,
+    /// It is an update whose owner did not reply.
+    Lost,
+}
 
-    /// Returns whether a recall that returned `pins` has found all that the owners hold of an owned key.
-    pub(crate) fn is_recalled(&self, key: &[u8], pins: &PinGuard) -> bool {
-        self.serves_key(key) && self.inner.store.is_pinned(key) && pins.has_pins() && pins.check(key).is_ok()
+impl Engine {
+    pub(crate) fn forwarding(&self) -> &ForwardingService {
+        &self.services().forwarding
     }
 
     /// Returns whether this node owns a key's slot and has its data.
@@ -29,63 +36,134 @@ impl Engine {
     }
 
     /// Returns whether this node owns a slot and has its data.
+    #[cfg(feature = "redis")]
     #[inline]
     pub(crate) fn serves_slot(&self, slot: u16) -> bool {
         self.inner.store.serves_slot(slot.into())
     }
 
-    /// Returns whether any command may be forwarded. Sources and traces need the key to be fetched.
-    pub(crate) fn may_forward(&self) -> bool {
-        self.is_serving()
-            && !self.has_sources()
-            && !self.inner.tracer.as_ref().is_some_and(Tracer::follows_any)
+    /// Returns whether commands on this key go to an owner.
+    #[inline]
+    pub(crate) fn may_forward_key(&self, key: &[u8]) -> bool {
+        !self.serves_key(key) && self.may_run_elsewhere(key)
     }
 
-    /// Returns whether an owner may execute a command at level `One` on this key.
-    pub(crate) fn may_forward_key(&self, key: &[u8], access: Access) -> bool {
-        let replica = &self.inner;
+    /// Returns whether another node may execute commands on this key. Only this node may have its source. A node that
+    /// refuses writes must not let others make them.
+    pub(crate) fn may_run_elsewhere(&self, key: &[u8]) -> bool {
+        self.is_serving()
+            && self.inner.clock.check().is_ok()
+            && self.inner.source_of(key).is_none()
+            && !self.is_strong(key)
+    }
+
+    /// Returns whether this node needs a copy of a foreign key: as a near copy, for the version on which other values
+    /// depend, or because its running loads must learn of a write at once.
+    pub(crate) fn prefers_copy(&self, key: &[u8], access: Access) -> bool {
         let namespaces = self.inner.namespaces.now();
         let needs_copy = match access {
-            Access::Read => replica.near.is_some(),
-            // The owner that executes the update may not be in the quorum of the next read. Running loads and
-            // subscribers must learn of the change in the order of this node's commands.
-            Access::Write => {
-                self.is_tracked() && self.level(key, Access::Read) != Consistency::One
-                    || namespaces.loads_key(key)
-                    || self.notifies()
-                    || replica.clock.check().is_err()
-            }
+            Access::Read => self.inner.near.is_some() && self.level(key, access) == Consistency::One,
+            Access::Write => namespaces.loads_key(key),
         };
-        // Dependent values need the version that was read or written.
-        !needs_copy && replica.store.is_foreign(key) && !namespaces.cascades_key(key) && !self.is_strong(key)
+        needs_copy || namespaces.cascades_key(key)
     }
 
-    /// Lets owners execute commands for which [`may_forward_key`](Self::may_forward_key) holds.
-    pub(crate) async fn forward(&self, commands: &mut ForwardedCommands, resp3: bool, takes_turn: bool) {
-        self.services().forwarding.forward(commands, resp3, takes_turn).await;
-        if self.inner.tracked.has_listeners() || self.services().reads.has_fetches() {
+    /// Fetches keys at level `One`. Returns `None` if one of them is too large for a copy.
+    pub(crate) async fn fetch_if_small(&self, keys: &[&[u8]], intent: Intent) -> Option<PinGuard> {
+        Some(self.fetch(keys.iter().copied(), intent, Wanted::Small).await)
+            .filter(|kept| kept.large.is_empty())
+    }
+
+    /// See [`ForwardingService::forward`].
+    pub(crate) async fn forward(
+        &self,
+        commands: &mut ForwardedCommands,
+        work: Work,
+        again: impl FnOnce() -> Work,
+        turn: TurnUse,
+    ) {
+        let services = self.services();
+        let is_short = work.is_short();
+        // The owner's notifications must follow those of this node's earlier writes.
+        #[cfg(feature = "redis")]
+        if !is_short && self.notifies() {
+            Box::pin(services.pubsub.settle_all()).await;
+        }
+        services.forwarding.forward(commands, work, again, turn).await;
+        if self.inner.tracked.has_listeners() || services.reads.has_fetches() {
             self.forget_near_copies(commands.updated_keys());
+        }
+        // The owner has invalidated the dependent values, some of which this node may hold.
+        if !is_short && commands.updated_keys().any(|key| self.inner.namespaces.now().cascades_key(key)) {
+            services.forwarding.await_spread().await;
         }
         self.inner.counters.fetched.add(commands.hits());
     }
 
+    /// Lets a common owner of the keys execute an encoded call of the Rust API.
+    pub(crate) fn forward_call<'a>(
+        &'a self,
+        keys: &'a [&'a [u8]],
+        access: Access,
+        call: Bytes,
+    ) -> BoxFuture<'a, Forwarded> {
+        Box::pin(async move {
+            let mut commands = ForwardedCommands::default();
+            let located = keys.iter().map(|key| (*key, slot_of(key)));
+            commands.push(located, access == Access::Write, |out| out.extend_from_slice(&call));
+            self.forward(&mut commands, Work::Call, || Work::Call, TurnUse::Follow).await;
+            commands.updated_keys().for_each(|key| self.remember(|| slot_of(key)));
+            match commands.answer(0) {
+                Some(ForwardedAnswer::Reply { reply, .. }) => {
+                    self.inner.counters.fetched.add(keys.len() as u64);
+                    Forwarded::Reply(Bytes::copy_from_slice(reply))
+                }
+                Some(ForwardedAnswer::Lost) => Forwarded::Lost,
+                None => Forwarded::Declined,
+            }
+        })
+    }
+
+    /// Returns whether writes that run here must enter the gate, because others may run elsewhere.
+    #[inline]
+    pub(crate) fn is_gated(&self) -> bool {
+        !self.serves_all() || self.forwarding().gate.is_active()
+    }
+
+    /// Returns the slots that a write of these keys at this node must enter.
+    pub(crate) fn gated_slots<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> SmallVec<[u16; 8]> {
+        keys.map(slot_of).chain(self.serves_all().then_some(UNDECLARED_SLOT)).collect()
+    }
+
+    /// Enters the gate for a write at this node. Keep the visit from before the fetch until the write is logged.
+    pub(crate) async fn enter_here(&self, keys: &[&[u8]]) -> SlotVisit {
+        // The first routed command may begin while a write waits for other owners.
+        if !self.is_gated() && !self.asks_others() && !self.has_evicted_keys() {
+            return SlotVisit::default();
+        }
+        let mut slots = self.gated_slots(keys.iter().copied());
+        self.forwarding().enter(&mut slots, Site::Here).await
+    }
+
+    /// Enters the gate for a routed job, and waits until its primary has the earlier writes of this node's clients.
+    pub(crate) async fn enter_primary(&self, primary: &Peer, mut slots: Vec<u16>) -> SlotVisit {
+        let forwarding = self.forwarding();
+        if forwarding.gate.activate() {
+            // The running commands have not entered the gate.
+            drop(self.execution_lock().exclusive());
+        }
+        let visit = forwarding.enter(&mut slots, Site::Peer(primary.info().incarnation)).await;
+        self.routing().barrier().await;
+        if self.routing().is_lagging(primary) {
+            Box::pin(forwarding.await_lagging(primary)).await;
+        }
+        visit
+    }
+
     /// Sets whether the fetches of this handle belong to a pipeline that has forwarded commands and is not complete.
+    #[cfg(feature = "redis")]
     pub(crate) fn set_holds_turn(&mut self, holds_turn: bool) {
         self.holds_turn = holds_turn;
-    }
-
-    /// Returns how long updates from the incarnation `sender` may wait here before it takes this node for silent.
-    pub(crate) fn forwarding_patience(&self, sender: u64) -> Duration {
-        let rtt = self.services().peers.by_incarnation(sender).map(|peer| peer.rtt());
-        UPDATE_WAIT_LIMIT + 2 * rtt.unwrap_or_default()
-    }
-
-    /// Calls `write`. Returns its result with a time that covers its writes, or with zero if nothing was written.
-    pub(crate) fn with_time_of_writes<R>(&self, write: impl FnOnce() -> R) -> (R, Hlc) {
-        let clock = &self.inner.clock;
-        let minted = clock.minted();
-        let result = write();
-        (result, if clock.minted() == minted { Hlc::ZERO } else { clock.latest() })
     }
 
     /// Checks that this node may execute the updates that a peer has forwarded at its time `sent`.
@@ -100,29 +178,5 @@ impl Engine {
         } else {
             Ok(())
         }
-    }
-
-    /// [Recalls](Self::recall) the keys of the queries, except for large foreign keys. Returns an owner's answers for
-    /// those.
-    pub(crate) async fn fetch_or_query(
-        &self,
-        queries: &[&ForwardedQuery],
-        intent: Intent,
-        resp3: bool,
-    ) -> (PinGuard, Vec<Option<Bytes>>) {
-        let forwarding = &self.services().forwarding;
-        let mut answers = vec![None; queries.len()];
-        let mut kept = self.fetch(queries.iter().map(|query| &query.key[..]), intent, Wanted::Small).await;
-        let large = Vec::from_iter((0..queries.len()).filter(|at| kept.large.contains(&queries[*at].key)));
-        if !large.is_empty() {
-            let replies =
-                forwarding.forward_large(large.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
-            large.iter().zip(replies).for_each(|(at, reply)| answers[*at] = reply);
-            let unanswered = large.into_iter().filter(|at| answers[*at].is_none());
-            let unanswered = BTreeSet::from_iter(unanswered.map(|at| &queries[at].key[..]));
-            kept.join(self.fetch(unanswered, intent, Wanted::Latest).await);
-        }
-        self.inner.counters.fetched.add(answers.iter().flatten().count() as u64);
-        (kept, answers)
     }
 }

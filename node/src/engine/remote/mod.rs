@@ -5,6 +5,7 @@ pub(super) mod clients;
 pub(super) mod consistency_levels;
 pub(super) mod fetch;
 #[cfg(feature = "redis")]
+pub(super) mod for_peers;
 pub(super) mod forwarding;
 pub(super) mod receipts;
 pub(super) mod replicas;

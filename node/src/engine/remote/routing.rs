@@ -9,7 +9,6 @@ use bytes::Bytes;
 use crate::base::execution_lock::ExecutionLock;
 #[cfg(feature = "redis")]
 use crate::base::partition::Partition;
-#[cfg(feature = "redis")]
 use crate::base::route::Route;
 use crate::caching::tracked_keys::{Notices, Reason};
 use crate::engine::Engine;
@@ -53,14 +52,6 @@ impl Engine {
         }
     }
 
-    fn notices_for_foreign<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<(Bytes, Reason)> {
-        let foreign = keys.filter(|key| !self.inner.store.serves(key));
-        foreign.map(|key| (Bytes::copy_from_slice(key), Reason::default())).collect()
-    }
-}
-
-#[cfg(feature = "redis")]
-impl Engine {
     /// Like [`forget_copies`](Self::forget_copies), but clients are notified only when an owner reports a change.
     pub(crate) fn forget_near_copies<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let keys = self.notices_for_foreign(keys);
@@ -69,6 +60,19 @@ impl Engine {
         }
     }
 
+    /// Returns the route of a key, for connections that have not chosen one.
+    pub(crate) fn route_of(&self, key: &[u8]) -> Route {
+        self.inner.namespaces.now().route(key).unwrap_or(self.inner.route)
+    }
+
+    fn notices_for_foreign<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<(Bytes, Reason)> {
+        let foreign = keys.filter(|key| !self.inner.store.serves(key));
+        foreign.map(|key| (Bytes::copy_from_slice(key), Reason::default())).collect()
+    }
+}
+
+#[cfg(feature = "redis")]
+impl Engine {
     /// Calls `run`, whose writes each peer applies together.
     pub(crate) fn as_unit<R>(&self, run: impl FnOnce() -> R) -> R {
         self.inner.as_unit(run)
@@ -103,11 +107,6 @@ impl Engine {
     #[inline]
     pub(crate) fn routes_any(&self) -> bool {
         self.inner.route != Route::Local || self.inner.namespaces.now().routes_any()
-    }
-
-    /// Returns the route of a key, for connections that have not chosen one.
-    pub(crate) fn route_of(&self, key: &[u8]) -> Route {
-        self.inner.namespaces.now().route(key).unwrap_or(self.inner.route)
     }
 
     /// Returns whether another owner may lack this node's latest write of a key.

@@ -1,8 +1,6 @@
 //! Keys that were fetched from their owners before the requests for them are executed.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use bytes::Bytes;
+use std::collections::BTreeMap;
 
 use super::transaction::TransactionState;
 use crate::cluster::slot::slot_of;
@@ -17,8 +15,6 @@ use crate::redis::protocol::Args;
 pub(crate) struct FetchedKeys {
     /// The number of following requests whose keys are already fetched or not needed.
     pub(crate) followers: usize,
-    /// For each request, the owner's reply if the owner sent a reply instead of the key.
-    pub(crate) answers: VecDeque<Option<Bytes>>,
     /// A guard that prevents eviction of the keys until the writes are confirmed, or the error from fetching
     /// them.
     pub(crate) pins: Option<Result<PinGuard, CacheError>>,

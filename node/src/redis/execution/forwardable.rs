@@ -1,14 +1,39 @@
-//! Commands with one key, which an owner of the key can execute for a node that does not hold it.
+//! Decides which requests an owner of their keys executes, and which of those are short enough to share a batch.
 
 use bytes::BytesMut;
 
-use crate::engine::ForwardedQuery;
+use super::transaction::TransactionState;
+use crate::cluster::slot::slot_of;
+use crate::engine::Access;
 use crate::redis::command::{Command, Keys, Routing, flag};
-use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, Protocol, Reply};
+use crate::redis::session::Session;
 
-/// The typical size of a query with its key.
-const QUERY_BYTES: usize = 64;
+/// Returns whether this node lacks a key of a request, and another node owns them all. A flush has no such owner.
+pub(super) fn has_other_owner(
+    session: &Session,
+    transaction: &TransactionState,
+    command: &'static Command,
+    args: Args<'_>,
+) -> bool {
+    let engine = &session.engine;
+    let keys = transaction.keys_of(command, args);
+    let stays = |command: &Command| command.has(flag::FLUSHES) || matches!(command.routing, Routing::Never);
+    !keys.iter().all(|key| engine.serves_key(key))
+        && !transaction.open().is_some_and(|open| open.has_failed())
+        && !transaction.executed_by(command, args).any(|(command, _)| stays(command))
+        && keys.iter().all(|key| engine.may_run_elsewhere(key))
+        && engine.forwarding().has_common_owner(keys.iter().map(|key| slot_of(key)))
+}
+
+/// Returns whether a command should run on a copy of a foreign key, unless that is large. Only then can this node tell
+/// a client's own changes from those of others.
+pub(super) fn prefers_copy(session: &Session, command: &Command, key: &[u8]) -> bool {
+    let access = command.access();
+    let skips_own = || session.tracking.as_ref().is_some_and(|tracking| tracking.skips_own);
+    let is_cached = if access == Access::Read { session.keeps_copies() } else { skips_own() };
+    is_cached || session.engine.prefers_copy(key, access)
+}
 
 /// Returns the command and the key if the request reads or writes one key, and does nothing else. `named` is the
 /// command of its first argument.
@@ -34,24 +59,23 @@ pub(super) fn single_key<'a>(
     keys.next().filter(|_| keys.next().is_none()).map(|key| (command, key))
 }
 
-/// Returns whether an owner may execute a request with a [single key](single_key).
-pub(super) fn is_forwardable(command: &Command, args: Args<'_>) -> bool {
+/// Returns whether a request with a [single key](single_key) may share a batch with those of other clients.
+pub(super) fn is_short(command: &Command, args: Args<'_>) -> bool {
     if !command.has(flag::WRITE) {
         return (command.pattern_option)(args).is_none();
     }
-    // A blind write needs nothing from an owner, so it neither waits for one nor fails with one.
     !command.is_blind_write(args)
         && !command.exclusive
         && !command.has(flag::MOVABLE_KEYS)
         && !matches!(command.routing, Routing::Never)
 }
 
-/// Returns the command and the key if an owner may execute the request.
-pub(super) fn forwardable<'a>(
+/// Returns the command and the key if the request is [short](is_short).
+pub(super) fn short_command<'a>(
     named: &'static Command,
     args: Args<'a>,
 ) -> Option<(&'static Command, &'a [u8])> {
-    single_key(named, args).filter(|(command, _)| is_forwardable(command, args))
+    single_key(named, args).filter(|(command, _)| is_short(command, args))
 }
 
 /// Appends a request as a client sends it.
@@ -59,17 +83,4 @@ pub(super) fn encode(args: Args<'_>, out: &mut BytesMut) {
     let mut words = Reply::new(out, Protocol::Resp2);
     words.array(args.len());
     args.from(0).for_each(|word| words.bulk(word));
-}
-
-/// Returns the query to send to an owner if the key turns out to be large, or `None` if the request is not a
-/// single-key read. The queries of a batch share the allocation of `buffer`.
-pub(super) fn query_for_owner(args: Args<'_>, buffer: &mut BytesMut) -> Option<ForwardedQuery> {
-    let (_, key) = forwardable(COMMANDS.find(args.at(0))?, args).filter(|(it, _)| !it.has(flag::WRITE))?;
-    if buffer.capacity() < QUERY_BYTES {
-        buffer.reserve(16 * QUERY_BYTES);
-    }
-    buffer.extend_from_slice(key);
-    let key = buffer.split().freeze();
-    encode(args, buffer);
-    Some(ForwardedQuery { key, command: buffer.split().freeze() })
 }

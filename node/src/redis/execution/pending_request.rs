@@ -3,20 +3,20 @@
 
 use std::iter;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::fetched_keys::FetchedKeys;
-use super::forwardable::query_for_owner;
+use super::forwardable::prefers_copy;
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use super::unseen_keys::{Request, unseen_by, unseen_in};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Engine, ForwardedQuery, Intent, Unseen};
+use crate::engine::{Access, Engine, Intent, Unseen};
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, Keys, flag};
 use crate::redis::command_table::COMMANDS;
-use crate::redis::protocol::{Args, OwnedArgs, Protocol};
+use crate::redis::protocol::{Args, OwnedArgs};
 use crate::redis::session::Session;
 
 /// The keys of a request. Most requests have one.
@@ -42,9 +42,20 @@ impl PackedKeys {
         }
     }
 
-    fn get(&self, index: usize) -> &[u8] {
-        &self.bytes[index.checked_sub(1).map_or(0, |previous| self.ends[previous])..self.ends[index]]
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = iter::once(&0).chain(&self.ends);
+        starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
     }
+}
+
+/// The state of a fetch that is only for small keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SizeCheck {
+    /// Keys of any size are fetched.
+    Skipped,
+    Due,
+    /// Some key is large, and was not fetched.
+    Failed,
 }
 
 /// A request that is executed once its keys have been fetched.
@@ -52,11 +63,7 @@ impl PackedKeys {
 pub(crate) struct PendingRequest {
     pub(crate) args: OwnedArgs,
     keys: PackedKeys,
-    /// For this request and each follower, the query that an owner can answer instead of sending a large key,
-    /// if any. It ends with the last query. The key of a query is not in `keys`.
-    queries: Vec<Option<ForwardedQuery>>,
-    /// The spare room for further queries.
-    buffer: BytesMut,
+    pub(crate) size: SizeCheck,
     intent: Intent,
     /// The consistency level, which sets how many owners are asked.
     level: Consistency,
@@ -171,8 +178,7 @@ impl PendingRequest {
         let mut pending = Box::new(Self {
             args: args.to_owned(),
             keys: PackedKeys::default(),
-            queries: Vec::new(),
-            buffer: BytesMut::new(),
+            size: SizeCheck::Skipped,
             intent,
             level,
             depends,
@@ -180,8 +186,7 @@ impl PendingRequest {
             fetched: FetchedKeys::default(),
             fetches: 0,
         });
-        let query = pending.query_of(args, engine).filter(|_| transaction.open().is_none());
-        pending.add(query, &keys);
+        pending.keys.add(&keys);
         Some(pending)
     }
 
@@ -191,6 +196,7 @@ impl PendingRequest {
         let Some((first, kind)) = batchable(self.args.args()) else { return };
         let engine = &session.engine;
         let mut updates = SmallVec::<[Request<'a>; 16]>::new();
+        let has_foreign = first.key_args(self.args.args()).any(|key| !engine.serves_key(key));
         for args in next {
             let Some((command, _)) = batchable(args).filter(|(_, other)| *other == kind) else {
                 return;
@@ -200,6 +206,14 @@ impl PendingRequest {
                 .iter()
                 .any(|key| engine.level(key, command.access()) != self.level || engine.is_strong(key))
             {
+                return;
+            }
+            // An owner should execute a request on foreign keys, unless it is fetched for the same reason as the first.
+            let is_fetched = |key: &[u8]| match self.size {
+                SizeCheck::Due => prefers_copy(session, command, key),
+                _ => has_foreign && command.name == first.name,
+            };
+            if !keys.iter().all(|key| engine.serves_key(key) || is_fetched(key)) {
                 return;
             }
             if kind == Batchable::Read && command.read_intent() != self.intent {
@@ -219,33 +233,29 @@ impl PendingRequest {
                 ));
                 updates.push((command, args));
             }
-            let query = self.query_of(args, engine);
             self.fetched.followers += 1;
-            self.add(query, &keys);
+            self.keys.add(&keys);
         }
     }
 
-    /// Adds the query of the last request, or else its keys.
-    fn add(&mut self, query: Option<ForwardedQuery>, keys: &[&[u8]]) {
-        if query.is_none() {
-            return self.keys.add(keys);
-        }
-        self.queries.resize(self.fetched.followers, None);
-        self.queries.push(query);
-    }
-
-    /// Returns the query that an owner may answer instead of sending the key. Above level `One` there is
-    /// none, because the owners' values must be merged here.
-    fn query_of(&mut self, args: Args<'_>, engine: &Engine) -> Option<ForwardedQuery> {
-        let may_ask = self.level == Consistency::One && !engine.serves_all();
-        may_ask.then(|| query_for_owner(args, &mut self.buffer)).flatten()
+    /// Returns the keys to fetch, including those of the followers.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.keys.iter()
     }
 
     /// Fetches the keys.
-    pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
+    pub(crate) async fn fetch(&mut self, engine: &Engine) {
         self.fetches += 1;
-        let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
-        let queries: Vec<&ForwardedQuery> = self.queries.iter().flatten().collect();
+        let keys = Vec::from_iter(self.keys.iter());
+        let mut small = None;
+        if self.size == SizeCheck::Due {
+            // Boxed, so that it does not enlarge the future of every fetch.
+            small = Box::pin(engine.fetch_if_small(&keys, self.intent)).await;
+            if small.is_none() {
+                self.size = SizeCheck::Failed;
+                return;
+            }
+        }
         if self.level > Consistency::One && self.fetched.followers > 0 {
             let level = self.level;
             let prepared = engine.prepare_available(keys, self.intent, level).await;
@@ -257,24 +267,13 @@ impl PendingRequest {
             }));
             return;
         }
-        if queries.is_empty() {
-            self.fetched.pins = Some(engine.prepare_for(keys, self.intent, self.level).await);
-            if !self.unseen.is_empty() {
-                engine.ask_owners(&self.unseen, None).await;
-            }
-            return;
+        self.fetched.pins = Some(match small.filter(|_| self.level == Consistency::One) {
+            Some(pins) => Ok(pins),
+            None => engine.prepare_for(keys, self.intent, self.level).await,
+        });
+        if !self.unseen.is_empty() {
+            engine.ask_owners(&self.unseen, None).await;
         }
-        // Boxed, so that it does not enlarge the future of every fetch.
-        let queried = Box::pin(engine.fetch_or_query(&queries, self.intent, protocol == Protocol::Resp3));
-        let (pins, (answered, answers)) =
-            tokio::join!(engine.prepare_for(keys, self.intent, self.level), queried);
-        let mut answers = answers.into_iter();
-        self.fetched.answers =
-            self.queries.iter().map(|query| query.as_ref().and_then(|_| answers.next()?)).collect();
-        self.fetched.pins = Some(pins.map(|mut pins| {
-            pins.join(answered);
-            pins
-        }));
     }
 }
 

@@ -6,24 +6,37 @@
 use std::time::Duration;
 
 use super::executor::Executor;
-use super::pending_request::PendingRequest;
+use super::forwardable::{has_other_owner, prefers_copy};
+use super::pending_request::{PendingRequest, SizeCheck};
 use super::pipeline::Pipeline;
 use super::route_choice::time_to_block;
 use crate::redis::command::{Command, Control};
+use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::Args;
 
 /// The next step of a request.
 pub(super) enum Plan {
     /// Execute it on this node now.
     Run,
-    /// Fetch its keys, recall them or query an owner of a large key first.
+    /// Fetch or recall its keys first.
     Fetch(Box<PendingRequest>),
     /// Hold it until the peers were asked for its scripts.
     FetchScripts,
+    /// Hold it for an owner of its keys.
+    Forward,
     /// Hold it for its primary.
     Route,
     /// Make attempts until one finds an element or the timeout passes. Each attempt gets its own plan.
     Block(&'static Command, Option<Duration>),
+}
+
+/// A way to execute the next request that has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tried {
+    /// A key is too large for a copy.
+    Copy,
+    /// No owner has executed it.
+    Owners,
 }
 
 // The planning methods are inlined, so that a local request costs only a few tests and its plan is never stored.
@@ -71,7 +84,34 @@ impl Pipeline {
             }
             _ => PendingRequest::of(args, session, transaction),
         };
-        pending.map_or(Plan::Run, Plan::Fetch)
+        pending.map_or(Plan::Run, |pending| self.plan_lacking(pending))
+    }
+
+    /// Plans a request that cannot run on what this node has. It goes to the data if it can.
+    #[inline(never)]
+    fn plan_lacking(&mut self, mut pending: Box<PendingRequest>) -> Plan {
+        let Executor { session, transaction, .. } = &self.executor;
+        let tried = self.tried.take();
+        if session.engine.serves_all()
+            || session.is_routed
+            || session.is_forwarded
+            || tried == Some(Tried::Owners)
+        {
+            return Plan::Fetch(pending);
+        }
+        let args = pending.args.args();
+        let Some(command) = COMMANDS.named(args).filter(|it| has_other_owner(session, transaction, it, args))
+        else {
+            return Plan::Fetch(pending);
+        };
+        let wants_copy = |(command, args): (&Command, Args<'_>)| {
+            command.key_args(args).any(|key| prefers_copy(session, command, key))
+        };
+        if tried == Some(Tried::Copy) || !transaction.executed_by(command, args).any(wants_copy) {
+            return Plan::Forward;
+        }
+        pending.size = SizeCheck::Due;
+        Plan::Fetch(pending)
     }
 
     fn may_wait_for_element(&self) -> bool {

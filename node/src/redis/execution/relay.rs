@@ -4,12 +4,12 @@ use bytes::BytesMut;
 
 use super::executor::Executor;
 use super::route_choice::runs_at_receiver;
-use crate::engine::ForwardedAnswer;
 use crate::redis::command::{Command, category, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{Args, CommandError, Reply, split_reply};
 use crate::redis::session::ForwardedTracking;
+use crate::services::forwarding::ForwardedAnswer;
 
 impl Executor {
     /// Passes an owner's `answer` to the client. The request was admitted before it was forwarded, and cannot be

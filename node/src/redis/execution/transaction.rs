@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::engine::{Engine, Version};
 use crate::error::CacheError;
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, Control, flag};
 use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{
     Args, BufferBudget, BufferShare, CommandError, CommandResult, OwnedArgs, REQUEST_BYTES_LIMIT,
@@ -42,6 +43,32 @@ impl TransactionState {
             queued_bytes: self.open.as_ref().map_or(0, |open| open.bytes),
             watched: self.watched.versions.len(),
         }
+    }
+
+    /// Returns the commands that a request executes: none if it is only queued, and the queued ones for `EXEC`.
+    pub(crate) fn executed_by<'a>(
+        &'a self,
+        command: &'static Command,
+        args: Args<'a>,
+    ) -> impl Iterator<Item = (&'static Command, Args<'a>)> + Clone {
+        let queue =
+            self.open.as_ref().filter(|_| command.is(Control::Exec)).map_or(&[][..], |open| &open.queue);
+        let own = self.open.is_none().then_some((command, args));
+        queue.iter().map(|queued| (queued.command, queued.args.args())).chain(own)
+    }
+
+    /// Returns the keys that a request uses when it is executed, including the watched ones for `EXEC`.
+    pub(crate) fn keys_of<'a>(
+        &'a self,
+        command: &'static Command,
+        args: Args<'a>,
+    ) -> SmallVec<[&'a [u8]; 4]> {
+        let mut keys = SmallVec::new();
+        self.executed_by(command, args).for_each(|(command, args)| keys.extend(command.key_args(args)));
+        if command.is(Control::Exec) {
+            keys.extend(self.watched_keys().map(|key| &key[..]));
+        }
+        keys
     }
 
     /// Returns the watched keys.

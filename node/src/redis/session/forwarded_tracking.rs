@@ -115,6 +115,21 @@ impl Session {
         self.track_versions(cached).await;
     }
 
+    /// Like [`finish_forwarded`](Self::finish_forwarded), for a request that an owner has executed. That owner reports
+    /// the next change of each foreign key.
+    pub(crate) fn finish_at_owner(&self, ForwardedTracking { read, written, .. }: ForwardedTracking) {
+        let Some(tracking) = &self.tracking else { return };
+        self.engine.forget_copies(written.iter().map(|key| &key[..]));
+        for key in read {
+            // A key of this node may have changed here since the owner read it.
+            if self.engine.serves(&key)
+                || !self.engine.track(&key, tracking.fetched_after, &tracking.listening)
+            {
+                tracking.invalidations.invalidate(&key);
+            }
+        }
+    }
+
     /// Tracks the keys that have these versions here, and invalidates the others.
     async fn track_versions(&mut self, cached: Vec<(Bytes, ShownVersion)>) {
         let Some(tracking) = &mut self.tracking else { return };

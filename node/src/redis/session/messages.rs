@@ -101,7 +101,7 @@ impl Session {
         for (message, dependence) in buffered.drain(..) {
             match (pubsub.submit(message), dependence) {
                 (PublishReceipt::Delivered(_), _) => {}
-                (_, Dependence::None) if !self.is_routed && !pubsub.is_congested() => {}
+                (_, Dependence::None) if !self.is_routed && !self.is_forwarded && !pubsub.is_congested() => {}
                 awaited => submitted.push(awaited),
             }
         }

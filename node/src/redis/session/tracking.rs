@@ -42,7 +42,7 @@ pub(crate) struct Tracking {
     /// With `NOLOOP`, the versions at which the client has read foreign keys through their primaries.
     pub(super) foreign_reads: BTreeMap<Bytes, ShownVersion>,
     /// The number of change notices received from peers when keys were last fetched for this client.
-    fetched_after: Option<u64>,
+    pub(super) fetched_after: Option<u64>,
 }
 
 impl Session {
@@ -92,14 +92,12 @@ impl Session {
         }
     }
 
-    /// Tracks the keys that the client is about to read, if its mode says that it caches them. An owner that
-    /// answers a whole command does not track the key.
+    /// Tracks the keys that the client is about to read, if its mode says that it caches them.
     #[inline]
-    pub(crate) fn track<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, is_answered_by_owner: bool) {
+    pub(crate) fn track<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.keeps_copies()) {
-            let fetched_after = tracking.fetched_after.filter(|_| !is_answered_by_owner);
             for key in keys {
-                if !self.engine.track(key, fetched_after, &tracking.listening) {
+                if !self.engine.track(key, tracking.fetched_after, &tracking.listening) {
                     tracking.invalidations.invalidate(key);
                 }
             }

@@ -1,9 +1,9 @@
 //! Chooses the owner that executes the commands of a slot.
 //!
 //! An owner replies to an update before the other owners have it. The slot therefore stays with that owner, so that
-//! this node's clients read their writes. While that owner is silent, the keys are fetched, and another owner must
-//! [confirm](super::updated_slots) that it has the update.
+//! this node's clients read their writes. Another owner must first [confirm](super::updated_slots) that it has the update.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,14 +12,17 @@ use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::prober::Prober;
 use super::queue::{Health, OwnerQueue};
 use super::turns::ForwardingTurns;
-use crate::cluster::placement::Owners;
+use super::{Execute, Site, Work};
+use crate::cluster::placement::{Owners, Share};
 use crate::cluster::slot::SLOTS;
+use crate::peers::Rpc;
 
 /// How long the order of the owners is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// How long a slot stays with an owner that responds, after its last update has settled.
+/// How long a slot stays with an owner that responds, after its last update.
 const AFFINITY_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The connection to one peer.
@@ -28,6 +31,12 @@ pub(super) struct Link {
     pub(super) incarnation: u64,
     /// The peer's index among the members.
     member: Option<u8>,
+    /// Its index among the members of the previous configuration.
+    former_member: Option<u8>,
+    pub(super) has_redis: bool,
+    pub(super) prober: Arc<Prober>,
+    /// Each request in flight that has bypassed the queue holds a reference.
+    pub(super) unqueued: Arc<()>,
     pub(super) queue: OwnerQueue,
     /// Wakes the task that sends the batches, once there is one.
     pub(super) sender: Option<Arc<Notify>>,
@@ -36,10 +45,33 @@ pub(super) struct Link {
 }
 
 impl Link {
-    fn new(peer: Peer) -> Self {
+    fn new(prober: Arc<Prober>, peer: Peer) -> Self {
         let incarnation = peer.info().incarnation;
         let queue = OwnerQueue::default();
-        Self { peer, incarnation, member: None, queue, sender: None, last_updates: 0 }
+        Self {
+            peer,
+            incarnation,
+            member: None,
+            former_member: None,
+            has_redis: true,
+            prober,
+            unqueued: Arc::default(),
+            queue,
+            sender: None,
+            last_updates: 0,
+        }
+    }
+
+    pub(super) fn health(&self, now: Instant) -> Health {
+        self.queue.health(now).max(self.queue.patience.judge(self.prober.silence(now)))
+    }
+
+    pub(super) fn awaits_reply(&self) -> bool {
+        self.queue.awaits_reply() || Arc::strong_count(&self.unqueued) > 1
+    }
+
+    fn can_execute(&self, work: &Work) -> bool {
+        (self.has_redis || *work == Work::Call) && (work.is_short() || Execute::is_supported_by(&self.peer))
     }
 }
 
@@ -49,14 +81,13 @@ impl Drop for Link {
     }
 }
 
-/// The owner that was sent the latest update of a slot.
+/// The owner that has executed the latest update of a slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Affinity {
     pub(super) incarnation: u64,
-    /// A time of that owner which covers the updates that it has answered, or zero.
+    /// A time of that owner which covers the updates that it has answered.
     pub(super) written: Hlc,
-    /// When the updates have had the time to reach the other owners.
-    pub(super) settles_at: Instant,
+    pub(super) answered_at: Instant,
 }
 
 /// The links to the connected members, and the affinities of the slots.
@@ -65,6 +96,8 @@ pub(super) struct Links {
     /// From the best to ask to the worst.
     pub(super) all: Vec<Link>,
     owners: Option<Arc<Owners>>,
+    /// Whether a member is still copying its slots.
+    pub(super) is_moving: bool,
     ranked_at: Option<Instant>,
     /// By slot. Empty until the first update.
     affinities: Vec<Option<Affinity>>,
@@ -81,8 +114,15 @@ impl Links {
     }
 
     /// Sets the connected members, from the best to ask to the worst, and the owners of the slots.
-    pub(super) fn rank(&mut self, peers: Vec<Peer>, owners: Option<Arc<Owners>>, now: Instant) {
+    pub(super) fn rank(
+        &mut self,
+        peers: Vec<Peer>,
+        owners: Option<Arc<Owners>>,
+        prober: impl Fn(&Peer) -> Arc<Prober>,
+        now: Instant,
+    ) {
         let members = owners.as_ref().map_or(&[][..], |owners| owners.configuration().members());
+        let former_members = owners.as_ref().map_or(&[][..], |owners| owners.former_members());
         let mut before = std::mem::take(&mut self.all);
         for peer in peers {
             let is_same = |link: &Link| {
@@ -90,10 +130,10 @@ impl Links {
             };
             let mut link = match before.iter().position(is_same) {
                 Some(index) => before.swap_remove(index),
-                None => Link::new(peer),
+                None => Link::new(prober(&peer), peer),
             };
-            let member = members.iter().position(|member| member.incarnation == link.incarnation);
-            link.member = member.and_then(|member| u8::try_from(member).ok());
+            link.member = index_among(members, link.incarnation);
+            link.former_member = index_among(former_members, link.incarnation);
             self.all.push(link);
         }
         self.owners = owners;
@@ -106,7 +146,7 @@ impl Links {
 
     pub(super) fn affinity(&self, slot: u16, now: Instant) -> Option<Affinity> {
         let affinity = (*self.affinities.get(usize::from(slot))?)?;
-        (now < affinity.settles_at + AFFINITY_LIFETIME).then_some(affinity)
+        (now < affinity.answered_at + AFFINITY_LIFETIME).then_some(affinity)
     }
 
     pub(super) fn set_affinity(&mut self, slot: u16, affinity: Affinity) {
@@ -124,20 +164,57 @@ impl Links {
         }
     }
 
-    /// Returns the owner for a command, or `None` if its key must be fetched.
-    pub(super) fn choose(&self, slot: u16, now: Instant) -> Option<&Link> {
-        let owners = self.owners.as_ref()?.now(slot);
-        let candidates =
-            self.all.iter().filter(|link| link.member.is_some_and(|member| owners.contains(&member)));
-        let is_prompt = |link: &&Link| link.queue.health(now) == Health::Prompt;
-        let responds = |link: &&Link| link.queue.health(now) != Health::Silent;
-        let affinity = self.affinity(slot, now);
-        let previous =
-            affinity.and_then(|it| candidates.clone().find(|link| link.incarnation == it.incarnation));
-        // An owner that is late because of its load may be slow to replicate too, so the slot stays with it.
-        if previous.is_some() || affinity.is_some_and(|affinity| now < affinity.settles_at) {
-            return previous.filter(responds);
-        }
-        candidates.clone().find(is_prompt).or_else(|| candidates.clone().find(responds))
+    /// Returns those of the slots whose latest updates an incarnation other than `site` has executed.
+    pub(super) fn updated_elsewhere(
+        &self,
+        slots: impl IntoIterator<Item = u16>,
+        site: u64,
+        now: Instant,
+    ) -> BTreeMap<u16, Affinity> {
+        let updated = slots.into_iter().filter_map(|slot| Some((slot, self.affinity(slot, now)?)));
+        updated.filter(|(_, affinity)| affinity.incarnation != site).collect()
     }
+
+    /// Returns a common owner of the slots that can execute `work`. `site` is where the first slot has updates in
+    /// flight, and `failures` counts how often an incarnation has not executed the command.
+    pub(super) fn choose(
+        &self,
+        slots: impl Iterator<Item = u16> + Clone,
+        site: Option<Site>,
+        work: &Work,
+        failures: impl Fn(u64) -> usize,
+        now: Instant,
+    ) -> Option<&Link> {
+        let owners = self.owners.as_ref()?;
+        let previous = match site {
+            Some(Site::Peer(incarnation)) => Some(incarnation),
+            _ => self.affinity(slots.clone().next()?, now).map(|affinity| affinity.incarnation),
+        };
+        let mut best = None;
+        for link in &self.all {
+            let is_owner =
+                link.member.is_some_and(|it| slots.clone().all(|slot| owners.now(slot).contains(&it)));
+            // The former owners serve a slot until the new ones have copied it.
+            let was_owner = |member| slots.clone().all(|slot| owners.before(slot).contains(&member));
+            let is_moving = || self.is_moving && link.former_member.is_some_and(was_owner);
+            if !(is_owner || is_moving()) || !link.can_execute(work) {
+                continue;
+            }
+            // An owner that is late because of its load may be slow to replicate too, so the slot stays with it.
+            let is_change = previous.is_some_and(|previous| previous != link.incarnation);
+            let health = link.health(now);
+            let rank = (failures(link.incarnation), !is_owner, is_change, health);
+            if rank == (0, false, false, Health::Prompt) {
+                return Some(link);
+            }
+            if health != Health::Silent && best.is_none_or(|(best, _)| rank < best) {
+                best = Some((rank, link));
+            }
+        }
+        best.map(|(_, link)| link)
+    }
+}
+
+fn index_among(members: &[Share], incarnation: u64) -> Option<u8> {
+    u8::try_from(members.iter().position(|member| member.incarnation == incarnation)?).ok()
 }

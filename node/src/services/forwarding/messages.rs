@@ -4,69 +4,93 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
-use crate::peers::{Rpc, VERSION_4};
+use super::payload::Payload;
+use crate::base::traces::TraceParent;
+use crate::peers::{Rpc, VERSION_4, VERSION_5};
 
-/// A request to run read-only, single-key commands on an owner that holds the keys completely.
+/// What the commands of a request are, and how they are encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct QueryRequest {
+pub(crate) enum Work {
+    /// Redis commands of many clients, with one key each and at level `One`. The owner leaves out those that would
+    /// delay the rest.
+    Short { resp3: bool },
+    /// Redis commands of one connection, whose state is the encoded job.
+    Pipeline(Bytes),
+    /// One Redis request or transaction, in the form of this encoded job.
+    Job(Bytes),
+    /// One call of the Rust API.
+    Call,
+}
+
+impl Work {
+    pub(crate) fn is_short(&self) -> bool {
+        matches!(self, Self::Short { .. })
+    }
+}
+
+/// Asks an owner to execute commands. A refusal means that none was executed. If it has updates and the owner leaves
+/// a command out, it also leaves out the later ones on that key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Execute {
     pub(crate) clock: Hlc,
     /// The sender's flush watermark. Data written before it must not be returned.
-    pub(crate) flushed: Stamp,
-    /// Whether the client speaks RESP3.
-    pub(crate) resp3: bool,
-    /// The commands, encoded as a Redis client sends them.
-    pub(crate) commands: Vec<Bytes>,
+    pub(super) flushed: Stamp,
+    pub(crate) has_updates: bool,
+    pub(crate) work: Work,
+    /// The keys, if the sender tracks their changes or has a trace that follows them.
+    pub(super) followed: Vec<Bytes>,
+    pub(super) parents: Vec<TraceParent>,
+    pub(super) commands: Payload,
 }
 
-impl Rpc for QueryRequest {
-    const KIND: u8 = 12;
-    const SINCE: u16 = VERSION_4;
-    const NEEDS_DATA: bool = true;
-    const SPAN: &'static str = "query";
-    type Reply = QueryReply;
-}
-
-/// The response to a [`QueryRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct QueryReply {
-    pub(crate) clock: Hlc,
-    /// The RESP-encoded reply to each command. `None` means that the sender must fetch the key instead.
-    pub(crate) replies: Vec<Option<Bytes>>,
-}
-
-/// Like a [`QueryRequest`], for many short commands. The owner leaves out those that take long or have long
-/// replies, so that they do not delay the rest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Forward {
-    pub(crate) clock: Hlc,
-    /// The sender's flush watermark. Data written before it must not be returned.
-    pub(crate) flushed: Stamp,
-    /// Whether the clients speak RESP3.
-    pub(crate) resp3: bool,
-    /// The commands, as a Redis client sends them in a pipeline.
-    pub(crate) commands: Bytes,
-}
-
-impl Rpc for Forward {
-    const KIND: u8 = 34;
-    const SINCE: u16 = VERSION_4;
+impl Rpc for Execute {
+    const KIND: u8 = 142;
+    const SINCE: u16 = VERSION_5;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
-    type Reply = ForwardReply;
+    const SPAN: &'static str = "forward";
+    type Reply = Executed;
 }
 
-/// Like a [`Forward`], with commands that may change their keys. A refusal means that none was executed. After a
-/// command that the owner leaves out, it leaves out all later commands on the same key. The reply has a time
-/// that covers the writes, or zero if there were none.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ForwardUpdates(pub(crate) Forward);
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Executed {
+    pub(super) clock: Hlc,
+    /// A time that covers the writes, or zero if there were none.
+    pub(super) written: Hlc,
+    /// Whether the owner was built with Redis commands.
+    pub(super) has_redis: bool,
+    /// The outcome of each command. One that has none was not executed.
+    pub(super) outcomes: Vec<Option<ForwardedOutcome>>,
+    /// The replies, one after the other.
+    pub(super) replies: Payload,
+}
 
-impl Rpc for ForwardUpdates {
-    const KIND: u8 = 70;
-    const SINCE: u16 = VERSION_4;
-    const NEEDS_DATA: bool = true;
-    const STREAMED: bool = true;
-    type Reply = (ForwardReply, Hlc);
+/// The outcome of each command of a request, and all replies.
+pub(crate) type Outcomes = (Vec<Option<ForwardedOutcome>>, Bytes);
+
+/// The outcome of a forwarded command that the owner has executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ForwardedOutcome {
+    pub(crate) reply_bytes: u32,
+    /// Whether the key exists.
+    pub(crate) is_hit: bool,
+}
+
+impl ForwardedOutcome {
+    /// Returns the outcomes of a request with one command.
+    pub(crate) fn single(reply: Bytes) -> Outcomes {
+        (vec![Some(Self { reply_bytes: reply.len() as u32, is_hit: false })], reply)
+    }
+}
+
+/// Asks an owner to reply once this incarnation has acknowledged its log. The reply is `false` if that one lags.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AwaitDelivery(pub(super) u64);
+
+impl Rpc for AwaitDelivery {
+    const KIND: u8 = 143;
+    const SINCE: u16 = VERSION_5;
+    type Reply = bool;
 }
 
 /// Asks whether the receiver has merged what each of these writers had logged for it at the given time.
@@ -87,22 +111,4 @@ impl Rpc for AwaitReplication {
     const KIND: u8 = 71;
     const SINCE: u16 = VERSION_4;
     type Reply = ();
-}
-
-/// The response to a [`Forward`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ForwardReply {
-    pub(crate) clock: Hlc,
-    /// The outcome of each command. `None` means that the sender must execute it in another way.
-    pub(crate) outcomes: Vec<Option<ForwardedOutcome>>,
-    /// The RESP-encoded replies, one after the other.
-    pub(crate) replies: Bytes,
-}
-
-/// The outcome of a forwarded command that the owner has executed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ForwardedOutcome {
-    pub(crate) reply_bytes: u32,
-    /// Whether the key exists.
-    pub(crate) is_hit: bool,
 }

@@ -8,11 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rumour_crdt::Hlc;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::services::forwarding::ForwardReply;
+use super::{Outcomes, SlotVisit, Work};
 
 /// Maximum number of commands in a batch. An owner executes no more.
 pub(crate) const COMMANDS_LIMIT: usize = 1024;
@@ -22,11 +21,9 @@ const BATCH_BYTES_LIMIT: usize = 256 * 1024;
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// No more batches are sent while this many await their replies.
 const IN_FLIGHT_LIMIT: usize = 64;
-/// The time without a reply after which an owner is probed before it is sent updates.
-const IDLE_LIMIT: Duration = Duration::from_millis(500);
 
 /// How an owner responds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Prompt,
     /// A reply is late. Commands that need this owner wait, and the others use another.
@@ -42,6 +39,17 @@ pub(super) struct Patience {
     pub(super) silent: Duration,
 }
 
+impl Patience {
+    /// Returns the health of an owner that has owed a reply for this long.
+    pub(super) fn judge(self, owed_for: Option<Duration>) -> Health {
+        match owed_for {
+            Some(time) if time >= self.silent => Health::Silent,
+            Some(time) if time >= self.late => Health::Late,
+            _ => Health::Prompt,
+        }
+    }
+}
+
 /// What has become of a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BatchResult {
@@ -49,8 +57,6 @@ pub(super) enum BatchResult {
     Answered {
         replies: Bytes,
         places: Vec<Option<(Range<usize>, bool)>>,
-        /// A time of the owner that covers the writes, or zero if there were none.
-        written: Hlc,
     },
     NotExecuted,
     /// It was sent, and may have been executed.
@@ -59,11 +65,7 @@ pub(super) enum BatchResult {
 
 impl BatchResult {
     /// Splits a reply into the answers to its `commands`. Returns `None` if it is malformed.
-    pub(super) fn of(
-        ForwardReply { outcomes, replies, .. }: ForwardReply,
-        written: Hlc,
-        commands: usize,
-    ) -> Option<Self> {
+    pub(super) fn of((outcomes, replies): Outcomes, commands: usize) -> Option<Self> {
         let mut end = 0_usize;
         let places = Vec::from_iter(outcomes.into_iter().map(|outcome| {
             let start = end;
@@ -71,11 +73,7 @@ impl BatchResult {
             end = start.saturating_add(outcome.reply_bytes as usize);
             Some((start..end, outcome.is_hit))
         }));
-        (places.len() == commands && end == replies.len()).then_some(Self::Answered {
-            replies,
-            places,
-            written,
-        })
+        (places.len() <= commands && end == replies.len()).then_some(Self::Answered { replies, places })
     }
 }
 
@@ -103,10 +101,14 @@ impl SharedResult {
 /// Commands that share a request. Dropping the batch gives it a result, so no client waits for ever.
 #[derive(Debug)]
 pub(super) struct CommandBatch {
-    pub(super) resp3: bool,
+    pub(super) work: Work,
     pub(super) commands: BytesMut,
     pub(super) count: usize,
     pub(super) has_updates: bool,
+    /// The slots of the updates. The batch holds them, because a client may leave before its update has ended.
+    pub(super) visits: Vec<SlotVisit>,
+    /// The keys that this node tracks or traces.
+    pub(super) followed: Vec<Bytes>,
     pub(super) opened_at: Instant,
     /// Whether the owner may have received it.
     pub(super) is_sent: bool,
@@ -114,6 +116,20 @@ pub(super) struct CommandBatch {
 }
 
 impl CommandBatch {
+    pub(super) fn new(work: Work, now: Instant) -> Self {
+        Self {
+            work,
+            commands: BytesMut::with_capacity(1000),
+            count: 0,
+            has_updates: false,
+            visits: Vec::new(),
+            followed: Vec::new(),
+            opened_at: now,
+            is_sent: false,
+            result: Arc::default(),
+        }
+    }
+
     /// Appends a command, and returns its index.
     pub(super) fn push(&mut self, command: &[u8], is_update: bool) -> usize {
         self.commands.extend_from_slice(command);
@@ -123,7 +139,8 @@ impl CommandBatch {
     }
 
     /// Sets the result, unless there is one already.
-    pub(super) fn resolve(&self, result: BatchResult) {
+    pub(super) fn resolve(&mut self, result: BatchResult) {
+        self.visits.clear();
         if self.result.result.set(result).is_ok() {
             self.result.is_set.notify_waiters();
         }
@@ -150,23 +167,15 @@ pub(super) struct OwnerQueue {
 
 impl OwnerQueue {
     /// Returns a batch with room for `commands` more commands. Its count is zero if it is new.
-    pub(super) fn open(&mut self, resp3: bool, commands: usize, now: Instant) -> &mut CommandBatch {
+    pub(super) fn open(&mut self, work: &Work, commands: usize, now: Instant) -> &mut CommandBatch {
         let has_room = |batch: &CommandBatch| {
-            batch.resp3 == resp3
+            batch.work == *work
                 && batch.count + commands <= COMMANDS_LIMIT
                 && batch.commands.len() < BATCH_BYTES_LIMIT
         };
         let index = self.waiting.iter().position(has_room).unwrap_or(self.waiting.len());
         if index == self.waiting.len() {
-            self.waiting.push(CommandBatch {
-                resp3,
-                commands: BytesMut::with_capacity(1000),
-                count: 0,
-                has_updates: false,
-                opened_at: now,
-                is_sent: false,
-                result: Arc::default(),
-            });
+            self.waiting.push(CommandBatch::new(work.clone(), now));
         }
         &mut self.waiting[index]
     }
@@ -177,17 +186,15 @@ impl OwnerQueue {
     }
 
     pub(super) fn health(&self, now: Instant) -> Health {
-        match self.quiet_since() {
-            _ if self.suspensions > 0 => Health::Silent,
-            Some(since) if now >= since + self.patience.silent => Health::Silent,
-            Some(since) if now >= since + self.patience.late => Health::Late,
-            _ => Health::Prompt,
+        if self.is_suspended() {
+            Health::Silent
+        } else {
+            self.patience.judge(self.quiet_since().map(|since| now - since))
         }
     }
 
-    /// Returns whether the owner may have crashed unnoticed since its last reply.
-    pub(super) fn is_idle(&self, now: Instant) -> bool {
-        self.answered_at.is_none_or(|at| now > at + IDLE_LIMIT)
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspensions > 0
     }
 
     pub(super) fn awaits_reply(&self) -> bool {
@@ -257,7 +264,7 @@ mod tests {
     }
 
     fn submit(queue: &mut OwnerQueue, now: Instant) -> Arc<SharedResult> {
-        let batch = queue.open(false, 1, now);
+        let batch = queue.open(&Work::Short { resp3: false }, 1, now);
         batch.push(b"INCR k\r\n", true);
         batch.result.clone()
     }
@@ -272,7 +279,7 @@ mod tests {
         submit(&mut queue, now);
         assert_eq!(counts(&queue.poll_batches(now)), [1]);
         (0..=COMMANDS_LIMIT).for_each(|_| drop(submit(&mut queue, now)));
-        queue.open(true, 1, now).push(b"GET k\r\n", false);
+        queue.open(&Work::Short { resp3: true }, 1, now).push(b"GET k\r\n", false);
         assert!(queue.poll_batches(now).is_empty());
         assert_eq!(queue.poll_timeout(now), Some(now + BATCH_DELAY_MAX));
         queue.handle_end(now, true, now + MS);
@@ -305,16 +312,12 @@ mod tests {
         let split = |lengths: &[Option<u32>], commands| {
             let outcome = |reply_bytes| ForwardedOutcome { reply_bytes, is_hit: true };
             let outcomes = lengths.iter().map(|length| length.map(outcome)).collect();
-            BatchResult::of(
-                ForwardReply { clock: Hlc::ZERO, outcomes, replies: "abc".into() },
-                Hlc::ZERO,
-                commands,
-            )
+            BatchResult::of((outcomes, "abc".into()), commands)
         };
         let places = vec![Some((0..1, true)), None, Some((1..3, true))];
-        let answered = BatchResult::Answered { replies: "abc".into(), places, written: Hlc::ZERO };
+        let answered = BatchResult::Answered { replies: "abc".into(), places };
         assert_eq!(split(&[Some(1), None, Some(2)], 3), Some(answered));
-        assert_eq!(split(&[Some(1), Some(2)], 3), None);
+        assert_eq!(split(&[Some(1), Some(2)], 1), None);
         assert_eq!(split(&[Some(u32::MAX), Some(4)], 2), None);
         assert_eq!(split(&[Some(2)], 1), None);
     }

@@ -15,6 +15,17 @@ use tokio_util::sync::CancellationToken;
 use super::ForwardingService;
 use crate::cluster::slot::{SLOTS, slot_of};
 
+/// What some forwarded commands have to do with turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TurnUse {
+    /// Other clients see their effects only once they are [cleared](super::ForwardedCommands::clear).
+    Take,
+    /// They wait for the turns of others.
+    Follow,
+    /// Their client has a turn already, for which others may be waiting.
+    Held,
+}
+
 /// The turns that have not ended.
 #[derive(Default)]
 pub(super) struct ForwardingTurns {

@@ -1,4 +1,4 @@
-//! Lets a fetch see the updates that this node has forwarded.
+//! Lets fetches and commands at other owners see the updates that this node has forwarded.
 //!
 //! The owner that has executed them is asked first, unless it is late. Another owner is asked only once it confirms that it has them, or
 //! the first one counts as failed.
@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::links::{Affinity, Links};
-use super::{ForwardingService, HasMerged, LAG_LIMIT};
+use super::{AwaitDelivery, ForwardingService, HasMerged, lag_limit};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve};
 use crate::services::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};
 
-/// Returns the connected owner that was sent the latest update of a slot.
+/// Returns the connected owner that has executed the latest update of a slot.
 fn updated_owner(links: &Links, slot: u16, now: Instant) -> Option<(&NodeId, Affinity)> {
     let affinity = links.affinity(slot, now)?;
     let link = links.all.iter().find(|link| link.incarnation == affinity.incarnation)?;
@@ -38,48 +38,88 @@ impl ForwardedUpdates for ForwardingService {
     }
 
     fn await_updates_at(self: Arc<Self>, source: &NodeId, keys: &[Bytes]) -> Option<BoxFuture<'static, ()>> {
-        let now = Instant::now();
-        let links = self.links.lock();
-        let elsewhere = keys.iter().filter(|_| links.updates > 0).filter_map(|key| {
-            let slot = slot_of(key);
-            let (owner, affinity) = updated_owner(&links, slot, now)?;
-            (owner != source && affinity.written > Hlc::ZERO).then_some((slot, affinity))
-        });
-        let updated: BTreeMap<u16, Affinity> = elsewhere.collect();
-        drop(links);
+        let source = self.peers.by_name(source).filter(|_| self.gate.is_active())?.info().incarnation;
+        let updated = self.updated_elsewhere(keys, source);
         if updated.is_empty() {
             return None;
         }
-        let source = source.clone();
-        Some(Box::pin(async move { self.await_confirmation(source, updated).await }))
+        Some(Box::pin(async move {
+            if !self.await_updates(source, &updated, Instant::now() + ANSWER_TIMEOUT).await {
+                let mut links = self.links.lock();
+                updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
+            }
+        }))
     }
 }
 
 impl ForwardingService {
-    async fn await_confirmation(&self, source: NodeId, mut updated: BTreeMap<u16, Affinity>) {
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
-        while let Some(peer) = self.peers.by_name(&source) {
-            updated.retain(|slot, it| self.may_answer(it.incarnation, *slot));
-            if updated.is_empty() {
-                return;
+    fn updated_elsewhere(&self, keys: &[Bytes], site: u64) -> BTreeMap<u16, Affinity> {
+        self.links.lock().updated_elsewhere(keys.iter().map(|key| slot_of(key)), site, Instant::now())
+    }
+
+    /// Waits until any quorum would show the updates of these keys that this node has forwarded.
+    pub(crate) async fn await_spread_of(&self, keys: &[Bytes]) {
+        if self.gate.is_active() && !self.updated_elsewhere(keys, self.replica.incarnation).is_empty() {
+            self.await_spread().await;
+        }
+    }
+
+    /// Waits until the incarnation `site` has these updates, or their writers count as failed. Returns `false` if the
+    /// deadline passes first.
+    pub(super) async fn await_updates(
+        &self,
+        site: u64,
+        updated: &BTreeMap<u16, Affinity>,
+        deadline: Instant,
+    ) -> bool {
+        let mut latest = BTreeMap::<u64, Hlc>::new();
+        for affinity in updated.values() {
+            let time = latest.entry(affinity.incarnation).or_default();
+            *time = affinity.written.max(*time);
+        }
+        // Both nodes are asked: the writer may have failed, and the site cannot know that a write was not meant for it.
+        let confirmations = latest.into_iter().map(|(writer, written)| async move {
+            tokio::select! {
+                biased;
+                () = self.await_merged(site, writer, written) => {}
+                true = self.await_delivery(site, writer) => {}
             }
-            if Instant::now() >= deadline {
-                let mut links = self.links.lock();
-                return updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
-            }
-            let request =
-                HasMerged(updated.values().map(|it| (ActorId::new(it.incarnation), it.written)).collect());
-            if matches!(request.send(&peer, LAG_LIMIT + 3 * peer.rtt()).await, Ok(true)) {
+        });
+        timeout_at(deadline, join_all(confirmations)).await.is_ok()
+    }
+
+    async fn await_delivery(&self, site: u64, writer: u64) -> bool {
+        let Some(peer) = self.peers.by_incarnation(writer) else { return false };
+        AwaitDelivery(site).send(&peer, ANSWER_TIMEOUT).await.unwrap_or(false)
+    }
+
+    async fn await_merged(&self, site: u64, writer: u64, written: Hlc) {
+        let actor = ActorId::new(writer);
+        while self.peers.by_incarnation(writer).is_some_and(|peer| !self.reads.is_suspect(&peer)) {
+            let is_settled = if site == self.replica.incarnation {
+                self.replica.log_merged_through(actor) >= written
+            } else if let Some(peer) = self.peers.by_incarnation(site) {
+                HasMerged(vec![(actor, written)]).send(&peer, lag_limit(&peer)).await.unwrap_or(false)
+            } else {
+                // Nothing can be sent to that site any more.
+                true
+            };
+            if is_settled {
                 return;
             }
             sleep(RECHECK_INTERVAL).await;
         }
     }
+}
 
-    /// Returns whether an incarnation still owns a slot, and is not suspected to have failed.
-    fn may_answer(&self, incarnation: u64, slot: u16) -> bool {
-        self.peers.by_incarnation(incarnation).is_some_and(|owner| !self.reads.is_suspect(&owner))
-            && self.replica.cluster.lock().owns(incarnation, slot)
+impl Serve<AwaitDelivery> for ForwardingService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        AwaitDelivery(site): AwaitDelivery,
+    ) -> Result<bool, RequestRefused> {
+        let Some(peer) = self.peers.by_incarnation(site) else { return Ok(false) };
+        Ok(self.deliver_log(&peer, lag_limit(&peer)).await && !self.replica.fanout.overflowed(peer.node()))
     }
 }
 

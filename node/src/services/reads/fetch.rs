@@ -64,7 +64,6 @@ impl Drop for Asking<'_> {
 }
 
 impl ReadService {
-    #[cfg(feature = "redis")]
     pub(crate) fn has_fetches(&self) -> bool {
         !self.fetches.lock().is_empty()
     }

@@ -1,5 +1,5 @@
-//! Remembers foreign keys that were found to be large, so that reads query an owner instead of fetching the
-//! whole key.
+//! Remembers foreign keys that were found to be large, so that their commands are forwarded even where a copy is
+//! preferred.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,10 +21,6 @@ pub(crate) struct Large {
 impl Large {
     pub(crate) fn note(&mut self, hash: u64, now: Instant) {
         self.places.insert(hash % KEYS_LIMIT, (hash, now));
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.places.is_empty()
     }
 
     pub(crate) fn contains(&self, hash: u64, now: Instant) -> bool {

@@ -36,10 +36,6 @@ impl ReadService {
         self.forwarded.get()?.upgrade()
     }
 
-    pub(crate) fn has_large_keys(&self) -> bool {
-        !self.large.lock().is_empty()
-    }
-
     /// Fetches these keys from other nodes and merges them. One owner's answer is enough if that owner serves
     /// the slot. If no such owner is reachable, all peers are asked, because any of them may have accepted
     /// writes in place of the owners. The combined answers of all reachable owners count as complete. Also

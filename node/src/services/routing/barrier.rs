@@ -16,9 +16,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{HOLD_LIMIT, Mandate, RoutingService, SILENCE_LIMIT};
 use crate::base::partition::Partition;
 use crate::replica::outbox::AckTracker;
+use crate::services::forwarding::lag_limit;
 
-/// How long a member may take to acknowledge, besides three round trips.
-const LAG_LIMIT: Duration = Duration::from_millis(250);
 /// The interval at which a write looks for a majority that includes members which lag.
 const MAJORITY_CHECK: Duration = Duration::from_millis(5);
 
@@ -151,7 +150,7 @@ impl RoutingService {
         if tracker.is_none() && !sends_flush && self.invalidation.has_acked_all(peer) {
             return true;
         }
-        let deadline = Instant::now() + LAG_LIMIT + 3 * peer.rtt();
+        let deadline = Instant::now() + lag_limit(peer);
         let delivered = pin!(async {
             let has_invalidations = self.invalidation.bring_up_to_date(peer, deadline).await;
             if sends_flush {
@@ -181,7 +180,7 @@ impl RoutingService {
         }
     }
 
-    fn is_lagging(&self, peer: &Peer) -> bool {
+    pub(crate) fn is_lagging(&self, peer: &Peer) -> bool {
         let mut lagging = self.barrier.lagging.lock();
         let Some(tracker) = lagging.get(peer.node()) else { return false };
         // The outbox drops its reference when the writes are acknowledged, or when it is cleared.

@@ -12,16 +12,16 @@ use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use super::payload::Payload;
 use super::primaries::Choice;
 use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::caching::waiters::Ticket;
-use crate::peers::{Probe, Rpc, VERSION_4, malformed, unavailable};
+use crate::peers::{Rpc, VERSION_4, VERSION_5, malformed, unavailable};
 use crate::replica::Version;
+use crate::services::forwarding::{INLINE_BYTES_LIMIT, Payload, QUIET_LIMIT};
 
 /// How long a request waits for a primary.
 pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(10);
@@ -29,11 +29,6 @@ pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(10);
 pub(crate) const CLAIM_PATIENCE: Duration = Duration::from_secs(1);
 const REQUESTS_IN_FLIGHT: usize = 32;
 const JOBS_LIMIT: usize = 256;
-/// The maximum size of the payloads that one message carries inline.
-const INLINE_BYTES_LIMIT: usize = 8 * 1024 * 1024;
-/// The time without a reply after which the primary is probed, and new commands are held.
-const QUIET_LIMIT: Duration = Duration::from_millis(500);
-const _: () = assert!(QUIET_LIMIT.as_millis() < SILENCE_LIMIT.as_millis());
 /// The longest pause between two attempts to find a primary.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -58,6 +53,8 @@ pub(crate) enum JobKind {
     RedisWith(Bytes),
     /// No commands: asks for the receipt of an earlier job.
     Receipt(ReceiptQuery),
+    /// Like `List`, for any other call. Since wire version 5.
+    Call,
 }
 
 /// Commands for a primary, with the state of their connection.
@@ -248,32 +245,29 @@ impl RoutingService {
 
     async fn send_loop(self: Arc<Self>, peer: Peer, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
         let requests = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT));
-        let probing = Arc::new(Semaphore::new(1));
-        let answered_at = Arc::new(Mutex::new(None::<Instant>));
+        let prober = self.forwarding.prober(&peer);
         while let Some(first) = submitted.recv().await {
             let Ok(permit) = requests.clone().acquire_owned().await else { return };
-            // Commands that are held during a probe can still go to the next primary.
-            drop(probing.acquire().await);
-            // A primary may have crashed while the link was idle, and a command sent to it would stay in doubt.
-            if requests.available_permits() + 1 == REQUESTS_IN_FLIGHT
-                && answered_at.lock().is_none_or(|at| at.elapsed() > QUIET_LIMIT)
-            {
-                close_unless_answered(&peer, SILENCE_LIMIT).await;
+            if !prober.responds(QUIET_LIMIT, SILENCE_LIMIT).await {
+                close_silent(&peer);
             }
             let rest = std::iter::from_fn(|| submitted.try_recv().ok());
             let (jobs, waiting): (Vec<_>, Vec<_>) = [first].into_iter().chain(rest).take(JOBS_LIMIT).unzip();
             let service = self.clone();
             let peer = peer.clone();
-            let probing = probing.clone();
-            let answered_at = answered_at.clone();
+            let prober = prober.clone();
             self.peers.spawn(async move {
                 let exchange = pin!(service.exchange(&peer, jobs));
-                let probe = pin!(close_if_silent(&peer, &probing));
+                let probe =
+                    pin!(prober.await_silence(QUIET_LIMIT, SILENCE_LIMIT.saturating_sub(QUIET_LIMIT)));
                 let outcomes = match select(exchange, probe).await {
                     Either::Left((outcomes, _)) => outcomes,
-                    Either::Right(((), exchange)) => exchange.await,
+                    Either::Right(((), exchange)) => {
+                        close_silent(&peer);
+                        exchange.await
+                    }
                 };
-                *answered_at.lock() = Some(Instant::now());
+                prober.handle_reply();
                 drop(permit);
                 // A job without an outcome fails when its sender is dropped.
                 waiting.into_iter().zip(outcomes).for_each(|(done, outcome)| drop(done.send(outcome)));
@@ -287,7 +281,7 @@ impl RoutingService {
         let mut room = INLINE_BYTES_LIMIT;
         let extensions = jobs.iter().map(|job| job.extension).collect();
         let packed = |mut job: Job| {
-            let commands = self.pack(std::mem::take(&mut job.commands), &mut room);
+            let commands = self.forwarding.pack(std::mem::take(&mut job.commands), &mut room);
             (job, commands)
         };
         let jobs = jobs.into_iter().map(packed).collect();
@@ -338,6 +332,10 @@ impl RoutingService {
             match self.primary(job.slot) {
                 // The sender may be unable to reach the earlier candidate.
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
+                    if matches!(job.kind, JobKind::Call) && earlier.protocol_version() < VERSION_5 {
+                        // An empty reply makes the sender run the call without a primary.
+                        return Ok(JobResult { executed: 1, ..JobResult::default() });
+                    }
                     self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
                 }
                 _ => Some(execute(Job { commands, ..job }).await).filter(|it| !it.is_void).ok_or(RouteError),
@@ -346,7 +344,7 @@ impl RoutingService {
         .await;
         let mut room = INLINE_BYTES_LIMIT;
         let mut packed = |mut result: JobResult| {
-            let replies = self.pack(std::mem::take(&mut result.replies), &mut room);
+            let replies = self.forwarding.pack(std::mem::take(&mut result.replies), &mut room);
             (result, replies)
         };
         let results = outcomes.into_iter().map(|outcome| outcome.map(&mut packed)).collect();
@@ -354,23 +352,9 @@ impl RoutingService {
     }
 }
 
-/// Probes a primary that is slow to reply. Returns once it has closed the connection to a silent one.
-async fn close_if_silent(peer: &Peer, probing: &Semaphore) {
-    loop {
-        sleep(QUIET_LIMIT).await;
-        let Ok(_turn) = probing.try_acquire() else { continue };
-        if close_unless_answered(peer, SILENCE_LIMIT.saturating_sub(QUIET_LIMIT)).await {
-            return;
-        }
+fn close_silent(primary: &Peer) {
+    if primary.is_open() {
+        tracing::warn!(peer = %primary.node(), "the primary is silent: failing over to the next candidate");
+        primary.close("the primary is silent");
     }
-}
-
-/// Probes a primary. Returns whether it was silent, in which case its connection is now closed.
-async fn close_unless_answered(peer: &Peer, limit: Duration) -> bool {
-    let is_silent = Probe.send(peer, limit).await.is_err();
-    if is_silent && peer.is_open() {
-        tracing::warn!(peer = %peer.node(), "the primary is silent: failing over to the next candidate");
-        peer.close("the primary is silent");
-    }
-    is_silent
 }

@@ -8,7 +8,6 @@ mod election;
 mod failover;
 mod holders;
 mod jobs;
-mod payload;
 mod primaries;
 mod receipts;
 mod report;
@@ -22,7 +21,7 @@ use rumour_transport::Peer;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use super::forwarding::ForwardingService;
+use super::forwarding::{ForwardingService, SILENCE_LIMIT};
 use super::invalidation::InvalidationService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
@@ -33,13 +32,9 @@ pub(crate) use holders::AwaitHolders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };
-pub(crate) use payload::PayloadPart;
 use primaries::Primaries;
 pub(crate) use primaries::{Heartbeat, Mandate};
 pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
-
-/// How long a member may be silent before it is disconnected, so that the next candidate takes over.
-const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 /// A guard for commands that execute under one choice of primaries. A handover waits until it is dropped.
 #[derive(Debug)]
@@ -79,7 +74,6 @@ pub(crate) struct RoutingService {
     invalidation: Arc<InvalidationService>,
     barrier: barrier::BarrierState,
     links: jobs::Links,
-    payloads: payload::Payloads,
     receipts: receipts::Receipts,
 }
 
@@ -134,7 +128,6 @@ impl RoutingService {
             invalidation,
             barrier: barrier::BarrierState::default(),
             links: jobs::Links::default(),
-            payloads: payload::Payloads::default(),
             receipts: receipts::Receipts::new(&peers.replica),
         }
     }

@@ -1,6 +1,7 @@
 //! Executes commands for other nodes: forwarded commands on keys that this node owns, and routed commands.
 
 mod preparation;
+mod version_4;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,30 +15,28 @@ use tokio::time::Instant;
 
 use self::preparation::{await_room, intent_of, prepare, unseen_keys};
 use super::executor::Executor;
-use super::forwardable::forwardable;
+use super::forwardable::short_command;
 use super::pipeline::Pipeline;
 use crate::base::consistency::Consistency;
-use crate::base::worker;
-use crate::engine::{Engine, ForwardedOutcome, Intent, PinGuard};
+use crate::engine::{Engine, Intent, PinGuard};
 use crate::error::CacheError;
 use crate::redis::command::{Command, KeyUse, category, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{
     Args, BufferLimits, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES,
 };
-use crate::redis::server_state::ServerState;
-use crate::services::forwarding::Forward;
+use crate::redis::server_state::{Client, ServerState};
+use crate::services::forwarding::{COMMANDS_LIMIT, ForwardedOutcome, Outcomes, Work};
 use crate::services::routing::{Job, JobResult};
 
-/// The maximum total size of the replies to one message. The largest value fits. Beyond the limit, the other
-/// node fetches the keys instead.
+/// The maximum total size of the replies to one message. The largest value fits.
 const REPLIES_BYTES_LIMIT: usize = 9 * 1024 * 1024;
 
 /// The maximum size of the reply to a short command, and of all replies to a pipeline of them.
 const SHORT_REPLY_BYTES_LIMIT: usize = 64 * 1024;
 const SHORT_REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 
-/// The size of a collection above which the other node must fetch it in order to take several elements out. Their
+/// The size of a collection above which a command that takes several elements out is not short. Their
 /// reply may not fit into a message.
 const POPPED_KEY_BYTES_LIMIT: usize = 2 * 1024 * 1024;
 
@@ -45,9 +44,6 @@ const POPPED_KEY_BYTES_LIMIT: usize = 2 * 1024 * 1024;
 const JOB_BACKLOG_WAIT: Duration = Duration::from_millis(500);
 /// The number of queues in which forwarded updates await their turn. Peers share them.
 const UPDATE_QUEUES: usize = 16;
-
-/// The outcome of each command of a pipeline, and all replies.
-type Outcomes = (Vec<Option<ForwardedOutcome>>, Bytes);
 
 /// Executes commands for other nodes, on the engine of this node and without a connection.
 #[derive(Debug)]
@@ -67,48 +63,42 @@ impl QueryExecutor {
         Self { server, update_queues: Default::default() }
     }
 
-    /// Returns the reply to each command. A reply is `None` if the command is not a single-key read, if this
-    /// node does not hold the whole key, or if the replies are too long.
-    pub(crate) async fn answer(&self, commands: Vec<Bytes>, resp3: bool) -> Vec<Option<Bytes>> {
-        let mut executor = self.executor(resp3);
-        let mut replies = Vec::with_capacity(commands.len());
-        let mut room = REPLIES_BYTES_LIMIT;
-        for command in commands {
-            if !replies.is_empty() {
-                // Yield between commands, so that other tasks can run.
-                worker::yield_between_steps().await;
+    /// Executes the Redis commands that the incarnation `from` has forwarded at its time `sent`.
+    pub(crate) async fn execute_forwarded(
+        &self,
+        from: u64,
+        sent: Hlc,
+        work: Work,
+        commands: Bytes,
+        has_updates: bool,
+    ) -> Outcomes {
+        match work {
+            Work::Short { resp3 } if has_updates => {
+                self.execute_updates(from, sent, commands, resp3).await.unwrap_or_default()
             }
-            let mut parser = Parser::new(&self.server.buffer_budget);
-            let mut input = BytesMut::from(command);
-            let args = parser.next(&mut input, true).ok().flatten();
-            let mut output = BytesMut::new();
-            let outcome = args.and_then(|args| {
-                let (command, key) = forwardable(COMMANDS.find(args.at(0))?, args)?;
-                has_state(&executor.session.engine, command, key, args, None).then_some(())?;
-                read(&mut executor, command, args, Patience::Long, &mut output, room)
-            });
-            let reply = outcome.map(|_| output.freeze());
-            room -= reply.as_ref().map_or(0, Bytes::len);
-            replies.push(reply);
+            Work::Short { resp3 } => self.answer_short(commands, resp3, COMMANDS_LIMIT),
+            work => {
+                Box::pin(self.pipeline().execute_forwarded(work, commands, sent)).await.unwrap_or_default()
+            }
         }
-        replies
     }
 
-    /// Like [`answer`](Self::answer), for a pipeline of short commands. Returns the outcome of each command,
+    /// Executes a pipeline of short reads. Returns the outcome of each command,
     /// and all replies. Stops at the first malformed command, or after `limit` commands.
     pub(crate) fn answer_short(&self, commands: Bytes, resp3: bool, limit: usize) -> Outcomes {
+        let _guard = self.server.execution_lock.shared();
         execute_pipeline(self.executor(resp3), commands, limit, None)
     }
 
     /// Like [`answer_short`](Self::answer_short), for commands that may be updates. Their sender, the incarnation
-    /// `from`, has checked the user's permissions. Also returns a time that covers their writes, or zero if there are
-    /// none. On error, nothing was executed.
+    /// `from`, has checked the user's permissions. On error, nothing was executed.
     pub(crate) async fn execute_updates(
         &self,
         from: u64,
-        Forward { clock: sent, resp3, commands, .. }: Forward,
-        limit: usize,
-    ) -> Result<(Outcomes, Hlc), &'static str> {
+        sent: Hlc,
+        commands: Bytes,
+        resp3: bool,
+    ) -> Result<Outcomes, &'static str> {
         let engine = &self.server.engine;
         let mut executor = self.executor(resp3);
         executor.session.set_consistency(Consistency::One.into());
@@ -116,27 +106,32 @@ impl QueryExecutor {
         let prepared = async {
             let lacks_room = engine.write_backlog().is_some() || engine.lacks_room_for_tombstones();
             if engine.has_evicted_keys() || lacks_room || !unseen.is_empty() {
-                Box::pin(prepare(engine, &commands, &unseen, limit, engine.forwarding_patience(from))).await
+                Box::pin(prepare(
+                    engine,
+                    &commands,
+                    &unseen,
+                    COMMANDS_LIMIT,
+                    engine.forwarding_patience(from),
+                ))
+                .await
             } else {
                 PinGuard::none()
             }
         };
         let queue = &self.update_queues[(from % UPDATE_QUEUES as u64) as usize];
         let (_turn, recalled) = join(queue.lock(), prepared).await;
-        // As in a transaction, a long change cannot be continued later.
+        // As in a transaction, no command may defer its reply.
         executor.session.in_transaction = true;
         // A script may hold the lock for long, so the age is checked afterwards.
         let _guard = self.server.execution_lock.shared();
         executor.session.engine.check_forwarded_updates(sent)?;
-        Ok(engine.with_time_of_writes(|| execute_pipeline(executor, commands, limit, Some(&recalled))))
+        Ok(execute_pipeline(executor, commands, COMMANDS_LIMIT, Some(&recalled)))
     }
 
     /// Executes commands that were routed to this node.
     pub(crate) async fn execute_job(&self, job: Job) -> JobResult {
         await_room(&self.server.engine, &job.commands, Instant::now() + JOB_BACKLOG_WAIT).await;
-        let addr = self.server.local_addr;
-        let client = self.server.clients.unlisted(addr, addr, Instant::now());
-        let mut result = Box::pin(Pipeline::new(Arc::clone(&self.server), client).execute_job(job)).await;
+        let mut result = Box::pin(self.pipeline().execute_job(job)).await;
         if result.replies.len() > UNCOUNTED_BYTES {
             // The outcome of a write must be sent in any case. Further large reads are refused meanwhile.
             let mut share = BufferShare::of(&self.server.buffer_budget);
@@ -146,10 +141,17 @@ impl QueryExecutor {
         result
     }
 
-    fn executor(&self, resp3: bool) -> Executor {
+    fn client(&self) -> Arc<Client> {
         let addr = self.server.local_addr;
-        let client = self.server.clients.unlisted(addr, addr, Instant::now());
-        let mut executor = Executor::new(Arc::clone(&self.server), client);
+        self.server.clients.unlisted(addr, addr, Instant::now())
+    }
+
+    fn pipeline(&self) -> Pipeline {
+        Pipeline::new(Arc::clone(&self.server), self.client())
+    }
+
+    fn executor(&self, resp3: bool) -> Executor {
+        let mut executor = Executor::new(Arc::clone(&self.server), self.client());
         executor.session.protocol = if resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         executor.stats.lookups().set_peer();
         executor
@@ -203,7 +205,7 @@ fn execute_pipeline(
         }
         let Ok(Some(args)) = parser.next(&mut input, true) else { break };
         let has_room = output.len() + SHORT_REPLY_BYTES_LIMIT <= SHORT_REPLIES_BYTES_LIMIT;
-        let request = executor.finder.find(args.at(0)).and_then(|named| forwardable(named, args));
+        let request = executor.finder.find(args.at(0)).and_then(|named| short_command(named, args));
         let outcome =
             request.filter(|(_, key)| has_room && !left_out.contains(*key)).and_then(|(command, key)| {
                 has_state(&executor.session.engine, command, key, args, recalled).then_some(())?;
@@ -262,7 +264,7 @@ fn read(
 }
 
 /// Executes an update and appends its reply to `output`. Returns `None` only if nothing has changed, in which case
-/// the other node fetches the key and executes the update itself.
+/// the other node sends it again in a request of its own.
 fn update(
     executor: &mut Executor,
     command: &Command,

@@ -10,7 +10,7 @@ use crate::base::consistency::Consistency;
 use crate::engine::{Engine, Intent, PinGuard, Unseen};
 use crate::redis::command::{Command, category, flag};
 use crate::redis::command_table::CommandFinder;
-use crate::redis::execution::forwardable::forwardable;
+use crate::redis::execution::forwardable::short_command;
 use crate::redis::execution::transaction::Queued;
 use crate::redis::execution::unseen_keys::unseen_in;
 use crate::redis::protocol::{Args, Parser};
@@ -35,7 +35,7 @@ pub(super) async fn prepare(
     let mut names = Vec::with_capacity(commands.len());
     let mut keys = Vec::new();
     visit(commands, |command, args| {
-        if let Some((command, key)) = forwardable(command, args).filter(|_| keys.len() < limit) {
+        if let Some((command, key)) = short_command(command, args).filter(|_| keys.len() < limit) {
             keys.push((intent_of(command, args), names.len()..names.len() + key.len()));
             names.extend_from_slice(key);
         }

@@ -1,30 +1,25 @@
-use rumour_crdt::Stamp;
-
 use super::*;
 use crate::engine::testing::{engine_at, engine_within, evict};
-use crate::engine::{ForwardedQuery, SetOptions, VALUE_BYTES_LIMIT};
-use crate::redis::execution::forwardable::query_for_owner;
-
-/// Returns the query that would be forwarded to an owner for `request`, if any.
-fn query(request: &str) -> Option<ForwardedQuery> {
-    let (mut parser, mut input) = (Parser::default(), BytesMut::from(format!("{request}\r\n").as_bytes()));
-    let args = parser.next(&mut input, true).expect("it is one").expect("it is whole");
-    query_for_owner(args, &mut BytesMut::new())
-}
+use crate::engine::{SetOptions, VALUE_BYTES_LIMIT};
+use crate::redis::protocol::OwnedArgs;
 
 fn commands(requests: &[&str]) -> Vec<Bytes> {
-    requests.iter().map(|request| query(request).expect(request).command).collect()
+    requests.iter().map(|request| batch(request)).collect()
 }
 
 #[test]
-fn only_single_key_reads_are_forwarded() {
-    for request in ["HGET k f", "zrange k 0 1", "EXISTS k", "OBJECT ENCODING k", "SINTERCARD 1 k"] {
-        assert_eq!(query(request).map(|query| query.key), Some("k".into()), "{request}");
-    }
-    for request in
-        ["HSET k f v", "GETDEL k", "EXISTS k l", "SDIFF k l", "SCAN 0", "PING", "HGET k", "WATCH k", "NONE k"]
+fn only_commands_with_one_key_are_short() {
+    let key_of = |request: &str| {
+        let request = OwnedArgs::of(&Vec::from_iter(request.split(' ')));
+        let args = request.args();
+        short_command(COMMANDS.find(args.at(0))?, args).map(|(_, key)| key.to_vec())
+    };
+    for request in ["HGET k f", "zrange k 0 1", "EXISTS k", "OBJECT ENCODING k", "SINTERCARD 1 k", "GETDEL k"]
     {
-        assert!(query(request).is_none(), "{request}");
+        assert_eq!(key_of(request), Some("k".into()), "{request}");
+    }
+    for request in ["EXISTS k l", "SDIFF k l", "SCAN 0", "PING", "HGET k", "WATCH k", "NONE k"] {
+        assert_eq!(key_of(request), None, "{request}");
     }
 }
 
@@ -72,14 +67,14 @@ fn pipeline_of_short_commands_reports_hits_and_leaves_out_long_replies() {
     assert_eq!(engine.namespace(b"set").1.hits, 0, "the node that forwards counts the lookups");
 }
 
-fn batch(sent_ms: u64, pipeline: &str) -> Forward {
-    let commands = Bytes::from(pipeline.replace(", ", "\r\n") + "\r\n");
-    Forward { clock: Hlc::from_parts(sent_ms, 0), flushed: Stamp::ZERO, resp3: false, commands }
+fn batch(pipeline: &str) -> Bytes {
+    Bytes::from(pipeline.replace(", ", "\r\n") + "\r\n")
 }
 
 async fn forward(engine: &Engine, sent_ms: u64, pipeline: &str) -> Result<(Vec<bool>, Bytes), &'static str> {
     let answerer = QueryExecutor::new(engine.clone());
-    let ((outcomes, replies), _) = answerer.execute_updates(2, batch(sent_ms, pipeline), 10).await?;
+    let (outcomes, replies) =
+        answerer.execute_updates(2, Hlc::from_parts(sent_ms, 0), batch(pipeline), false).await?;
     Ok((outcomes.iter().map(Option::is_some).collect(), replies))
 }
 
@@ -123,7 +118,14 @@ async fn owner_recalls_the_keys_that_it_may_have_evicted() {
 async fn forwarded_writes_wait_for_compaction_and_keep_their_order() {
     let engine = Engine::offline(engine_within(1, 1_000_000, 500_000));
     let (answerer, began) = (QueryExecutor::new(engine.clone()), Instant::now());
-    let send = |pipeline| answerer.execute_updates(2, batch(1_000_000, pipeline), 10);
+    let send = |pipeline| {
+        let execution = answerer.execute_updates(2, Hlc::from_parts(1_000_000, 0), batch(pipeline), false);
+        let timed = engine.forwarding().with_time_of_writes(execution);
+        async {
+            let (executed, written) = timed.await;
+            executed.map(|outcomes| (outcomes, written))
+        }
+    };
     engine.allow_growth(Some(0));
     let (_, written) = send("PERSIST n").await.expect("it serves");
     assert_eq!((began.elapsed(), written), (Duration::ZERO, Hlc::ZERO));
@@ -139,7 +141,7 @@ async fn routed_commands_wait_for_compaction_if_they_may_take_memory() {
     engine.allow_growth(Some(0));
     for (pipeline, waits) in [("GET k, DEL k", false), ("GET k, SET k v", true)] {
         let began = Instant::now();
-        await_room(&engine, &batch(0, pipeline).commands, began + JOB_BACKLOG_WAIT).await;
+        await_room(&engine, &batch(pipeline), began + JOB_BACKLOG_WAIT).await;
         assert_eq!(began.elapsed() == JOB_BACKLOG_WAIT, waits, "{pipeline}");
     }
 }

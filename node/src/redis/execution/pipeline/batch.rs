@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use tokio::time::Instant;
 
-use super::forwarded::Stepped;
 use super::runs::Run;
+use super::window::Stepped;
 use super::{Batch, Pipeline};
 use crate::base::consistency::Consistency;
 use crate::base::execution_lock::ExecutionGuard;
@@ -59,7 +59,9 @@ impl Pipeline {
         let began = Instant::now();
         let mut ended = None;
         let mut commands = 0;
-        let routes_by_default = self.executor.session.engine.routes_any();
+        // Each forwarded request is checked where a routed one would be.
+        let routes_by_default = self.executor.session.engine.routes_any() || self.for_peer.is_some();
+        self.check_gate();
         self.executor.session.is_routed = false;
         if self.window.is_open() {
             self.prepare_together(parser, input);
@@ -100,6 +102,9 @@ impl Pipeline {
                 }
             };
             let (rewritten, refused) = match in_database(args, database) {
+                Ok(None) => (None, None),
+                // The client's node has rewritten the request already.
+                _ if self.for_peer.is_some() => (None, None),
                 Ok(rewritten) => (rewritten, None),
                 Err(error) => (None, Some(error)),
             };
@@ -138,6 +143,11 @@ impl Pipeline {
                     self.postpone(pending, parser.ahead(input), database);
                     break Batch::LacksKeys;
                 }
+                Plan::Forward => {
+                    self.hold(args.to_owned());
+                    commands += 1;
+                    break Batch::Forwarded;
+                }
                 Plan::Route | Plan::FetchScripts => {
                     self.hold(args.to_owned());
                     self.hold_following(parser, input);
@@ -155,7 +165,7 @@ impl Pipeline {
         if has_receipt {
             self.log_receipt(output);
         }
-        self.release(&mut guard);
+        self.release(guard);
         parser.discard(input);
         self.executor.session.input =
             InputDetails { used_bytes: input.len(), free_bytes: input.capacity() - input.len() };
@@ -203,12 +213,13 @@ impl Pipeline {
     fn look_ahead(&mut self, parser: &mut Parser, input: &mut BytesMut) -> (usize, u8) {
         let Executor { session, transaction, .. } = &mut self.executor;
         let ahead = parser.look_ahead(input, session.authenticated);
-        let database = transaction.database(session.database);
+        let database = if session.is_forwarded { 0 } else { transaction.database(session.database) };
         if self.fetched.followers == 0 && session.engine.asks_others() {
+            let next = self.window.unanswered(parser.ahead(input));
             self.fetched.followers = match database {
-                0 => blind_writes(parser.ahead(input), session, transaction),
+                0 => blind_writes(next, session, transaction),
                 _ => {
-                    let next = all_in_database(parser.ahead(input), database);
+                    let next = all_in_database(next, database);
                     blind_writes(next.iter().map(OwnedArgs::args), session, transaction)
                 }
             };
@@ -303,7 +314,7 @@ impl Pipeline {
 
     /// Releases what the requests of a batch have shared.
     #[inline(always)]
-    fn release(&mut self, guard: &mut ExecutionGuard<'_>) {
+    fn release(&mut self, mut guard: ExecutionGuard<'_>) {
         // A write is visible before it is queued, and the barrier waits only for queued writes.
         if std::mem::take(&mut self.routing.shows_unqueued) {
             guard.exclusive(|| ());
@@ -313,6 +324,10 @@ impl Pipeline {
         self.routing.keep_mandate_if_needed(&self.executor.session.engine);
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();
+        // Releasing the lock logs the writes, which the next site of their slots waits for.
+        drop(guard);
+        self.leave_slots();
+        self.tried.take_if(|_| self.routing.held.is_empty());
     }
 
     #[inline(always)]

@@ -1,188 +1,74 @@
-//! Requests that an owner of their key executes: choosing them, and relaying their replies.
-//!
-//! The next requests with one key each form a *window*. Those on foreign keys are forwarded together. The requests
-//! are then answered in order, and this node executes those that no owner has executed.
+//! Lets an owner execute a held request or transaction, and relays its reply.
 
-use std::collections::VecDeque;
-
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use rumour_transport::codec;
+use tokio::time::Instant;
 
 use super::Pipeline;
-use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
-use crate::engine::{Access, ForwardedAnswer, ForwardedCommands};
-use crate::redis::command::{Command, flag};
-use crate::redis::execution::authorization::is_permitted;
-use crate::redis::execution::databases::in_database;
-use crate::redis::execution::forwardable::{encode, is_forwardable, single_key};
-use crate::redis::protocol::{Args, OwnedArgs, Protocol};
-use crate::redis::session::Session;
-
-/// Maximum size of a forwarded request. A longer one would delay the others in its batch.
-const REQUEST_BYTES_LIMIT: usize = 64 * 1024;
-
-/// The requests of a window that are not answered yet. They are still in the parser.
-#[derive(Debug, Default)]
-pub(super) struct Window {
-    steps: VecDeque<Step>,
-    forwarded: ForwardedCommands,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Step {
-    command: &'static Command,
-    slot: u16,
-    /// Its index among the forwarded commands.
-    forwarded: Option<usize>,
-}
-
-/// What a window knows about the next request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stepped {
-    /// An owner has executed it, and its reply is written.
-    Relayed,
-    /// It can be executed here at once.
-    Ready,
-    Unplanned,
-}
-
-impl Window {
-    #[inline]
-    pub(super) fn is_open(&self) -> bool {
-        !self.steps.is_empty()
-    }
-
-    /// Returns those of the `next` requests that may share a fetch with the current one.
-    pub(super) fn unanswered<'a>(
-        &self,
-        next: impl Iterator<Item = Args<'a>>,
-    ) -> impl Iterator<Item = Args<'a>> {
-        let is_answered =
-            |at: usize| self.steps.get(at).and_then(|step| self.forwarded.answer(step.forwarded?)).is_some();
-        let within = next.take(if self.is_open() { self.steps.len() } else { usize::MAX });
-        within.enumerate().filter(move |(at, _)| !is_answered(*at)).map(|(_, args)| args)
-    }
-}
+use crate::engine::Access;
+use crate::redis::command::Command;
+use crate::redis::execution::executor::Executor;
+use crate::redis::execution::plan::Tried;
+use crate::redis::protocol::{Args, CommandError, split_reply};
+use crate::redis::session::ForwardedTracking;
+use crate::services::forwarding::{ForwardedAnswer, ForwardedCommands, TurnUse, Work};
+use crate::services::routing::JobResult;
 
 impl Pipeline {
-    /// Returns whether a window may begin with the next request.
-    #[inline(always)]
-    pub(super) fn may_open_window(&self) -> bool {
-        !self.executor.session.engine.serves_all() && !self.window.is_open() && self.fetched.followers == 0
-    }
+    /// Forwards the oldest held request. It stays held if no owner executes it.
+    pub(super) async fn forward_held(&mut self, output: &mut BytesMut) {
+        let Some(request) = self.routing.held.pop_front() else { return };
+        let command = match self.executor.admit(request.args()) {
+            Ok(Some(command)) => command,
+            Ok(None) => return,
+            Err(error) => return self.refuse(request.args(), error, output),
+        };
+        let mut forwarded = ForwardedCommands::default();
+        let work = self.add_job(command, request.args(), &mut forwarded);
+        self.routing.held.push_front(request);
 
-    /// Makes a window of the leading requests. Returns whether any of them must be [forwarded](Self::forward).
-    #[inline(never)]
-    pub(super) fn open_window<'a>(
-        &mut self,
-        next: impl Iterator<Item = Args<'a>>,
-        database: u8,
-        routes_by_default: bool,
-    ) -> bool {
-        let session = &self.executor.session;
-        let is_refused = !session.authenticated || session.expects_messages() || session.is_monitor;
-        if is_refused || self.executor.transaction.open().is_some() || !session.engine.may_forward() {
-            return false;
-        }
-        let may_route = self.may_route(routes_by_default);
-        // A trace follows a key through its fetch.
-        for args in next.take(self.spans.unsampled()) {
-            let Ok(rewritten) = in_database(args, database) else { break };
-            let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
-            if may_route && self.slot_of(args).is_some() || self.add_step(args).is_none() {
-                break;
+        let began = Instant::now();
+        let turn = if self.window.is_open() { TurnUse::Held } else { TurnUse::Follow };
+        let session = &mut self.executor.session;
+        session.begin_fetch();
+        session.engine.forward(&mut forwarded, work.clone(), || work, turn).await;
+        let result = match forwarded.answer(0) {
+            Some(ForwardedAnswer::Reply { reply: mut rest, owner, .. }) => {
+                for key in forwarded.updated_keys() {
+                    session.forwarded_writes.note(owner);
+                    session.engine.remember(|| slot_of(key));
+                }
+                let replies = Bytes::copy_from_slice(split_reply(&mut rest));
+                JobResult { replies, ..codec::decode(rest).unwrap_or_default() }
             }
-        }
-        !self.window.forwarded.is_empty()
+            Some(ForwardedAnswer::Lost) => JobResult {
+                replies: format!("-{}\r\n", CommandError::OwnerLost).into(),
+                ..JobResult::default()
+            },
+            None => return self.tried = Some(Tried::Owners),
+        };
+        let mut tracking = ForwardedTracking::default();
+        self.relay_job(JobResult { executed: 1, ..result }, 1, began, &mut tracking, output);
+        self.executor.session.finish_at_owner(tracking);
     }
 
-    /// Adds a request to the window. Returns `None` if the window must end before it.
-    #[inline]
-    fn add_step(&mut self, args: Args<'_>) -> Option<()> {
-        let (command, key) = single_key(self.executor.finder.find(args.at(0))?, args)?;
-        let engine = &self.executor.session.engine;
-        let slot = slot_of(key);
-        if engine.is_tracked() && engine.level(key, command.access()) != Consistency::One {
-            return None;
-        }
-        let mut forwarded = None;
-        if !engine.serves_slot(slot) && self.forwards(command, key, args) {
-            // The owner would execute this request before an earlier one that runs here.
-            if self.window.steps.iter().any(|earlier| earlier.slot == slot && earlier.forwarded.is_none()) {
-                return None;
-            }
-            let is_update = command.has(flag::WRITE);
-            forwarded = Some(self.window.forwarded.push(key, slot, is_update, |out| encode(args, out)));
-        }
-        self.window.steps.push_back(Step { command, slot, forwarded });
-        Some(())
-    }
+    /// Adds a request to `forwarded`, and returns the state of its connection.
+    fn add_job(&self, command: &'static Command, args: Args<'_>, forwarded: &mut ForwardedCommands) -> Work {
+        let Executor { session, transaction, .. } = &self.executor;
+        let keys = transaction.keys_of(command, args);
+        let writes = transaction.executed_by(command, args).any(|(command, _)| command.may_write());
+        forwarded.is_tracked = session.tracking.is_some();
+        forwarded.push(keys.iter().map(|key| (*key, slot_of(key))), writes, |out| match transaction.open() {
+            Some(_) => _ = self.encode_transaction(out),
+            None => args.encode(out),
+        });
 
-    /// Returns whether an owner may execute a request. A request that this node would refuse stays here.
-    fn forwards(&self, command: &'static Command, key: &[u8], args: Args<'_>) -> bool {
-        let session = &self.executor.session;
-        let engine = &session.engine;
-        let access = if command.has(flag::WRITE) { Access::Write } else { Access::Read };
-        // An owner sends change notices only for the keys that were fetched from it, and does not know whose
-        // change it reports.
-        let suits_tracking =
-            session.tracking.as_ref().is_none_or(|it| access == Access::Write && !it.skips_own);
-        suits_tracking
-            && args.bytes() <= REQUEST_BYTES_LIMIT
-            && is_forwardable(command, args)
-            && engine.may_forward_key(key, access)
-            && (!command.has(flag::DENYOOM) || engine.check_memory().is_ok())
-            && (session.user.allows_all() || is_permitted(session, command, args))
-    }
-
-    /// Lets the owners execute their part of the window.
-    pub(super) async fn forward(&mut self) {
-        let steps = &self.window.steps;
-        let takes_turn = steps.len() > 1 && steps.iter().any(|step| step.command.has(flag::WRITE));
-        let Session { engine, protocol, tracking, .. } = &self.executor.session;
-        let forwarded = &mut self.window.forwarded;
-        let is_tracking = tracking.is_some();
-        engine.forward(forwarded, *protocol == Protocol::Resp3, takes_turn).await;
-        if is_tracking {
-            // The owner reports the change too, but the client could read its old copy until then.
-            engine.forget_copies(forwarded.updated_keys());
-        }
-    }
-
-    /// Takes the step for the request that was just read, and writes its reply if an owner has executed it.
-    #[inline(always)]
-    pub(super) fn step(&mut self, args: Args<'_>, output: &mut BytesMut) -> Stepped {
-        let Some(step) = self.window.steps.pop_front() else { return Stepped::Unplanned };
-        let is_relayed = step.forwarded.is_some_and(|index| self.relay_answer(step, index, args, output));
-        if !self.window.is_open() {
-            self.window.forwarded.clear();
-        }
-        let engine = &self.executor.session.engine;
-        if is_relayed {
-            Stepped::Relayed
-        } else if engine.serves_slot(step.slot)
-            && !engine.has_evicted_keys()
-            && step.command.asks_owners.is_none()
-        {
-            Stepped::Ready
-        } else {
-            Stepped::Unplanned
-        }
-    }
-
-    /// Returns `false` if the request has no answer.
-    #[inline(never)]
-    fn relay_answer(&mut self, step: Step, index: usize, args: Args<'_>, output: &mut BytesMut) -> bool {
-        let Some(answer) = self.window.forwarded.answer(index) else { return false };
-        if let ForwardedAnswer::Reply { owner, .. } = answer
-            && step.command.has(flag::WRITE)
-        {
-            self.executor.session.forwarded_writes.note(owner);
-            self.executor.session.engine.remember(|| step.slot);
-        }
-        let start = output.len();
-        self.executor.relay_forwarded(step.command, args, answer, output);
-        self.spans.execute(output, start);
-        true
+        let mut job = self.empty_job(transaction.open().is_some());
+        // The namespaces of the client's node decide.
+        let level = |access| keys.iter().map(|key| session.engine.level(key, access)).max();
+        job.read = level(Access::Read);
+        job.write = level(Access::Write);
+        Work::Job(codec::encode(&job).unwrap_or_default())
     }
 }

@@ -8,6 +8,8 @@ mod blocking;
 #[cfg(feature = "scripts")]
 mod busy;
 mod forwarded;
+mod gate;
+mod owner;
 mod primary;
 mod receipts;
 mod request;
@@ -19,6 +21,7 @@ mod tests;
 mod turns;
 mod unconfirmed;
 mod waits;
+mod window;
 
 use std::sync::Arc;
 
@@ -29,6 +32,7 @@ use super::command_spans::CommandSpans;
 use super::executor::Executor;
 use super::fetched_keys::FetchedKeys;
 use super::pending_request::PendingRequest;
+use super::plan::Tried;
 use crate::base::route::Route;
 use crate::redis::protocol::Reply;
 use crate::redis::server_state::{Client, ServerState};
@@ -52,7 +56,7 @@ pub(crate) enum Batch {
     Routed,
     /// Write the replies, wait until the latest request is unblocked, and continue.
     Blocked,
-    /// Write the replies, let the waiters of the next request's keys go first, and continue.
+    /// Write the replies, let those who have reserved the next request's keys go first, and continue.
     Reserved,
     /// Write the replies and close the connection.
     Closing,
@@ -66,7 +70,11 @@ pub(crate) struct Pipeline {
     pending: Option<Box<PendingRequest>>,
     /// The fetched keys of the current request and its followers.
     pub(super) fetched: FetchedKeys,
-    window: forwarded::Window,
+    window: window::Window,
+    pub(super) tried: Option<Tried>,
+    gate: gate::EnteredSlots,
+    /// Set if another node has forwarded the requests.
+    for_peer: Option<Box<owner::PeerRequests>>,
     unconfirmed: Vec<unconfirmed::UnconfirmedReply>,
     /// The number of requests executed and not yet [counted](Self::take_requests).
     requests: u64,
@@ -90,7 +98,10 @@ impl Pipeline {
             executor: Executor::new(server, client),
             pending: None,
             fetched: FetchedKeys::default(),
-            window: forwarded::Window::default(),
+            window: window::Window::default(),
+            tried: None,
+            gate: gate::EnteredSlots::default(),
+            for_peer: None,
             unconfirmed: Vec::new(),
             requests: 0,
             routing: routed::Routing::default(),

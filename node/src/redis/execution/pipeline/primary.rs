@@ -15,7 +15,7 @@ use crate::redis::protocol::{OwnedArgs, Parser, Protocol};
 use crate::services::routing::{CLAIM_PATIENCE, Job, JobResult};
 
 /// The size of the replies after which the remaining commands are left to the next job.
-const REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
+pub(super) const REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 
 impl Pipeline {
     /// Executes a job on a new pipeline, for as long as this node is the primary. The receiving node has
@@ -24,6 +24,7 @@ impl Pipeline {
         let Some(count) = self.load(&job).filter(|_| self.executor.session.engine.is_serving()) else {
             return JobResult::default();
         };
+        self.routing.routed_for = Some(job.slot);
         let routing = self.executor.session.engine.routing().clone();
         let deadline = Instant::now() + CLAIM_PATIENCE;
         let mut parser = Parser::default();
@@ -65,15 +66,20 @@ impl Pipeline {
         if let Some(log) = self.executor.session.key_log.take() {
             replies.extend_from_slice(&log.finish(&self.executor.session.engine));
         }
+        JobResult { replies: replies.freeze(), ..self.result_of(&job, count) }
+    }
+
+    /// Returns the result of a job with `count` requests, without the replies.
+    pub(super) fn result_of(&self, job: &Job, count: usize) -> JobResult {
         let executed = (count - self.routing.held.len()) as u32;
         let (hits, misses) = self.executor.stats.lookups().take();
         let watched =
             if job.transaction.is_some() { Vec::new() } else { self.executor.transaction.watched_versions() };
-        JobResult { executed, watched, hits, misses, replies: replies.freeze(), is_void: false }
+        JobResult { executed, watched, hits, misses, ..JobResult::default() }
     }
 
     /// Takes on the state of the job's connection. Returns the number of requests, or `None` for a malformed job.
-    fn load(&mut self, job: &Job) -> Option<usize> {
+    pub(super) fn load(&mut self, job: &Job) -> Option<usize> {
         let session = &mut self.executor.session;
         let transaction = &mut self.executor.transaction;
         session.protocol = if job.resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
@@ -83,7 +89,6 @@ impl Pipeline {
             session.log_in(User::restored(name, rules)?.into());
         }
         JobOptions::apply(&job.kind, session)?;
-        self.routing.routed_for = Some(job.slot);
         self.turns.ticket = job.extension.waiter;
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());

@@ -11,7 +11,8 @@ use crate::base::execution_lock::ExecutionGuard;
 use crate::error::CacheError;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::fetched_keys::FetchedKeys;
-use crate::redis::execution::pending_request::PendingRequest;
+use crate::redis::execution::pending_request::{PendingRequest, SizeCheck};
+use crate::redis::execution::plan::Tried;
 use crate::redis::execution::shown_request::for_display;
 use crate::redis::protocol::{Args, CommandError, ProtocolError};
 use crate::redis::server_state::RedisStats;
@@ -30,6 +31,11 @@ impl Pipeline {
         guard: &mut ExecutionGuard<'_>,
         began: Instant,
     ) -> bool {
+        if pending.size == SizeCheck::Failed {
+            self.tried = Some(Tried::Copy);
+            self.hold(pending.args);
+            return false;
+        }
         // The primary may have changed during the fetch.
         let args = pending.args.args();
         if (self.may_route(routes_by_default) || self.executor.coordinated(args).is_some())
@@ -104,9 +110,6 @@ impl Pipeline {
         if !self.executor.session.engine.is_unconfirmed() {
             self.unconfirmed.clear();
         }
-        if !self.fetched.answers.is_empty() || self.executor.answer.is_some() {
-            self.executor.answer = self.fetched.answers.pop_front().flatten();
-        }
         if self.executor.session.is_routed {
             self.count_if_spanning(args);
         }
@@ -138,6 +141,7 @@ impl Pipeline {
         }
         if !is_refused {
             self.note_unconfirmed(Some(args), start..output.len());
+            self.for_peer.iter_mut().for_each(|requests| requests.note_answered(&self.executor));
         }
         true
     }
@@ -148,6 +152,7 @@ impl Pipeline {
         let error = self.executor.refuse(args, error).to_string();
         self.executor.reply_error(&error, output);
         self.spans.execute(output, start);
+        self.for_peer.iter_mut().for_each(|requests| requests.note_answered(&self.executor));
         self.end_blocking();
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use rumour_transport::Peer;
 use tokio::time::Instant;
 
 use super::receipts::ReceiptDraft;
+use super::turns::may_change_any_key;
 use super::{Batch, Pipeline};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::cluster::slot::slot_of;
@@ -27,6 +28,7 @@ use crate::redis::execution::version_4;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::ForwardedTracking;
+use crate::services::forwarding::UNDECLARED_SLOT;
 use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Mandate, Primary, TermGuard};
 
 /// The maximum number of requests that are routed together.
@@ -98,6 +100,9 @@ impl Pipeline {
     /// Returns whether this node may execute a request now. It must then do so within the current batch.
     pub(in crate::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
         self.executor.session.is_routed = false;
+        if let Some(requests) = &self.for_peer {
+            return requests.admits(&self.executor, args);
+        }
         if !self.executor.session.engine.needs_primary() && self.routing.routed_for.is_none() {
             return true;
         }
@@ -153,7 +158,7 @@ impl Pipeline {
         session.engine.routing().count_if_spanning(slots.chain(watched.map(|key| slot_of(key))));
     }
 
-    /// Holds a request for its primary.
+    /// Holds a request that cannot run now.
     pub(super) fn hold(&mut self, request: OwnedArgs) {
         self.fetched = FetchedKeys::default();
         self.routing.held.push_front(request);
@@ -190,12 +195,18 @@ impl Pipeline {
         guard: &mut ExecutionGuard<'_>,
     ) -> Option<Batch> {
         let args = request.args();
+        let tried = self.tried;
         let plan = self.plan_attempt(args);
         if matches!(plan, Plan::Route | Plan::FetchScripts) {
             self.hold(request);
             return matches!(plan, Plan::Route).then_some(Batch::Routed);
         }
+        if matches!(plan, Plan::Forward) {
+            self.hold(request);
+            return Some(Batch::Forwarded);
+        }
         if !self.enter_keys(args) {
+            self.tried = tried;
             self.hold(request);
             return Some(Batch::Reserved);
         }
@@ -262,7 +273,6 @@ impl Pipeline {
         let slot = self.slot_of(first.args());
         self.routing.held.push_front(first);
         let Some((command, slot)) = slot else { return };
-        routing.barrier().await;
         let has_progressed = match self.primary(command, slot) {
             Primary::Here(_) => true,
             Primary::Other(primary) => self.route_to(&primary, slot, output).await,
@@ -284,6 +294,11 @@ impl Pipeline {
             return true;
         }
         let (mut job, count, only_reads) = self.job(primary, slot);
+        let slots = self.held_slots(count);
+        let visit = self.executor.session.engine.enter_primary(primary, slots).await;
+        if !primary.is_open() {
+            return false;
+        }
         let routing = self.executor.session.engine.routing().clone();
         let mut tracking = self.begin_tracking(count);
         let began = Instant::now();
@@ -291,19 +306,40 @@ impl Pipeline {
         job.extension.id = sent.as_ref().map(|sent| sent.id);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
-        let JobResult { executed, watched, hits, misses, replies, .. } = match (outcome, sent) {
+        let result = match (outcome, sent) {
             (Ok(result), _) => result,
             (Err(_), None) => return false,
             (Err(_), Some(sent)) => Box::pin(self.recover(&sent, slot, count)).await,
         };
-        let stats = &self.executor.session.server.stats;
-        RedisStats::add(&stats.keyspace_hits, hits);
-        RedisStats::add(&stats.keyspace_misses, misses);
-        self.executor.transaction.adopt_watched(watched);
+        drop(visit);
+        let executed = result.executed;
         if !only_reads && executed > 0 {
             self.executor.session.written_at.insert(primary.node().clone());
             self.executor.session.engine.remember(|| slot);
         }
+        let rest = self.relay_job(result, count, began, &mut tracking, output);
+        self.executor.session.finish_forwarded(tracking, &rest).await;
+        if self.executor.session.closing {
+            self.routing.drop_held();
+            self.end_blocking();
+            return true;
+        }
+        executed > 0
+    }
+
+    /// Answers those of the first `count` held requests that another node has executed. Returns what follows their replies.
+    pub(super) fn relay_job(
+        &mut self,
+        JobResult { executed, watched, hits, misses, replies, .. }: JobResult,
+        count: usize,
+        began: Instant,
+        tracking: &mut ForwardedTracking,
+        output: &mut BytesMut,
+    ) -> Bytes {
+        let stats = &self.executor.session.server.stats;
+        RedisStats::add(&stats.keyspace_hits, hits);
+        RedisStats::add(&stats.keyspace_misses, misses);
+        self.executor.transaction.adopt_watched(watched);
         let mut rest = &replies[..];
         for _ in 0..count.min(executed as usize) {
             let reply = split_reply(&mut rest);
@@ -315,7 +351,7 @@ impl Pipeline {
                 self.executor.relay(
                     request.args(),
                     reply,
-                    &mut tracking,
+                    tracking,
                     &mut Reply::new(output, self.executor.session.protocol),
                 );
                 self.spans.execute(output, start);
@@ -324,13 +360,23 @@ impl Pipeline {
             }
             self.routing.held_since = None;
         }
-        self.executor.session.finish_forwarded(tracking, rest).await;
-        if self.executor.session.closing {
-            self.routing.drop_held();
-            self.end_blocking();
-            return true;
+        replies.slice_ref(rest)
+    }
+
+    /// Returns the slots that the first `count` held requests may use.
+    fn held_slots(&mut self, count: usize) -> Vec<u16> {
+        let Executor { transaction, finder, .. } = &mut self.executor;
+        let mut slots = Vec::with_capacity(count);
+        for args in self.routing.held.iter().take(count).map(OwnedArgs::args) {
+            let plain = finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
+            let Some(command) = plain.or_else(|| COMMANDS.named(args)) else { continue };
+            slots.extend(transaction.keys_of(command, args).into_iter().map(slot_of));
+            if transaction.executed_by(command, args).any(|(command, args)| may_change_any_key(command, args))
+            {
+                slots.push(UNDECLARED_SLOT);
+            }
         }
-        executed > 0
+        slots
     }
 
     /// Prepares the client's tracking for a job of the first `count` held requests.
@@ -350,17 +396,10 @@ impl Pipeline {
         let mut count = 0;
         let mut only_reads = true;
         let held = std::mem::take(&mut self.routing.held);
-        let mut transaction = None;
         // The commands of a transaction or a script are checked against the user's permissions as they run.
         let mut needs_user = self.executor.transaction.open().is_some();
-        if let Some(open) = self.executor.transaction.open() {
-            for queued in open.queued().filter(|it| !runs_at_receiver(it.command, it.args.args())) {
-                queued.args.args().encode(&mut commands);
-                only_reads &= !queued.command.may_write();
-            }
-            #[cfg(feature = "scripts")]
-            open.queued().for_each(|it| keep_source(&self.executor.session, it.command, it.args.args()));
-            transaction = Some(self.executor.transaction.watched_versions());
+        if self.executor.transaction.open().is_some() {
+            only_reads = self.encode_transaction(&mut commands);
             count = 1;
         }
         for args in held.iter().skip(count).map(OwnedArgs::args) {
@@ -379,21 +418,39 @@ impl Pipeline {
             count += 1;
         }
         self.routing.held = held;
-        let session = &self.executor.session;
-        let levels = self.executor.session.engine.levels();
-        let mut job = Job {
+        let mut job = Job { slot, commands: commands.freeze(), ..self.empty_job(needs_user) };
+        job.extension.waiter = self.turns.ticket;
+        (job, count, only_reads)
+    }
+
+    /// Appends the queued commands that another node executes. Returns whether they only read.
+    pub(super) fn encode_transaction(&self, commands: &mut BytesMut) -> bool {
+        let mut only_reads = true;
+        for queued in self.executor.transaction.open().into_iter().flat_map(Transaction::queued) {
+            let args = queued.args.args();
+            #[cfg(feature = "scripts")]
+            keep_source(&self.executor.session, queued.command, args);
+            if !runs_at_receiver(queued.command, args) {
+                args.encode(commands);
+                only_reads &= !queued.command.may_write();
+            }
+        }
+        only_reads
+    }
+
+    /// Returns a job with the state of the connection, and without commands.
+    pub(super) fn empty_job(&self, needs_user: bool) -> Job {
+        let Executor { session, transaction, .. } = &self.executor;
+        let levels = session.engine.levels();
+        Job {
             kind: JobOptions::kind_for(session, needs_user),
-            slot,
             database: session.database,
             resp3: session.protocol == Protocol::Resp3,
             read: levels.read,
             write: levels.write,
-            transaction,
+            transaction: transaction.open().map(|_| transaction.watched_versions()),
             user: (needs_user && !session.user.allows_all()).then(|| session.user.described()),
-            commands: commands.freeze(),
             ..Job::default()
-        };
-        job.extension.waiter = self.turns.ticket;
-        (job, count, only_reads)
+        }
     }
 }

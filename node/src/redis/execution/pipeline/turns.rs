@@ -59,7 +59,7 @@ fn spared_by(command: &Command, args: Args<'_>) -> Option<Interest> {
     }
 }
 
-fn may_change_any_key(command: &Command, args: Args<'_>) -> bool {
+pub(super) fn may_change_any_key(command: &Command, args: Args<'_>) -> bool {
     let is_script = command.categories & category::SCRIPTING != 0 && command.is_coordinated();
     command.has(flag::FLUSHES) || is_script && command.key_args(args).next().is_none()
 }
@@ -68,7 +68,8 @@ impl Pipeline {
     /// Returns whether a request may be executed now. It must then be executed or postponed at once.
     #[inline(always)]
     pub(super) fn enter_keys(&mut self, args: Args<'_>) -> bool {
-        self.executor.session.engine.waiters().is_empty() || self.enter_beside_waiters(args)
+        (!self.gate.is_needed || self.try_enter_slots(args))
+            && (self.executor.session.engine.waiters().is_empty() || self.enter_beside_waiters(args))
     }
 
     #[inline(never)]

@@ -37,7 +37,8 @@ impl Pipeline {
         match batch {
             Batch::Drained | Batch::Full | Batch::Closing => {}
             Batch::LacksKeys => self.fetch().await,
-            Batch::Forwarded => self.forward().await,
+            Batch::Forwarded if self.routing.held.is_empty() => self.forward().await,
+            Batch::Forwarded => Box::pin(self.forward_held(output)).await,
             Batch::Unconfirmed => self.confirm(output).await,
             Batch::Routed | Batch::Reserved => {
                 match batch {
@@ -81,6 +82,9 @@ impl Pipeline {
     }
 
     async fn await_reserved_keys(&mut self, output: &mut BytesMut) {
+        if self.await_slots().await {
+            return;
+        }
         self.turns.await_release().await;
         if self.turns.is_overdue() {
             self.time_out_held_attempt(output);
@@ -89,11 +93,14 @@ impl Pipeline {
 
     /// Fetches the keys that the next request needs from their owners.
     async fn fetch(&mut self) {
+        if self.gate.is_needed {
+            Box::pin(self.enter_pending_slots()).await;
+        }
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
             session.engine.set_holds_turn(self.window.is_open());
-            pending.fetch(&session.engine, session.protocol).await;
+            pending.fetch(&session.engine).await;
             session.engine.set_holds_turn(false);
         }
     }

@@ -187,16 +187,6 @@ impl Search {
         }
     }
 
-    /// Restricts the search to the owners for which `may` returns true.
-    #[cfg(feature = "redis")]
-    pub(crate) fn restrict_to_owners(mut self, may: impl Fn(&NodeId) -> bool) -> Self {
-        for sought in self.keys.values_mut() {
-            sought.owners.retain(&may);
-            sought.others.clear();
-        }
-        self
-    }
-
     /// Advances the search. Call it after each answer, and at the time that [`next_wakeup`](Self::next_wakeup)
     /// returns.
     pub(crate) fn next(&mut self, paces: &mut PeerLatencies, now: Instant) -> Next {

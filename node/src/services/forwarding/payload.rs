@@ -10,9 +10,11 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::RoutingService;
+use super::ForwardingService;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4, unavailable};
 
+/// The maximum size of the payloads that one message carries inline.
+pub(crate) const INLINE_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 const PART_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum size of all payloads that wait to be fetched.
 const KEPT_BYTES_LIMIT: usize = 512 * 1024 * 1024;
@@ -40,9 +42,9 @@ impl Rpc for PayloadPart {
 #[derive(Default)]
 pub(super) struct Payloads(Mutex<(u64, BTreeMap<u64, Bytes>)>);
 
-impl RoutingService {
+impl ForwardingService {
     /// Prepares bytes for a message that has `room` bytes left. If too much is kept already, fetching them fails.
-    pub(super) fn pack(self: &Arc<Self>, bytes: Bytes, room: &mut usize) -> Payload {
+    pub(crate) fn pack(self: &Arc<Self>, bytes: Bytes, room: &mut usize) -> Payload {
         if bytes.len() <= *room {
             *room -= bytes.len();
             return Payload::Inline(bytes);
@@ -63,7 +65,7 @@ impl RoutingService {
 }
 
 impl Payload {
-    pub(super) async fn fetch(self, from: &Peer) -> Result<Bytes, PeerError> {
+    pub(crate) async fn fetch(self, from: &Peer) -> Result<Bytes, PeerError> {
         let number = match self {
             Self::Inline(bytes) => return Ok(bytes),
             Self::Kept(number) => number,
@@ -81,7 +83,7 @@ impl Payload {
     }
 }
 
-impl Serve<PayloadPart> for RoutingService {
+impl Serve<PayloadPart> for ForwardingService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,
