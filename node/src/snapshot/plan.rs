@@ -9,6 +9,7 @@ use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
+use super::archive::Folder;
 use super::protocol::{Located, Predecessor, State};
 use super::{Manifest, PartFile, SnapshotError, SnapshotId};
 use crate::cluster::placement::Owners;
@@ -199,13 +200,14 @@ impl RestoreBarrier {
         }
         let waits = |node: &NodeId| matches!(states.get(node), Some(State::Waits(_)));
         let waiting: Vec<&NodeId> = states.keys().filter(|node| waits(node)).collect();
-        let writers = self.predecessors.iter().filter(|writer| writer.snapshot == manifest.id);
-        let is_final = writers.clone().any(|writer| writer.is_final);
-        self.replaced = writers.filter(|_| is_final).map(|writer| writer.node.clone()).collect();
+        let is_final = self.is_final(manifest, states.get(me));
+        // A node that exited before the manifest was stored has left only an earlier snapshot.
+        let replaced = self.predecessors.iter().filter(|_| is_final && !manifest.is_shared);
+        self.replaced = replaced.map(|writer| writer.node.clone()).collect();
         self.away = &manifest.awaited() - &self.replaced;
         self.away.retain(|node| !waits(node) && !self.forgotten.contains(node));
         let number = manifest.id.number;
-        if !self.has_gathered(manifest, &waiting, now) {
+        if !self.has_gathered(manifest, is_final, &waiting, now) {
             return Next::Wait(if self.away.is_empty() {
                 format!("snapshot {number} will be loaded once no more nodes arrive")
             } else {
@@ -222,8 +224,24 @@ impl RestoreBarrier {
         }
     }
 
+    /// Returns whether the snapshot is marked as final. `own` is the state of this node.
+    fn is_final(&self, manifest: &Manifest, own: Option<&State>) -> bool {
+        let is_here = matches!(own, Some(State::Waits(Some(latest))) if latest.id == manifest.id);
+        if manifest.is_shared && is_here {
+            // The peers may have scanned this location before a new cluster removed the marker.
+            return self.final_snapshot == Some(manifest.id);
+        }
+        self.predecessors.iter().any(|writer| writer.is_final && writer.snapshot == manifest.id)
+    }
+
     /// Returns whether the `waiting` nodes may load the snapshot without those that are away.
-    fn has_gathered(&mut self, manifest: &Manifest, waiting: &[&NodeId], now: Instant) -> bool {
+    fn has_gathered(
+        &mut self,
+        manifest: &Manifest,
+        is_final: bool,
+        waiting: &[&NodeId],
+        now: Instant,
+    ) -> bool {
         self.gathered.take_if(|(most, _)| *most < waiting.len());
         let last_arrival = self.gathered.get_or_insert((waiting.len(), now)).1;
         let has_passed =
@@ -242,7 +260,7 @@ impl RestoreBarrier {
             return false;
         }
         // With separate locations, the marker would not show that other nodes have founded a cluster since.
-        if manifest.is_shared && self.final_snapshot == Some(manifest.id) {
+        if manifest.is_shared && is_final {
             // No later data exists, but fewer nodes may lack the memory for this snapshot.
             let wait = if has_newcomers { Some(GRACE) } else { self.accept_loss_after };
             if waiting.len() >= members.len().max(self.expected_founders) || has_passed(last_arrival, wait) {
@@ -252,6 +270,14 @@ impl RestoreBarrier {
         let wait = if lacks_successor { self.accept_loss_after } else { Some(GRACE) };
         self.away.is_empty() || self.majority_since.is_some_and(|since| has_passed(since, wait))
     }
+}
+
+/// Returns the node whose location has these folders. It may have written no parts of the latest snapshot.
+pub(crate) fn predecessor(folders: &BTreeMap<SnapshotId, Folder>) -> Option<Predecessor> {
+    let (&snapshot, latest) = folders.iter().rfind(|(_, folder)| folder.has_manifest)?;
+    let (_, written) = folders.range(..=snapshot).rfind(|(_, folder)| !folder.writers.is_empty())?;
+    let node = written.writers.first().filter(|_| written.writers.len() == 1)?.clone();
+    Some(Predecessor { node, snapshot, is_final: latest.is_final })
 }
 
 /// Returns the latest snapshot that any of the nodes has. It is chosen by time and not by number, because a

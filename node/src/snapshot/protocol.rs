@@ -84,7 +84,7 @@ pub(crate) enum Reply {
     Predecessor(Option<Predecessor>),
 }
 
-/// The only node that wrote parts of the latest snapshot in a location.
+/// The node that last wrote parts to a location of its own, and the latest snapshot there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Predecessor {
     pub(crate) node: NodeId,

@@ -6,8 +6,9 @@ use rumour_transport::ClusterKey;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::archive::Folder;
 use super::envelope::{Unreadable, open, seal};
-use super::plan::{Next, RestoreBarrier, assign, latest, readings};
+use super::plan::{Next, RestoreBarrier, assign, latest, predecessor, readings};
 use super::protocol::{Located, Predecessor, State};
 use super::{Manifest, NodeShare, PartFile, SnapshotId, SnapshotReason};
 use crate::cluster::placement::testing::{LINEAGE, founded, members, name};
@@ -228,5 +229,53 @@ fn new_names_replace_the_writers_of_a_final_snapshot() {
             seconds,
             "{snapshot} {is_final} {writers:?}"
         );
+    }
+}
+
+#[test]
+fn leader_without_the_snapshot_of_a_lone_node_relies_on_the_marker_of_its_holder() {
+    let last = Manifest { members: vec![(name(1), None)], ..manifest(7, 2_000) };
+    for (own, is_final, leads) in [
+        (Some(manifest(6, 1_000)), true, true),
+        (None, true, true),
+        (None, false, false),
+        (Some(last.clone()), true, false),
+    ] {
+        let states = BTreeMap::from([
+            (name(4), State::Waits(own.map(Box::new))),
+            (name(5), State::Waits(Some(Box::new(last.clone())))),
+        ]);
+        let mut barrier = RestoreBarrier::default();
+        barrier.predecessors.push(Predecessor { node: name(1), snapshot: last.id, is_final });
+        let began = Instant::now();
+        assert!(matches!(barrier.next(&name(4), &states, began), Next::Wait(_)));
+        let next = barrier.next(&name(4), &states, began + Duration::from_secs(2));
+        assert_eq!(next == Next::Lead(&last), leads, "{next:?}");
+    }
+}
+
+#[test]
+fn locations_count_without_the_final_manifest_or_marker() {
+    let manifest = at_stop(false);
+    let mut barrier = RestoreBarrier::default();
+    for (node, number, is_final) in [(1, 7, true), (2, 7, false), (3, 6, false)] {
+        let snapshot = SnapshotId { number, ..manifest.id };
+        barrier.predecessors.push(Predecessor { node: name(node), snapshot, is_final });
+    }
+    assert_eq!(seconds_to_load(&mut barrier, &manifest, &[4, 5, 6]), Some(2));
+}
+
+#[test]
+fn location_belongs_to_its_last_sole_writer() {
+    let id = |number| SnapshotId { number, round: 0 };
+    let folder = |writers: &[u64]| Folder {
+        has_manifest: true,
+        writers: writers.iter().map(|node| name(*node)).collect(),
+        ..Folder::default()
+    };
+    for (writers, owner) in [(&[2][..], Some(2)), (&[], Some(1)), (&[1, 2], None)] {
+        let folders = BTreeMap::from([(id(6), folder(&[1])), (id(7), folder(writers))]);
+        let expected = owner.map(|node| Predecessor { node: name(node), snapshot: id(7), is_final: false });
+        assert_eq!(predecessor(&folders), expected);
     }
 }

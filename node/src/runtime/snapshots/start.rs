@@ -283,7 +283,9 @@ impl Runtime {
     async fn predecessor_of(self: &Arc<Self>, party: &Party, state: &State) -> Option<Predecessor> {
         let State::Waits(Some(latest)) = state else { return None };
         let is_too_old = party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_5);
-        if is_too_old || latest.is_shared || latest.awaited().contains(&party.node) {
+        // The snapshot of a lone node counts as shared, even if no other node has its location.
+        let has_shared_location = latest.is_shared && latest.portions.len() > 1;
+        if is_too_old || has_shared_location || latest.awaited().contains(&party.node) {
             return None;
         }
         match timeout(STATE_TIMEOUT, self.call_participant(party, Request::Predecessor)).await {
@@ -297,12 +299,11 @@ impl Runtime {
         let mut unfinished = None;
         let mut final_snapshot = None;
         let archive = &snapshots.archive;
-        for (id, folder) in archive.folders().await?.into_iter().rev() {
+        let folders = archive.folders().await?;
+        snapshots.start.lock().writer = plan::predecessor(&folders);
+        for (id, folder) in folders.into_iter().rev() {
             if folder.has_manifest {
                 final_snapshot = folder.is_final.then_some(id);
-                let writer = folder.writers.first().filter(|_| folder.writers.len() == 1).cloned();
-                snapshots.start.lock().writer =
-                    writer.map(|node| Predecessor { node, snapshot: id, is_final: folder.is_final });
                 latest = Some(Box::new(archive.manifest(id).await?));
                 break;
             }
