@@ -127,10 +127,10 @@ async fn prepare(
             }
             Intent::Read
         }
-        // For these two, an owner treats a key that it has evicted as absent.
+        // For these two, an owner other than a deciding primary treats a key that it has evicted as absent.
         Call::Update(Update::Delete) => Intent::Read,
         Call::Update(Update::Set(set))
-            if set.if_exists == Some(false) && !engine.lacks(key, Access::Read) =>
+            if set.if_exists == Some(false) && !role.is_primary() && !engine.lacks(key, Access::Read) =>
         {
             Intent::Read
         }

@@ -31,6 +31,11 @@ impl Engine {
             || fetched_after.is_some_and(|notices| !self.inner.tracked.has_notice_after(key, notices))
     }
 
+    /// Reports the next change of `key` to a peer that polls for changes.
+    pub(crate) fn track_for_peer(&self, incarnation: u64, key: &[u8]) {
+        self.inner.subscriptions.lock().track(incarnation, std::iter::once(key));
+    }
+
     /// Returns the number of keys whose next change some client or peer awaits.
     pub(crate) fn count_tracked_keys(&self) -> usize {
         self.inner.tracked.count()

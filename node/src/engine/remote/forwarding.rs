@@ -63,9 +63,13 @@ impl Engine {
         let namespaces = self.inner.namespaces.now();
         let needs_copy = match access {
             Access::Read => self.inner.near.is_some() && self.level(key, access) == Consistency::One,
-            Access::Write => namespaces.loads_key(key),
+            Access::Write => self.loads_key(key),
         };
         needs_copy || namespaces.cascades_key(key)
+    }
+
+    pub(crate) fn loads_key(&self, key: &[u8]) -> bool {
+        self.inner.namespaces.now().loads_key(key)
     }
 
     /// Fetches keys at level `One`. Returns `None` if one of them is too large for a copy.

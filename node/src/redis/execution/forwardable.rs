@@ -4,7 +4,6 @@ use bytes::BytesMut;
 
 use super::transaction::TransactionState;
 use crate::cluster::slot::slot_of;
-use crate::engine::Access;
 use crate::redis::command::{Command, Keys, Routing, flag};
 use crate::redis::protocol::{Args, Protocol, Reply};
 use crate::redis::session::Session;
@@ -18,21 +17,19 @@ pub(super) fn has_other_owner(
 ) -> bool {
     let engine = &session.engine;
     let keys = transaction.keys_of(command, args);
-    let stays = |command: &Command| command.has(flag::FLUSHES) || matches!(command.routing, Routing::Never);
+    // This node keeps the tokens of its loads and the versions of parents, and executes such commands of a transaction.
+    let needs_this_node = |command: &Command| {
+        transaction.open().is_some()
+            || command.has(flag::NO_MULTI) && !matches!(keys[..], [key] if !engine.loads_key(key))
+    };
+    let stays = |command: &Command| {
+        command.has(flag::FLUSHES) || matches!(command.routing, Routing::Never) && needs_this_node(command)
+    };
     !keys.iter().all(|key| engine.serves_key(key))
         && !transaction.open().is_some_and(|open| open.has_failed())
         && !transaction.executed_by(command, args).any(|(command, _)| stays(command))
         && keys.iter().all(|key| engine.may_run_elsewhere(key))
         && engine.forwarding().has_common_owner(keys.iter().map(|key| slot_of(key)))
-}
-
-/// Returns whether a command should run on a copy of a foreign key, unless that is large. Only then can this node tell
-/// a client's own changes from those of others.
-pub(super) fn prefers_copy(session: &Session, command: &Command, key: &[u8]) -> bool {
-    let access = command.access();
-    let skips_own = || session.tracking.as_ref().is_some_and(|tracking| tracking.skips_own);
-    let is_cached = if access == Access::Read { session.keeps_copies() } else { skips_own() };
-    is_cached || session.engine.prefers_copy(key, access)
 }
 
 /// Returns the command and the key if the request reads or writes one key, and does nothing else. `named` is the

@@ -55,6 +55,9 @@ impl Executor {
         if command.reads_keys() || command.has(flag::WRITE) {
             command.key_args(args).for_each(|key| log.begin(key, engine.shown_version(key)));
         }
+        if command.reads_keys() {
+            command.key_args(args).for_each(|key| log.begin_read(key, engine));
+        }
     }
 
     #[cold]

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::fetched_keys::FetchedKeys;
-use super::forwardable::prefers_copy;
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use super::unseen_keys::{Request, unseen_by, unseen_in};
@@ -197,6 +196,7 @@ impl PendingRequest {
         let engine = &session.engine;
         let mut updates = SmallVec::<[Request<'a>; 16]>::new();
         let has_foreign = first.key_args(self.args.args()).any(|key| !engine.serves_key(key));
+        let has_several = first.key_args(self.args.args()).nth(1).is_some();
         for args in next {
             let Some((command, _)) = batchable(args).filter(|(_, other)| *other == kind) else {
                 return;
@@ -210,8 +210,8 @@ impl PendingRequest {
             }
             // An owner should execute a request on foreign keys, unless it is fetched for the same reason as the first.
             let is_fetched = |key: &[u8]| match self.size {
-                SizeCheck::Due => prefers_copy(session, command, key),
-                _ => has_foreign && command.name == first.name,
+                SizeCheck::Due => engine.prefers_copy(key, command.access()),
+                _ => has_foreign && command.name == first.name && has_several == (keys.len() > 1),
             };
             if !keys.iter().all(|key| engine.serves_key(key) || is_fetched(key)) {
                 return;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::executor::Executor;
-use super::forwardable::{has_other_owner, prefers_copy};
+use super::forwardable::has_other_owner;
 use super::pending_request::{PendingRequest, SizeCheck};
 use super::pipeline::Pipeline;
 use super::route_choice::time_to_block;
@@ -105,7 +105,7 @@ impl Pipeline {
             return Plan::Fetch(pending);
         };
         let wants_copy = |(command, args): (&Command, Args<'_>)| {
-            command.key_args(args).any(|key| prefers_copy(session, command, key))
+            command.key_args(args).any(|key| session.engine.prefers_copy(key, command.access()))
         };
         if tried == Some(Tried::Copy) || !transaction.executed_by(command, args).any(wants_copy) {
             return Plan::Forward;

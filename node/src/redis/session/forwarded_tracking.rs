@@ -1,7 +1,8 @@
-//! Client-side caching of what a primary has executed.
+//! Client-side caching of what a primary or an owner has executed.
 //!
 //! The client's own node tracks the keys, so that a failover loses no invalidation. It can do so only if it has the
-//! version that the primary has shown: otherwise it may have applied the next change already.
+//! version that the primary has shown: otherwise it may have applied the next change already. A foreign key
+//! needs no comparison if the node that has read it reports its next change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,8 @@ pub(crate) struct ForwardedTracking {
     hold: Option<Hold>,
     /// For the keys that the job may write, the versions whose changes the client has been notified of.
     known: BTreeMap<Bytes, ShownVersion>,
+    /// The number of change notices that this node had received before the job.
+    notices: u64,
     read: BTreeSet<Bytes>,
     /// The keys of the executed commands that may write.
     written: BTreeSet<Bytes>,
@@ -52,8 +55,9 @@ impl ForwardedTracking {
 impl Session {
     /// Must be called before a job is forwarded that may write the `written` keys.
     pub(crate) fn begin_forwarded<'a>(&self, written: impl Iterator<Item = &'a [u8]>) -> ForwardedTracking {
+        let notices = self.engine.notices();
         let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.skips_own) else {
-            return ForwardedTracking::default();
+            return ForwardedTracking { notices, ..ForwardedTracking::default() };
         };
         let version = |key: &[u8]| {
             if self.engine.serves(key) {
@@ -65,17 +69,18 @@ impl Session {
         let known =
             BTreeMap::from_iter(written.filter_map(|key| Some((Bytes::copy_from_slice(key), version(key)?))));
         let hold = (!known.is_empty()).then(|| tracking.invalidations.hold());
-        ForwardedTracking { hold, known, ..ForwardedTracking::default() }
+        ForwardedTracking { hold, known, notices, ..ForwardedTracking::default() }
     }
 
     /// Tracks what a job has read, and delivers the invalidations that it has delayed. `record` is what follows the
     /// job's replies. It is empty if the primary was lost.
-    pub(crate) async fn finish_forwarded(&mut self, job: ForwardedTracking, record: &[u8]) {
+    pub(crate) async fn finish_forwarded(&mut self, job: ForwardedTracking, mut record: &[u8]) {
         let Some(tracking) = &mut self.tracking else {
             return;
         };
-        let ForwardedTracking { hold, known, mut read, mut written, declared } = job;
-        let uses = codec::decode::<KeyUses>(record).ok();
+        let ForwardedTracking { hold, known, notices, mut read, mut written, declared } = job;
+        let uses = codec::decode_next::<KeyUses>(&mut record).ok();
+        let reported = codec::decode::<BTreeSet<Bytes>>(record).unwrap_or_default();
         if let Some(uses) = &uses {
             written.retain(|key| uses.keys.get(key).is_some_and(|used| used.is_written));
         }
@@ -112,31 +117,33 @@ impl Session {
                 None => tracking.invalidations.invalidate(&key),
             }
         }
-        self.track_versions(cached).await;
+        self.track_versions(cached, &reported, notices).await;
     }
 
-    /// Like [`finish_forwarded`](Self::finish_forwarded), for a request that an owner has executed. That owner reports
-    /// the next change of each foreign key.
-    pub(crate) fn finish_at_owner(&self, ForwardedTracking { read, written, .. }: ForwardedTracking) {
+    /// Tracks keys that an owner has read after this many `notices`, and whose next change it reports.
+    pub(crate) fn track_relayed<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, notices: u64) {
         let Some(tracking) = &self.tracking else { return };
-        self.engine.forget_copies(written.iter().map(|key| &key[..]));
-        for key in read {
-            // A key of this node may have changed here since the owner read it.
-            if self.engine.serves(&key)
-                || !self.engine.track(&key, tracking.fetched_after, &tracking.listening)
-            {
-                tracking.invalidations.invalidate(&key);
+        for key in keys {
+            // A key whose slot has just moved here may have changed since the owner read it.
+            if self.engine.serves(key) || !self.engine.track(key, Some(notices), &tracking.listening) {
+                tracking.invalidations.invalidate(key);
             }
         }
     }
 
-    /// Tracks the keys that have these versions here, and invalidates the others.
-    async fn track_versions(&mut self, cached: Vec<(Bytes, ShownVersion)>) {
+    /// Tracks the keys that have these versions here or whose changes are `reported`, and invalidates the others.
+    async fn track_versions(
+        &mut self,
+        cached: Vec<(Bytes, ShownVersion)>,
+        reported: &BTreeSet<Bytes>,
+        notices_before: u64,
+    ) {
         let Some(tracking) = &mut self.tracking else { return };
         let engine = &self.engine;
-        // An owner sends change notices only for the keys that were fetched from it.
+        // An owner sends change notices only for the keys that were read from it.
         let notices = engine.notices();
-        let keys = Vec::from_iter(cached.iter().map(|(key, _)| &key[..]));
+        let is_reported = |key: &[u8]| reported.contains(key) && !engine.serves(key);
+        let keys = Vec::from_iter(cached.iter().map(|(key, _)| &key[..]).filter(|key| !is_reported(key)));
         let pins = engine.recall(keys, Access::Read).await;
         for (key, version) in cached {
             if tracking.foreign_reads.contains_key(&key) && !tracking.listening.tracks(&key) {
@@ -144,9 +151,14 @@ impl Session {
                 tracking.foreign_reads.remove(&key);
             }
             // Track the key before the comparison, so that no change is missed.
-            let is_watched =
-                engine.track(&key, Some(notices), &tracking.listening) && pins.check(&key).is_ok();
-            if !is_watched || engine.shown_version(&key) != version {
+            let is_current = if is_reported(&key) {
+                engine.track(&key, Some(notices_before), &tracking.listening)
+            } else {
+                engine.track(&key, Some(notices), &tracking.listening)
+                    && pins.check(&key).is_ok()
+                    && engine.shown_version(&key) == version
+            };
+            if !is_current {
                 tracking.listening.untrack(&key);
                 tracking.invalidations.invalidate(&key);
             } else if tracking.skips_own && !engine.serves(&key) {

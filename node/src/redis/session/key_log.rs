@@ -1,6 +1,6 @@
 //! A primary's record of the keys that a job has read and written, for a client that tracks them at another node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -57,6 +57,10 @@ impl KeyUse {
 pub(crate) struct KeyLog {
     uses: KeyUses,
     bytes: usize,
+    /// The incarnation of the client's node, if it can take a list of `reported` keys.
+    pub(crate) subscriber: Option<u64>,
+    /// The keys whose next change this node reports to the subscriber.
+    reported: BTreeSet<Bytes>,
     /// With `NOLOOP`, the changes that are not the job's.
     others: Option<(ListenerGuard, Arc<Inbox>)>,
 }
@@ -80,6 +84,16 @@ impl KeyLog {
             self.uses
                 .keys
                 .insert(Bytes::copy_from_slice(key), KeyUse { latest: version, ..KeyUse::default() });
+        }
+    }
+
+    /// Must be called after [`begin`](Self::begin), if the command reads the key.
+    pub(crate) fn begin_read(&mut self, key: &[u8], engine: &Engine) {
+        if let Some(subscriber) = self.subscriber.filter(|_| engine.serves(key))
+            && let Some((key, _)) = self.uses.keys.get_key_value(key)
+        {
+            engine.track_for_peer(subscriber, key);
+            self.reported.insert(key.clone());
         }
     }
 
@@ -128,7 +142,12 @@ impl KeyLog {
             }
         }
         // Without a record, the client is told to drop what it has read.
-        codec::encode(&self.uses).unwrap_or_default()
+        let record = if self.reported.is_empty() {
+            codec::encode(&self.uses)
+        } else {
+            codec::encode(&(&self.uses, &self.reported))
+        };
+        record.unwrap_or_default()
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Tracking {
     /// With `NOLOOP`, the versions at which the client has read foreign keys through their primaries.
     pub(super) foreign_reads: BTreeMap<Bytes, ShownVersion>,
     /// The number of change notices received from peers when keys were last fetched for this client.
-    pub(super) fetched_after: Option<u64>,
+    fetched_after: Option<u64>,
 }
 
 impl Session {

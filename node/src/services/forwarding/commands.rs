@@ -87,10 +87,14 @@ impl Part {
         matches!(self.result(), Some(BatchResult::Lost))
     }
 
+    pub(super) fn is_declined(&self) -> bool {
+        matches!(self.result(), Some(BatchResult::Answered { places, .. }) if places.is_empty())
+    }
+
     /// Returns whether the next round should prefer another owner. An owner that has left out short commands may still
     /// execute them in a request of their own.
     pub(super) fn has_failed(&self) -> bool {
-        !matches!(self.result(), Some(BatchResult::Answered { places, .. }) if self.is_short || !places.is_empty())
+        self.is_declined() || !matches!(self.result(), Some(BatchResult::Answered { .. }))
     }
 }
 

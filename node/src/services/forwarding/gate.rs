@@ -146,6 +146,10 @@ impl Gate {
 }
 
 impl SlotVisit {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty() && self.skipped.is_empty()
+    }
+
     /// Takes over a visit of higher slots.
     pub(super) fn append(&mut self, mut other: Self) {
         self.slots.append(&mut other.slots);

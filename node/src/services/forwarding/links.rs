@@ -98,7 +98,7 @@ pub(super) struct Links {
     owners: Option<Arc<Owners>>,
     /// Whether a member is still copying its slots.
     pub(super) is_moving: bool,
-    ranked_at: Option<Instant>,
+    pub(super) ranked_at: Option<Instant>,
     /// By slot. Empty until the first update.
     affinities: Vec<Option<Affinity>>,
     /// A number that rises whenever an owner has executed updates.
@@ -175,6 +175,14 @@ impl Links {
         updated.filter(|(_, affinity)| affinity.incarnation != site).collect()
     }
 
+    /// Returns the peer that has a slot's updates in flight, or else the one that has executed the latest.
+    pub(super) fn latest_site(&self, slot: u16, in_flight: Option<Site>, now: Instant) -> Option<u64> {
+        match in_flight {
+            Some(Site::Peer(incarnation)) => Some(incarnation),
+            _ => self.affinity(slot, now).map(|affinity| affinity.incarnation),
+        }
+    }
+
     /// Returns a common owner of the slots that can execute `work`. `site` is where the first slot has updates in
     /// flight, and `failures` counts how often an incarnation has not executed the command.
     pub(super) fn choose(
@@ -186,10 +194,7 @@ impl Links {
         now: Instant,
     ) -> Option<&Link> {
         let owners = self.owners.as_ref()?;
-        let previous = match site {
-            Some(Site::Peer(incarnation)) => Some(incarnation),
-            _ => self.affinity(slots.clone().next()?, now).map(|affinity| affinity.incarnation),
-        };
+        let previous = self.latest_site(slots.clone().next()?, site, now);
         let mut best = None;
         for link in &self.all {
             let is_owner =

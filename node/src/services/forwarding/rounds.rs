@@ -52,6 +52,10 @@ impl ForwardingService {
             if now >= deadline || forwarded.is_answered() {
                 return;
             }
+            if forwarded.parts.iter().any(Part::is_declined) {
+                // The slots may have moved.
+                self.links.lock().ranked_at = None;
+            }
             self.round(forwarded, &work, false, now).await;
         }
     }
@@ -157,8 +161,8 @@ impl ForwardingService {
         let part = &forwarded.parts[index];
         let copies = Vec::from_iter(forwarded.keys_of(index).filter(|(key, slot)| self.has_copy(key, *slot)));
         if !copies.is_empty() {
-            let is_first_read = part.is_short && !part.has_updates;
-            let patience = if is_first_read { part.patience.late } else { part.patience.silent };
+            let may_hedge = part.is_short && !self.is_busy(forwarded, index);
+            let patience = if may_hedge { part.patience.late } else { part.patience.silent };
             if !self.deliver_log(&part.prober.peer, patience).await {
                 self.reads.paces.lock().missed(part.prober.peer.node(), Instant::now());
                 return false;
@@ -170,6 +174,11 @@ impl ForwardingService {
         let slots = Vec::from_iter(forwarded.keys_of(index).map(|(_, slot)| slot));
         let updated = self.links.lock().updated_elsewhere(slots, part.incarnation, Instant::now());
         self.await_updates(part.incarnation, &updated, Instant::now() + part.patience.silent).await
+    }
+
+    /// Returns whether a part's slots have writes in flight. Another owner may lack one that a read has already shown.
+    fn is_busy(&self, forwarded: &ForwardedCommands, index: usize) -> bool {
+        forwarded.keys_of(index).any(|(_, slot)| self.gate.site_of(slot).is_some())
     }
 
     /// Sends the parts. Short commands join those of other clients. If the commands take a turn, returns the turns before it.
@@ -247,9 +256,8 @@ impl ForwardingService {
         while timeout_at(late_at, result.wait()).await.is_err() {
             let now = Instant::now();
             let health = part.patience.judge(part.prober.silence(now));
-            // Another owner may lack an update in flight, which an earlier read has shown.
-            let is_busy = forwarded.keys_of(index).any(|(_, slot)| self.gate.site_of(slot).is_some());
-            let is_late = may_hedge && !is_busy && (part.is_short || health == Health::Late);
+            let is_late =
+                may_hedge && !self.is_busy(forwarded, index) && (part.is_short || health == Health::Late);
             if health == Health::Silent
                 || is_late && self.reads.paces.lock().try_hedge([part.prober.peer.node()], now)
             {

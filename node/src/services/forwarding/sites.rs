@@ -71,13 +71,13 @@ impl ForwardingService {
         timeout(patience, tracker.held_by(peer.info().incarnation)).await.is_ok()
     }
 
-    /// Gives a primary that lags, but is reachable, more time to receive this node's writes.
-    pub(crate) async fn await_lagging(&self, primary: &Peer) {
-        let prober = self.prober(primary);
+    /// Gives a peer that lags, but is reachable, more time to receive this node's writes.
+    pub(crate) async fn await_lagging(&self, peer: &Peer) {
+        let prober = self.prober(peer);
         tokio::select! {
             biased;
-            _ = self.deliver_log(primary, SILENCE_LIMIT) => {}
-            () = prober.await_silence(LAG_LIMIT, unreachable_after(primary)) => {}
+            _ = self.deliver_log(peer, SILENCE_LIMIT) => {}
+            () = prober.await_silence(LAG_LIMIT, unreachable_after(peer)) => {}
         }
     }
 }

@@ -12,27 +12,22 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::links::{Affinity, Links};
+use super::links::Affinity;
 use super::{AwaitDelivery, ForwardingService, HasMerged, lag_limit};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve};
 use crate::services::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};
 
-/// Returns the connected owner that has executed the latest update of a slot.
-fn updated_owner(links: &Links, slot: u16, now: Instant) -> Option<(&NodeId, Affinity)> {
-    let affinity = links.affinity(slot, now)?;
-    let link = links.all.iter().find(|link| link.incarnation == affinity.incarnation)?;
-    Some((link.peer.node(), affinity))
-}
-
 impl ForwardedUpdates for ForwardingService {
     fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
-        let links = self.links.lock();
-        if links.updates == 0 {
+        if !self.gate.is_active() {
             return;
         }
+        let links = self.links.lock();
         search.prefer(|key| {
-            let (owner, _) = updated_owner(&links, slot_of(key), now)?;
+            let slot = slot_of(key);
+            let latest = links.latest_site(slot, self.gate.site_of(slot), now)?;
+            let owner = links.all.iter().find(|link| link.incarnation == latest)?.peer.node();
             (!self.reads.paces.lock().is_penalized(owner, now)).then_some(owner)
         });
     }

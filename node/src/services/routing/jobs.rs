@@ -73,6 +73,9 @@ pub(crate) struct Job {
     pub(crate) user: Option<(String, String)>,
     /// Whether a node has passed the job on already.
     pub(crate) is_relayed: bool,
+    /// The incarnation of the client's node, unless the job was relayed or came over wire version 4.
+    #[serde(skip)]
+    pub(crate) sender: Option<u64>,
     #[serde(skip)]
     pub(crate) commands: Bytes,
     #[serde(skip)]
@@ -329,6 +332,8 @@ impl RoutingService {
         let execute = &execute;
         let outcomes = join_all(jobs.into_iter().map(|(job, commands)| async move {
             let Ok(commands) = commands.fetch(peer).await else { return Ok(JobResult::default()) };
+            let sender =
+                (!job.is_relayed && peer.protocol_version() >= VERSION_5).then_some(from.incarnation);
             match self.primary(job.slot) {
                 // The sender may be unable to reach the earlier candidate.
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
@@ -338,10 +343,16 @@ impl RoutingService {
                     }
                     self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
                 }
-                _ => Some(execute(Job { commands, ..job }).await).filter(|it| !it.is_void).ok_or(RouteError),
+                _ => Some(execute(Job { commands, sender, ..job }).await)
+                    .filter(|it| !it.is_void)
+                    .ok_or(RouteError),
             }
         }))
         .await;
+        // The sender's clients must see their own writes, even if the barrier has not waited for their node.
+        if self.is_lagging(peer) {
+            Box::pin(self.forwarding.await_lagging(peer)).await;
+        }
         let mut room = INLINE_BYTES_LIMIT;
         let mut packed = |mut result: JobResult| {
             let replies = self.forwarding.pack(std::mem::take(&mut result.replies), &mut room);

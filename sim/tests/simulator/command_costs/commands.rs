@@ -251,6 +251,7 @@ const STREAMS: &[&str] = &[
     "XRANGE @stream - + COUNT 2",
     "XREVRANGE @stream + - COUNT 2",
     "XREAD COUNT 2 STREAMS @stream 0",
+    "XREAD BLOCK 1 STREAMS @stream $",
     "XREADGROUP GROUP group reader COUNT 1 STREAMS @stream >",
     "XCLAIM @stream group reader 0 51-1 FORCE => XACK @stream group 51-1",
     "XCLAIM @stream group other 0 50-1",

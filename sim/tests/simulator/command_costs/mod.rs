@@ -87,6 +87,10 @@ fn tracking_variants() -> Vec<Variant> {
 
 /// Measures all rows, and then reports those that have failed.
 fn assert_costs(simulation: Simulation, sizes: Sizes, mut rows: Vec<Row>) {
+    // The client's node executes this command of a transaction itself, and fetches its key for that.
+    rows.retain(|(sample, variant)| {
+        variant.form != Form::Transaction || !sample.to_string().starts_with("RUMOUR.TAGS")
+    });
     // Switching notifications takes time.
     rows.sort_by_key(|(_, variant)| variant.notifies);
     let count = rows.len();

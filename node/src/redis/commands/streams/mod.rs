@@ -9,6 +9,7 @@ mod error;
 pub(crate) mod groups;
 mod id;
 pub(crate) mod info;
+pub(crate) mod last_ids;
 pub(crate) mod range;
 pub(crate) mod read;
 pub(crate) mod remove;

@@ -119,7 +119,7 @@ pub(crate) fn key_positions(args: Args<'_>) -> Range<usize> {
 }
 
 /// Iterates over the keys, each with the position of its ID.
-fn streams(args: Args<'_>) -> impl Iterator<Item = (&[u8], usize)> {
+pub(super) fn streams(args: Args<'_>) -> impl Iterator<Item = (&[u8], usize)> {
     let keys = key_positions(args);
     keys.clone().map(move |at| (args.at(at), at + keys.len()))
 }

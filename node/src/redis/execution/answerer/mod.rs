@@ -40,7 +40,7 @@ const SHORT_REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 /// reply may not fit into a message.
 const POPPED_KEY_BYTES_LIMIT: usize = 2 * 1024 * 1024;
 
-/// The longest that routed writes wait for room in memory or on disk.
+/// The longest that the writes of a job wait for room in memory or on disk.
 const JOB_BACKLOG_WAIT: Duration = Duration::from_millis(500);
 /// The number of queues in which forwarded updates await their turn. Peers share them.
 const UPDATE_QUEUES: usize = 16;
@@ -72,15 +72,21 @@ impl QueryExecutor {
         commands: Bytes,
         has_updates: bool,
     ) -> Outcomes {
-        match work {
+        let (outcomes, replies) = match work {
             Work::Short { resp3 } if has_updates => {
                 self.execute_updates(from, sent, commands, resp3).await.unwrap_or_default()
             }
             Work::Short { resp3 } => self.answer_short(commands, resp3, COMMANDS_LIMIT),
             work => {
-                Box::pin(self.pipeline().execute_forwarded(work, commands, sent)).await.unwrap_or_default()
+                Box::pin(await_room(&self.server.engine, &commands, Instant::now() + JOB_BACKLOG_WAIT)).await;
+                Box::pin(self.pipeline().execute_forwarded(from, work, commands, sent))
+                    .await
+                    .unwrap_or_default()
             }
-        }
+        };
+        // The outcome of an update must be sent in any case.
+        let has_room = has_updates || BufferShare::of(&self.server.buffer_budget).resize(replies.len());
+        if has_room { (outcomes, replies) } else { Outcomes::default() }
     }
 
     /// Executes a pipeline of short reads. Returns the outcome of each command,

@@ -13,7 +13,7 @@ use crate::redis::command_table::CommandFinder;
 use crate::redis::execution::forwardable::short_command;
 use crate::redis::execution::transaction::Queued;
 use crate::redis::execution::unseen_keys::unseen_in;
-use crate::redis::protocol::{Args, Parser};
+use crate::redis::protocol::{Args, OwnedArgs, Parser};
 use crate::redis::session::Session;
 
 /// Returns how the key of a forwarded command is recalled.
@@ -91,14 +91,22 @@ pub(super) async fn await_room(engine: &Engine, commands: &Bytes, deadline: Inst
     }
 }
 
-/// Calls `visit` with each known command of a pipeline, up to the first malformed one.
+/// Calls `visit` with each known command of a pipeline or a job, up to the first malformed one.
 fn visit(commands: &Bytes, mut visit: impl FnMut(&'static Command, Args<'_>)) {
+    let mut finder = CommandFinder::default();
+    let mut visit_known =
+        |args: Args<'_>| finder.find(args.at(0)).into_iter().for_each(|command| visit(command, args));
+    // A job begins with the high byte of a count, which no pipeline does.
+    if commands.first() == Some(&0) {
+        let mut rest = &commands[..];
+        while let Some(request) = OwnedArgs::decode(&mut rest) {
+            visit_known(request.args());
+        }
+        return;
+    }
     let mut parser = Parser::default();
     let mut input = BytesMut::from(&commands[..]);
-    let mut finder = CommandFinder::default();
     while let Ok(Some(args)) = parser.next(&mut input, true) {
-        if let Some(command) = finder.find(args.at(0)) {
-            visit(command, args);
-        }
+        visit_known(args);
     }
 }

@@ -141,7 +141,11 @@ async fn routed_commands_wait_for_compaction_if_they_may_take_memory() {
     engine.allow_growth(Some(0));
     for (pipeline, waits) in [("GET k, DEL k", false), ("GET k, SET k v", true)] {
         let began = Instant::now();
-        await_room(&engine, &batch(pipeline), began + JOB_BACKLOG_WAIT).await;
+        let mut job = BytesMut::new();
+        for request in pipeline.split(", ") {
+            OwnedArgs::of(&Vec::from_iter(request.split(' '))).args().encode(&mut job);
+        }
+        await_room(&engine, &job.freeze(), began + JOB_BACKLOG_WAIT).await;
         assert_eq!(began.elapsed() == JOB_BACKLOG_WAIT, waits, "{pipeline}");
     }
 }

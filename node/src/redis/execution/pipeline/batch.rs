@@ -165,7 +165,7 @@ impl Pipeline {
         if has_receipt {
             self.log_receipt(output);
         }
-        self.release(guard);
+        self.release(guard, batch);
         parser.discard(input);
         self.executor.session.input =
             InputDetails { used_bytes: input.len(), free_bytes: input.capacity() - input.len() };
@@ -267,7 +267,7 @@ impl Pipeline {
     /// whether it must wait.
     #[inline(always)]
     fn defers_for_backlog(&mut self) -> bool {
-        let must_wait = self.routing.routed_for.is_none() && self.has_write_backlog();
+        let must_wait = self.has_client() && self.has_write_backlog();
         self.executor.session.has_grown = false;
         if must_wait {
             // The deferred work writes no reply.
@@ -286,10 +286,9 @@ impl Pipeline {
     /// Makes a client that has deleted absent keys wait while tombstones lack room. Returns whether it must wait.
     #[inline(never)]
     fn defers_for_tombstones(&mut self) -> bool {
-        let session = &mut self.executor.session;
-        let must_wait = self.routing.routed_for.is_none() && session.engine.lacks_room_for_tombstones();
+        let must_wait = self.has_client() && self.executor.session.engine.lacks_room_for_tombstones();
         if must_wait {
-            session.defer(|session, _| {
+            self.executor.session.defer(|session, _| {
                 Box::pin(async move {
                     session.engine.await_room_for_tombstones().await;
                     Ok(())
@@ -314,7 +313,7 @@ impl Pipeline {
 
     /// Releases what the requests of a batch have shared.
     #[inline(always)]
-    fn release(&mut self, mut guard: ExecutionGuard<'_>) {
+    fn release(&mut self, mut guard: ExecutionGuard<'_>, batch: Batch) {
         // A write is visible before it is queued, and the barrier waits only for queued writes.
         if std::mem::take(&mut self.routing.shows_unqueued) {
             guard.exclusive(|| ());
@@ -326,7 +325,7 @@ impl Pipeline {
         self.executor.session.engine.unfreeze_time();
         // Releasing the lock logs the writes, which the next site of their slots waits for.
         drop(guard);
-        self.leave_slots();
+        self.leave_slots(batch);
         self.tried.take_if(|_| self.routing.held.is_empty());
     }
 

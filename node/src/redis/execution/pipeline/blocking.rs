@@ -10,12 +10,11 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Pipeline;
-use crate::base::consistency::Consistency;
 use crate::caching::waiters::Interest;
 use crate::cluster::slot::slot_of;
-use crate::engine::Intent;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::owned;
+use crate::redis::commands::streams::last_ids::fetch_last_ids;
 use crate::redis::execution::authorization::is_permitted;
 use crate::redis::execution::strong::is_strong;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
@@ -218,9 +217,8 @@ impl Pipeline {
         if blocked.rounds == 0
             && let Some(rewrite) = blocked.command.before_blocking
         {
-            let keys = blocked.command.key_args(blocked.request.args());
-            let _pins = session.engine.prepare_for(keys, Intent::ReadCollection, Consistency::One).await;
-            blocked.request = rewrite(session, blocked.request.args());
+            let (request, _pins) = fetch_last_ids(&session.engine, blocked.request.args()).await;
+            blocked.request = rewrite(session, request.args());
         }
         if std::mem::take(&mut blocked.joins_first) {
             blocked.rounds = 1;

@@ -11,7 +11,6 @@ use crate::redis::command::Command;
 use crate::redis::execution::executor::Executor;
 use crate::redis::execution::plan::Tried;
 use crate::redis::protocol::{Args, CommandError, split_reply};
-use crate::redis::session::ForwardedTracking;
 use crate::services::forwarding::{ForwardedAnswer, ForwardedCommands, TurnUse, Work};
 use crate::services::routing::JobResult;
 
@@ -28,10 +27,11 @@ impl Pipeline {
         let work = self.add_job(command, request.args(), &mut forwarded);
         self.routing.held.push_front(request);
 
+        let mut tracking = self.begin_tracking(1);
+        let mut key_log = &[][..];
         let began = Instant::now();
         let turn = if self.window.is_open() { TurnUse::Held } else { TurnUse::Follow };
         let session = &mut self.executor.session;
-        session.begin_fetch();
         session.engine.forward(&mut forwarded, work.clone(), || work, turn).await;
         let result = match forwarded.answer(0) {
             Some(ForwardedAnswer::Reply { reply: mut rest, owner, .. }) => {
@@ -40,7 +40,9 @@ impl Pipeline {
                     session.engine.remember(|| slot_of(key));
                 }
                 let replies = Bytes::copy_from_slice(split_reply(&mut rest));
-                JobResult { replies, ..codec::decode(rest).unwrap_or_default() }
+                let result = codec::decode_next(&mut rest).unwrap_or_default();
+                key_log = rest;
+                JobResult { replies, ..result }
             }
             Some(ForwardedAnswer::Lost) => JobResult {
                 replies: format!("-{}\r\n", CommandError::OwnerLost).into(),
@@ -48,9 +50,8 @@ impl Pipeline {
             },
             None => return self.tried = Some(Tried::Owners),
         };
-        let mut tracking = ForwardedTracking::default();
         self.relay_job(JobResult { executed: 1, ..result }, 1, began, &mut tracking, output);
-        self.executor.session.finish_at_owner(tracking);
+        self.executor.session.finish_forwarded(tracking, key_log).await;
     }
 
     /// Adds a request to `forwarded`, and returns the state of its connection.
@@ -58,7 +59,6 @@ impl Pipeline {
         let Executor { session, transaction, .. } = &self.executor;
         let keys = transaction.keys_of(command, args);
         let writes = transaction.executed_by(command, args).any(|(command, _)| command.may_write());
-        forwarded.is_tracked = session.tracking.is_some();
         forwarded.push(keys.iter().map(|key| (*key, slot_of(key))), writes, |out| match transaction.open() {
             Some(_) => _ = self.encode_transaction(out),
             None => args.encode(out),

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::Pipeline;
+use super::{Batch, Pipeline};
 use crate::cluster::slot::slot_of;
 use crate::redis::command::Command;
 use crate::redis::command_table::COMMANDS;
@@ -17,7 +17,7 @@ pub(super) struct EnteredSlots {
     /// Whether the writes of the current batch must enter the gate.
     pub(super) is_needed: bool,
     /// Kept until the batch has logged its writes.
-    visit: SlotVisit,
+    pub(super) visit: SlotVisit,
     /// The slots for which the held request waits.
     wanted: Option<Slots>,
 }
@@ -38,9 +38,7 @@ impl Pipeline {
     /// Must be called under the execution lock. The requests of other nodes have passed their own gates.
     #[inline]
     pub(super) fn check_gate(&mut self) {
-        self.gate.is_needed = self.executor.session.engine.is_gated()
-            && self.routing.routed_for.is_none()
-            && self.for_peer.is_none();
+        self.gate.is_needed = self.executor.session.engine.is_gated() && self.has_client();
     }
 
     /// Returns whether a request may run here now. If not, [`await_slots`](Self::await_slots) waits for that.
@@ -75,11 +73,17 @@ impl Pipeline {
         self.await_slots().await;
     }
 
-    /// Leaves the slots at the end of a batch, unless further requests use their fetched keys.
+    /// Leaves the slots at the end of a batch, because the client may then stop reading. Writes that share a fetch keep
+    /// them only during a confirmation, and otherwise fetch again.
     #[inline]
-    pub(super) fn leave_slots(&mut self) {
-        if self.fetched.followers == 0 || self.fetched.pins.is_none() {
-            self.gate.visit = SlotVisit::default();
+    pub(super) fn leave_slots(&mut self, batch: Batch) {
+        let shares_fetch = self.fetched.followers > 0 && self.fetched.pins.is_some();
+        if self.gate.visit.is_empty() || shares_fetch && batch == Batch::Unconfirmed {
+            return;
         }
+        if shares_fetch {
+            self.fetched.followers = 0;
+        }
+        self.gate.visit = SlotVisit::default();
     }
 }

@@ -121,6 +121,12 @@ impl Pipeline {
             || self.routing.routed_for.is_some()
     }
 
+    /// Returns whether the requests come from a client of this node, and not from a peer.
+    #[inline]
+    fn has_client(&self) -> bool {
+        self.routing.routed_for.is_none() && self.for_peer.is_none()
+    }
+
     /// Removes the replies that the client has declined. Call it after the barrier, and before any pushes are written.
     #[inline]
     pub(crate) fn drop_unwanted_replies(&mut self, output: &mut BytesMut) {

@@ -45,9 +45,10 @@ impl PeerRequests {
 
 impl Pipeline {
     /// Executes forwarded work on a new pipeline. Returns `None` if nothing was executed. The reply to a job is followed
-    /// by the rest of its result.
+    /// by the rest of its result, and by its key log.
     pub(in crate::redis::execution) async fn execute_forwarded(
         mut self,
+        from: u64,
         work: Work,
         commands: Bytes,
         sent: Hlc,
@@ -63,14 +64,15 @@ impl Pipeline {
             hits = Some(Vec::new());
             self.executor.stats.lookups().set_peer();
         }
-        let count = self.load(&job)?;
+        job.sender = Some(from);
         self.executor.session.is_forwarded = true;
-        self.executor.session.key_log = None;
+        let count = self.load(&job)?;
         self.for_peer = Some(Box::new(PeerRequests { sent, hits }));
 
         let mut replies = Some(self.answer_peer(input).await).filter(|replies| !replies.is_empty())?;
         let Some(hits) = self.for_peer.take().and_then(|requests| requests.hits) else {
             replies.put(codec::encode(&self.result_of(&job, count)).unwrap_or_default());
+            self.append_key_log(&mut replies);
             return Some(ForwardedOutcome::single(replies.freeze()));
         };
         let mut hits = hits.into_iter();

@@ -63,10 +63,14 @@ impl Pipeline {
             return JobResult { is_void: true, ..JobResult::default() };
         }
         replies.unsplit(output);
+        self.append_key_log(&mut replies);
+        JobResult { replies: replies.freeze(), ..self.result_of(&job, count) }
+    }
+
+    pub(super) fn append_key_log(&mut self, replies: &mut BytesMut) {
         if let Some(log) = self.executor.session.key_log.take() {
             replies.extend_from_slice(&log.finish(&self.executor.session.engine));
         }
-        JobResult { replies: replies.freeze(), ..self.result_of(&job, count) }
     }
 
     /// Returns the result of a job with `count` requests, without the replies.
@@ -89,6 +93,7 @@ impl Pipeline {
             session.log_in(User::restored(name, rules)?.into());
         }
         JobOptions::apply(&job.kind, session)?;
+        session.key_log.iter_mut().for_each(|log| log.subscriber = job.sender);
         self.turns.ticket = job.extension.waiter;
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());
@@ -99,8 +104,9 @@ impl Pipeline {
         while !rest.is_empty() {
             let request = OwnedArgs::decode(&mut rest)?;
             let args = request.args();
-            let command =
-                COMMANDS.named(args).filter(|it| it.accepts(args.len()) && !runs_at_receiver(it, args))?;
+            let command = COMMANDS.named(args).filter(|it| {
+                it.accepts(args.len()) && (session.is_forwarded || !runs_at_receiver(it, args))
+            })?;
             if !transaction.queue(command, args).ok()? {
                 self.routing.held.push_back(request);
             }

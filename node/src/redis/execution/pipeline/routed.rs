@@ -170,7 +170,10 @@ impl Pipeline {
             COMMANDS.named(args).is_some_and(|command| !command.never_queued && !command.has(flag::BLOCKING))
         };
         // An owner may have executed the requests of an open window.
-        if self.window.is_open() || !self.routing.held.iter().all(|held| may_follow(held.args())) {
+        if self.window.is_open()
+            || !self.has_client()
+            || !self.routing.held.iter().all(|held| may_follow(held.args()))
+        {
             return;
         }
         while self.routing.held.len() < HELD_LIMIT {
@@ -380,7 +383,7 @@ impl Pipeline {
     }
 
     /// Prepares the client's tracking for a job of the first `count` held requests.
-    fn begin_tracking(&self, count: usize) -> ForwardedTracking {
+    pub(super) fn begin_tracking(&self, count: usize) -> ForwardedTracking {
         let Executor { session, transaction, .. } = &self.executor;
         let queued = transaction.open().into_iter().flat_map(Transaction::queued).map(|queued| &queued.args);
         let written = queued.chain(self.routing.held.iter().take(count)).flat_map(|request| {

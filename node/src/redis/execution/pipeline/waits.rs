@@ -99,7 +99,8 @@ impl Pipeline {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
-            session.engine.set_holds_turn(self.window.is_open());
+            // The holder of a turn may be waiting for the slots that this pipeline has entered.
+            session.engine.set_holds_turn(self.window.is_open() || !self.gate.visit.is_empty());
             pending.fetch(&session.engine).await;
             session.engine.set_holds_turn(false);
         }

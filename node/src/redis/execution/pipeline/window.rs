@@ -12,10 +12,10 @@ use super::Pipeline;
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Levels};
-use crate::redis::command::{Command, Routing, flag};
+use crate::redis::command::{Command, flag};
 use crate::redis::execution::authorization::is_permitted;
 use crate::redis::execution::databases::in_database;
-use crate::redis::execution::forwardable::{encode, is_short, prefers_copy, single_key};
+use crate::redis::execution::forwardable::{encode, is_short, single_key};
 use crate::redis::execution::plan::Tried;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
 use crate::redis::session::Session;
@@ -34,6 +34,8 @@ pub(super) struct Window {
     levels: Levels,
     /// Whether they may share their batches with other clients.
     is_short: bool,
+    /// The number of change notices that this node had received before they were sent.
+    notices: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -130,6 +132,7 @@ impl Pipeline {
             self.window.is_short &= level == Consistency::One
                 && args.bytes() <= REQUEST_BYTES_LIMIT
                 && is_short(command, args)
+                && (is_update || self.executor.session.tracking.is_none())
                 && !(engine.notifies() && (is_update || engine.pubsub().events().has('m')));
             forwarded = Some(self.window.forwarded.push([(key, slot)], is_update, |out| encode(args, out)));
         }
@@ -143,11 +146,12 @@ impl Pipeline {
         let engine = &session.engine;
         // A blind write needs nothing from an owner, so it neither waits for one nor fails with one.
         (level != Consistency::One || !command.is_blind_write(args))
-            && !matches!(command.routing, Routing::Never)
+            // Only `admit` checks the permissions for keys that a pattern names.
+            && (command.pattern_option)(args).is_none()
             && engine.may_run_elsewhere(key)
-            && !prefers_copy(session, command, key)
-            // `CLIENT CACHING` applies only to the window's first request.
-            && (session.tracking.is_none() || command.has(flag::WRITE))
+            && !engine.prefers_copy(key, command.access())
+            // Only a job reports which changes were the client's own.
+            && !session.tracking.as_ref().is_some_and(|tracking| tracking.skips_own)
             && (!command.has(flag::DENYOOM) || engine.check_memory().is_ok())
             && (session.user.allows_all() || is_permitted(session, command, args))
     }
@@ -159,6 +163,8 @@ impl Pipeline {
         let Session { engine, protocol, tracking, database, .. } = &self.executor.session;
         let forwarded = &mut self.window.forwarded;
         let is_tracking = tracking.is_some();
+        forwarded.is_tracked = is_tracking;
+        self.window.notices = engine.notices();
         let resp3 = *protocol == Protocol::Resp3;
         let database = *database;
         let Levels { read, write } = self.window.levels;
@@ -195,7 +201,7 @@ impl Pipeline {
         {
             Stepped::Ready
         } else {
-            self.tried = step.forwarded.map(|_| Tried::Owners);
+            self.tried = step.forwarded.filter(|_| !engine.serves_slot(step.slot)).map(|_| Tried::Owners);
             Stepped::Unplanned
         }
     }
@@ -209,6 +215,9 @@ impl Pipeline {
         {
             self.executor.session.forwarded_writes.note(owner);
             self.executor.session.engine.remember(|| step.slot);
+        }
+        if step.command.reads_keys() && self.executor.session.keeps_copies() {
+            self.executor.session.track_relayed(step.command.key_args(args), self.window.notices);
         }
         let start = output.len();
         self.executor.relay_forwarded(step.command, args, answer, output);
