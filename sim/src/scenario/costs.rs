@@ -62,7 +62,8 @@ async fn steps(cluster: &Cluster) -> Result<(), CacheError> {
         read().await?;
     }
     let sent = cluster.recall_requests() - requests;
-    require(cluster, sent == 2 * ROUNDS, "a quorum read asks only a majority", || {
+    // The owner that executes a read asks one other owner.
+    require(cluster, sent == ROUNDS, "a quorum read asks only a majority", || {
         format!("{ROUNDS} reads sent {sent} requests")
     });
     for silent in (0..cluster.len()).filter(|node| *node != writer) {

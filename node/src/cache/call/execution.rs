@@ -73,6 +73,10 @@ pub(super) async fn execute(
         // The owners or the primary may have changed meanwhile.
         let term = if role.is_primary() { engine.lead(key) } else { Some(None) };
         let Some(term) = term.filter(|_| !role.declines(engine, key, access)) else { return Ok(None) };
+        // The sender may reach owners that this node does not.
+        if pins.is_err() && matches!(role, Role::Owner(_)) {
+            return Ok(None);
+        }
         let pins = pins?;
         let result = match call {
             Call::Query(query) => pins.check(key).and_then(|()| query.apply(engine, key)),

@@ -137,6 +137,10 @@ impl ForwardedCommands {
         self.keys.iter().map(|key| key.slot)
     }
 
+    pub(super) fn all_keys(&self) -> impl Iterator<Item = (&[u8], u16)> {
+        self.keys.iter().map(|key| (&self.bytes[key.name.clone()], key.slot))
+    }
+
     /// Returns the keys of a part, with their slots.
     pub(super) fn keys_of(&self, part: usize) -> impl Iterator<Item = (&[u8], u16)> {
         self.commands.iter().filter(move |it| it.part == Some(part)).flat_map(|it| self.keys_in(it))

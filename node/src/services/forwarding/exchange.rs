@@ -45,7 +45,8 @@ impl ForwardingService {
         if batch.has_updates && !prober.responds(QUIET_LIMIT, patience.silent).await {
             return Err(PeerError::Timeout);
         }
-        let quiet = patience.late + peer.rtt() + PROBE_DELAY;
+        // Only short commands have a usual delay.
+        let quiet = PROBE_DELAY + if batch.work.is_short() { patience.late } else { 3 * peer.rtt() };
         // The owner would return invalidated data otherwise.
         let has_invalidations = tokio::select! {
             biased;

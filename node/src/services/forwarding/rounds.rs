@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::commands::{ForwardedAnswer, ForwardedCommands, Part};
-use super::prober::{LAG_LIMIT, SILENCE_LIMIT};
+use super::prober::LAG_LIMIT;
 use super::queue::{CommandBatch, Health};
 use super::sender::LinkSender;
 use super::turns::{EarlierTurns, ForwardingTurn, TurnUse};
@@ -18,7 +18,7 @@ use crate::base::traces::Tracer;
 
 /// After this many rounds, or this much time, the client's node fetches the keys of the remaining commands.
 const ROUNDS_LIMIT: usize = 5;
-const RETRY_TIME_LIMIT: Duration = SILENCE_LIMIT;
+const RETRY_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 impl ForwardingService {
     /// Lets owners execute the commands. Afterwards each has its [answer](ForwardedCommands::answer). The first round
@@ -70,7 +70,10 @@ impl ForwardingService {
     ) -> Option<EarlierTurns> {
         let first = forwarded.parts.len();
         self.assign_owners(forwarded, work, now);
-        self.enter_updated_slots(forwarded, first).await;
+        if forwarded.parts[first..].iter().any(|part| part.has_updates) {
+            self.gate.activate();
+            self.enter_updated_slots(forwarded, first).await;
+        }
         if self.may_overtake(forwarded, first, now) {
             let parts = first..forwarded.parts.len();
             let are_ready = join_all(parts.map(|index| self.bring_up_to_date(forwarded, index))).await;
@@ -95,7 +98,7 @@ impl ForwardingService {
         let links = self.ranked_links(now);
         let mut assigned = SmallVec::<[(u16, Option<usize>); 32]>::new();
         for at in 0..forwarded.commands.len() {
-            if forwarded.answer(at).is_some() {
+            if first > 0 && forwarded.answer(at).is_some() {
                 continue;
             }
             let ForwardedCommands { keys, commands, parts, .. } = &mut *forwarded;
@@ -130,7 +133,6 @@ impl ForwardingService {
         }
         updated.sort_unstable();
         for (slot, index) in updated {
-            self.gate.activate();
             let part = &mut forwarded.parts[usize::from(index)];
             self.enter_slot(&mut part.visit, slot, Site::Peer(part.incarnation)).await;
         }
@@ -143,16 +145,19 @@ impl ForwardingService {
 
     /// Returns whether a chosen owner may lack an earlier write of this node's clients.
     fn may_overtake(&self, forwarded: &ForwardedCommands, first: usize, now: Instant) -> bool {
-        let mut parts = first..forwarded.parts.len();
-        if parts.clone().any(|index| forwarded.keys_of(index).any(|(key, slot)| self.has_copy(key, slot))) {
+        if forwarded.all_keys().any(|(key, slot)| self.has_copy(key, slot)) {
             return true;
         }
+        if !self.gate.is_active() {
+            return false;
+        }
         let links = self.links.lock();
-        links.updates > 0
-            && parts.any(|index| {
-                let slots = forwarded.keys_of(index).map(|(_, slot)| slot);
-                !links.updated_elsewhere(slots, forwarded.parts[index].incarnation, now).is_empty()
-            })
+        forwarded.commands.iter().any(|command| {
+            let Some(part) = command.part.filter(|part| *part >= first) else { return false };
+            let mut latest =
+                forwarded.keys[command.keys.clone()].iter().filter_map(|key| links.affinity(key.slot, now));
+            latest.any(|affinity| affinity.incarnation != forwarded.parts[part].incarnation)
+        })
     }
 
     /// Waits until a part's owner has the writes that this node and other owners have made to its keys for this

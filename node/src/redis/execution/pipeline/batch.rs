@@ -111,7 +111,8 @@ impl Pipeline {
             let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
             self.spans.arrive(&self.executor.session, args);
             let coordinated = self.executor.coordinated(args).filter(|_| refused.is_none());
-            let plan = match self.step(args, output) {
+            let stepped = self.step(args, output);
+            let plan = match stepped {
                 Stepped::Relayed => {
                     commands += 1;
                     continue;
@@ -120,7 +121,7 @@ impl Pipeline {
                 Stepped::Unplanned | Stepped::Ready => Plan::Run,
             };
             match plan {
-                Plan::Run if refused.is_none() && !self.enter_keys(args) => {
+                Plan::Run if refused.is_none() && !self.enter_stepped(args, stepped) => {
                     self.hold(args.to_owned());
                     commands += 1;
                 }

@@ -100,6 +100,10 @@ impl Pipeline {
                 Batch::Full if replies.len() >= REPLIES_BYTES_LIMIT => return replies,
                 _ => _ = self.wait(batch, &mut output, pending).await,
             }
+            // The sender may reach owners that this node does not.
+            if self.pending.as_ref().is_some_and(|request| request.fetched.has_failed()) {
+                return replies;
+            }
         }
     }
 }

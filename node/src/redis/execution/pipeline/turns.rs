@@ -3,6 +3,7 @@
 use tokio::time::Instant;
 
 use super::Pipeline;
+use super::window::Stepped;
 use crate::base::route::Route;
 use crate::caching::waiters::{HOLD_STEP, HeldCommand, Interest, Ticket, Visit, Visitor};
 use crate::engine::End;
@@ -68,7 +69,13 @@ impl Pipeline {
     /// Returns whether a request may be executed now. It must then be executed or postponed at once.
     #[inline(always)]
     pub(super) fn enter_keys(&mut self, args: Args<'_>) -> bool {
-        (!self.gate.is_needed || self.try_enter_slots(args))
+        self.enter_stepped(args, Stepped::Unplanned)
+    }
+
+    /// Like [`enter_keys`](Self::enter_keys), for a request that may have passed the gate in its window.
+    #[inline(always)]
+    pub(super) fn enter_stepped(&mut self, args: Args<'_>, stepped: Stepped) -> bool {
+        (!self.gate.is_needed || stepped == Stepped::Ready || self.try_enter_slots(args))
             && (self.executor.session.engine.waiters().is_empty() || self.enter_beside_waiters(args))
     }
 

@@ -19,7 +19,7 @@ use crate::redis::execution::forwardable::{encode, is_short, single_key};
 use crate::redis::execution::plan::Tried;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
 use crate::redis::session::Session;
-use crate::services::forwarding::{ForwardedAnswer, ForwardedCommands, TurnUse, Work};
+use crate::services::forwarding::{ForwardedAnswer, ForwardedCommands, Site, TurnUse, Work};
 use crate::services::routing::Job;
 
 /// Maximum size of a short request. A longer one would delay the others in its batch.
@@ -52,7 +52,7 @@ struct Step {
 pub(super) enum Stepped {
     /// An owner has executed it, and its reply is written.
     Relayed,
-    /// It can be executed here at once.
+    /// It needs nothing from other nodes, and has passed the gate.
     Ready,
     Unplanned,
 }
@@ -191,19 +191,22 @@ impl Pipeline {
         if !self.window.is_open() {
             self.window.forwarded.clear();
         }
-        let engine = &self.executor.session.engine;
         if is_relayed {
-            Stepped::Relayed
-        } else if engine.serves_slot(step.slot)
-            && step.level == Consistency::One
-            && !engine.has_evicted_keys()
-            && step.command.asks_owners.is_none()
-        {
-            Stepped::Ready
-        } else {
-            self.tried = step.forwarded.filter(|_| !engine.serves_slot(step.slot)).map(|_| Tried::Owners);
-            Stepped::Unplanned
+            return Stepped::Relayed;
         }
+        let engine = &self.executor.session.engine;
+        let is_served = engine.serves_slot(step.slot);
+        let has_state = is_served && !engine.has_evicted_keys() && step.command.asks_owners.is_none();
+        let needs_nothing =
+            step.level == Consistency::One && (has_state || step.command.is_blind_write(args));
+        let gate = &engine.forwarding().gate;
+        if needs_nothing
+            && (!step.command.has(flag::WRITE) || gate.try_enter(&mut self.gate.visit, step.slot, Site::Here))
+        {
+            return Stepped::Ready;
+        }
+        self.tried = step.forwarded.filter(|_| !is_served).map(|_| Tried::Owners);
+        Stepped::Unplanned
     }
 
     /// Returns `false` if the request has no answer.
