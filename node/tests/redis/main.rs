@@ -36,6 +36,7 @@ mod memory;
 mod modes;
 mod namespaces;
 mod newer;
+mod non_owners;
 mod pubsub;
 mod removed_increments;
 mod routed_tracking;
