@@ -53,10 +53,10 @@ fn check_tracking(non_owner: &Door, owner: &Door, key: &str) {
     let padding = "x".repeat(200_000);
     assert_eq!(writer.call(&["HSET", key, "count", "0", "padding", padding.as_str()]), line(":2"));
     let read = format!("HGET {key} count");
+    let mut reader = listening(non_owner, "");
 
-    // A late change of the cluster's configuration invalidates all keys, so an attempt may be repeated.
+    // The node invalidates all keys when it subscribes to its peer, so an attempt may be repeated.
     eventually("the hash is invalidated only when it changes", || {
-        let mut reader = listening(non_owner, "");
         let count = writer.say(&read);
         for _ in 0..3 {
             let (reply, invalidations) = say_tracked(&mut reader, &read);
