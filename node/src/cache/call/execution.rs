@@ -74,7 +74,8 @@ pub(super) async fn execute(
         let term = if role.is_primary() { engine.lead(key) } else { Some(None) };
         let Some(term) = term.filter(|_| !role.declines(engine, key, access)) else { return Ok(None) };
         // The sender may reach owners that this node does not.
-        if pins.is_err() && matches!(role, Role::Owner(_)) {
+        if pins.is_err() && matches!(role, Role::Owner(_)) && engine.level(key, access) == Consistency::Quorum
+        {
             return Ok(None);
         }
         let pins = pins?;

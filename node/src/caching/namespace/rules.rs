@@ -11,7 +11,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::{Counted, DEFAULT_NAMESPACE, KeyRules, NamespaceCounts, NamespaceSettings, NamespaceStats};
 use crate::base::consistency::Consistency;
 use crate::base::database::name_of;
-#[cfg(feature = "redis")]
 use crate::base::route::Route;
 use crate::caching::loads::Breaker;
 
@@ -61,7 +60,6 @@ struct Rule {
     keys: KeyRules,
     read: Consistency,
     write: Consistency,
-    #[cfg(feature = "redis")]
     route: Option<Route>,
     loading: LoadRules,
     /// The memory limit for the namespace's keys on this node.
@@ -106,7 +104,6 @@ impl Rule {
             },
             read: settings.read,
             write: settings.write,
-            #[cfg(feature = "redis")]
             route: settings.route,
             loading: LoadRules {
                 within: settings.load_within,
@@ -276,7 +273,6 @@ impl Rules {
     }
 
     /// Returns the route of a key's namespace, if it has one.
-    #[cfg(feature = "redis")]
     pub(crate) fn route(&self, key: &[u8]) -> Option<Route> {
         self.rule(key).route
     }

@@ -405,7 +405,6 @@ impl TrackedKeys {
     }
 
     /// Keeps the running fetches of `key` from being cached, as a notice does, but notifies no listener.
-    #[cfg(feature = "redis")]
     pub(crate) fn outdate_fetches(&self, key: &[u8]) {
         self.noticed(key).fetch_max(self.notices.fetch_add(1, SeqCst) + 1, SeqCst);
     }

@@ -54,7 +54,7 @@ impl Engine {
         self.is_serving()
             && self.inner.clock.check().is_ok()
             && self.inner.source_of(key).is_none()
-            && !self.is_strong(key)
+            && !self.inner.strong.contains(key)
     }
 
     /// Returns whether this node needs a copy of a foreign key: as a near copy, for the version on which other values
@@ -113,6 +113,7 @@ impl Engine {
     ) -> BoxFuture<'a, Forwarded> {
         Box::pin(async move {
             let mut commands = ForwardedCommands::default();
+            commands.needs_quorum = keys.iter().any(|key| self.level(key, access) != Consistency::One);
             let located = keys.iter().map(|key| (*key, slot_of(key)));
             commands.push(located, access == Access::Write, |out| out.extend_from_slice(&call));
             self.forward(&mut commands, Work::Call, || Work::Call, TurnUse::Follow).await;

@@ -33,11 +33,6 @@ impl FetchedKeys {
         }
     }
 
-    /// Returns whether some keys could not be read from enough owners.
-    pub(crate) fn has_failed(&self) -> bool {
-        matches!(self.pins, Some(Err(_))) || !self.unavailable.is_empty()
-    }
-
     /// Returns whether some owners did not respond.
     pub(crate) fn is_in_doubt(&self) -> bool {
         matches!(&self.pins, Some(Ok(pins)) if pins.is_in_doubt())

@@ -29,7 +29,7 @@ pub(super) fn has_other_owner(
         && !transaction.open().is_some_and(|open| open.has_failed())
         && !transaction.executed_by(command, args).any(|(command, _)| stays(command))
         && keys.iter().all(|key| engine.may_run_elsewhere(key))
-        && engine.forwarding().has_common_owner(keys.iter().map(|key| slot_of(key)))
+        && engine.forwarding().has_common_owner(&keys.iter().map(|key| slot_of(key)))
 }
 
 /// Returns the command and the key if the request reads or writes one key, and does nothing else. `named` is the

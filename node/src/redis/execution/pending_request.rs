@@ -243,6 +243,12 @@ impl PendingRequest {
         self.keys.iter()
     }
 
+    /// Returns whether the fetch has failed for some keys, although it did not need every owner.
+    pub(crate) fn lacks_majority(&self) -> bool {
+        let has_failed = matches!(self.fetched.pins, Some(Err(_))) || !self.fetched.unavailable.is_empty();
+        has_failed && self.level == Consistency::Quorum
+    }
+
     /// Fetches the keys.
     pub(crate) async fn fetch(&mut self, engine: &Engine) {
         self.fetches += 1;

@@ -26,6 +26,8 @@ pub(crate) struct ForwardedCommands {
     pub(super) turn: Option<ForwardingTurn>,
     /// Whether the owner must report the next change of each key.
     pub(crate) is_tracked: bool,
+    /// Whether the updates are above level `One`. Their client expects them to survive the failure of an owner.
+    pub(crate) needs_quorum: bool,
 }
 
 #[derive(Debug)]

@@ -42,11 +42,16 @@ impl ForwardingService {
         batch: &mut CommandBatch,
     ) -> Result<(BatchResult, Hlc), PeerError> {
         let peer = &prober.peer;
-        if batch.has_updates && !prober.responds(QUIET_LIMIT, patience.silent).await {
-            return Err(PeerError::Timeout);
-        }
         // Only short commands have a usual delay.
         let quiet = PROBE_DELAY + if batch.work.is_short() { patience.late } else { 3 * peer.rtt() };
+        let probe = if batch.is_cautious {
+            prober.responds(quiet, quiet)
+        } else {
+            prober.responds(QUIET_LIMIT, patience.silent)
+        };
+        if batch.has_updates && !probe.await {
+            return Err(PeerError::Timeout);
+        }
         // The owner would return invalidated data otherwise.
         let has_invalidations = tokio::select! {
             biased;

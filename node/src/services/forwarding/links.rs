@@ -187,7 +187,7 @@ impl Links {
     /// flight, and `failures` counts how often an incarnation has not executed the command.
     pub(super) fn choose(
         &self,
-        slots: impl Iterator<Item = u16> + Clone,
+        slots: &(impl Iterator<Item = u16> + Clone),
         site: Option<Site>,
         work: &Work,
         failures: impl Fn(u64) -> usize,

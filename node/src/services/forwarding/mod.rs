@@ -119,7 +119,7 @@ impl ForwardingService {
     }
 
     /// Returns whether some peer that responds owns all of these slots.
-    pub(crate) fn has_common_owner(&self, slots: impl Iterator<Item = u16> + Clone) -> bool {
+    pub(crate) fn has_common_owner(&self, slots: &(impl Iterator<Item = u16> + Clone)) -> bool {
         let now = Instant::now();
         self.ranked_links(now).choose(slots, None, &Work::Call, |_| 0, now).is_some()
     }

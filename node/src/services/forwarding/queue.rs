@@ -109,6 +109,8 @@ pub(super) struct CommandBatch {
     pub(super) visits: Vec<SlotVisit>,
     /// The keys that this node tracks or traces.
     pub(super) followed: Vec<Bytes>,
+    /// Whether its updates go to another owner unless this one has just replied, or answers a probe promptly.
+    pub(super) is_cautious: bool,
     pub(super) opened_at: Instant,
     /// Whether the owner may have received it.
     pub(super) is_sent: bool,
@@ -124,6 +126,7 @@ impl CommandBatch {
             has_updates: false,
             visits: Vec::new(),
             followed: Vec::new(),
+            is_cautious: false,
             opened_at: now,
             is_sent: false,
             result: Arc::default(),

@@ -104,13 +104,13 @@ impl ForwardingService {
             let ForwardedCommands { keys, commands, parts, .. } = &mut *forwarded;
             let command = &mut commands[at];
             let slots = keys[command.keys.clone()].iter().map(|key| key.slot);
-            let earlier = assigned.iter().find(|(slot, _)| *slot == command.slot);
-            command.part = earlier.map(|(_, part)| *part).unwrap_or_else(|| {
+            let earlier = assigned.iter().find(|(slot, _)| *slot == command.slot).map(|(_, part)| *part);
+            command.part = earlier.unwrap_or_else(|| {
                 let site = self.gate.is_active().then(|| self.gate.site_of(command.slot)).flatten();
                 let failures = |owner| {
                     parts[..first].iter().filter(|it| it.incarnation == owner && it.has_failed()).count()
                 };
-                let link = links.choose(slots, site, work, failures, now)?;
+                let link = links.choose(&slots, site, work, failures, now)?;
                 let known = (first..parts.len()).find(|index| parts[*index].incarnation == link.incarnation);
                 Some(known.unwrap_or_else(|| {
                     parts.push(Part::new(link, work));
@@ -212,6 +212,7 @@ impl ForwardingService {
                 forwarded.fill(index, &mut batch);
                 let followed = forwarded.keys_of(index).filter(|_| is_followed);
                 batch.followed = followed.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
+                batch.is_cautious = forwarded.needs_quorum && first == 0;
                 self.send_alone(link, batch);
                 continue;
             }

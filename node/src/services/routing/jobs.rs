@@ -75,6 +75,7 @@ pub(crate) struct Job {
     pub(crate) is_relayed: bool,
     /// The incarnation of the client's node, unless the job was relayed or came over wire version 4.
     #[serde(skip)]
+    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "only Redis clients track keys"))]
     pub(crate) sender: Option<u64>,
     #[serde(skip)]
     pub(crate) commands: Bytes,

@@ -5,6 +5,7 @@ use rumour_transport::codec;
 use tokio::time::Instant;
 
 use super::Pipeline;
+use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::Access;
 use crate::redis::command::Command;
@@ -69,6 +70,7 @@ impl Pipeline {
         let level = |access| keys.iter().map(|key| session.engine.level(key, access)).max();
         job.read = level(Access::Read);
         job.write = level(Access::Write);
+        forwarded.needs_quorum = job.write != Some(Consistency::One);
         Work::Job(codec::encode(&job).unwrap_or_default())
     }
 }

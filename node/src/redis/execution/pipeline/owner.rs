@@ -101,7 +101,7 @@ impl Pipeline {
                 _ => _ = self.wait(batch, &mut output, pending).await,
             }
             // The sender may reach owners that this node does not.
-            if self.pending.as_ref().is_some_and(|request| request.fetched.has_failed()) {
+            if self.pending.as_ref().is_some_and(|request| request.lacks_majority()) {
                 return replies;
             }
         }

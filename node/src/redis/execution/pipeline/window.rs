@@ -168,6 +168,7 @@ impl Pipeline {
         let resp3 = *protocol == Protocol::Resp3;
         let database = *database;
         let Levels { read, write } = self.window.levels;
+        forwarded.needs_quorum = write != Some(Consistency::One);
         let pipeline = move || {
             Work::Pipeline(
                 codec::encode(&Job { database, resp3, read, write, ..Job::default() }).unwrap_or_default(),

@@ -140,6 +140,7 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
             all.get_many(&keys[1..]).await?;
         }
     }
+    await_idle_links(stage).await;
     let (meter, began) = (stage.cluster.meter(), Instant::now());
     stage.cluster.stall(silent);
     let (cache, mut written) = (stage.cache(writer)?, Vec::new());
@@ -150,13 +151,16 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
         let (began, quorum) = (Instant::now(), cache.with(Consistency::Quorum));
         quorum.set(key.clone(), key.clone()).await?;
         quorum.get(key).await?;
+        // A node that does not own the key tries the silent owner, and then one that does the same.
+        let bound = if stage.owners(key).contains(&writer) { bound } else { 2 * bound };
         require_elapsed("one silent owner does not delay quorums", began, Duration::ZERO..=bound)?;
         written.push(Written { key: key.clone(), value: key.clone().into() });
     }
     written.push(owed);
     sleep(Duration::from_millis(stage.rng.random_range(500..900))).await;
     let (status, waited_ms) = (cache.engine().status(), began.elapsed().as_millis() as u64);
-    require_in(REPORTED, "queued keys", status.replication.queued, keys.len() as u64..=keys.len() as u64)?;
+    let own = 1 + keys[1..].iter().filter(|key| stage.owners(key).contains(&writer)).count() as u64;
+    require_in(REPORTED, "queued keys", status.replication.queued, own..=own)?;
     require_in(
         REPORTED,
         "lag",
@@ -181,6 +185,7 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
 /// Checks that an operation at `All` waits for a silent owner, and then fails and is counted.
 async fn check_all_fails(stage: &mut Stage, node: usize, silent: usize, key: &str) -> Checked {
     const RULE: &str = "an operation at All needs every owner";
+    await_idle_links(stage).await;
     let (meter, began, all) =
         (stage.cluster.meter(), Instant::now(), stage.cache(node)?.with(Consistency::All));
     stage.cluster.stall(silent);
@@ -192,8 +197,19 @@ async fn check_all_fails(stage: &mut Stage, node: usize, silent: usize, key: &st
     stage.cluster.resume(silent);
     require(matches!(outcome, Err(CacheError::NoQuorum { .. })), RULE, || format!("{outcome:?}"))?;
     let patience = stage.cluster.tuning().consistency_patience;
-    require_elapsed(RULE, began, patience..=patience + stage.trips(1))?;
+    // A node that does not own the key may try the silent owner first.
+    let forwarding = if stage.owners(key).contains(&node) {
+        Duration::ZERO
+    } else {
+        stage.trips(12) + Duration::from_millis(100)
+    };
+    require_elapsed(RULE, began, patience..=patience + stage.trips(1) + forwarding)?;
     meter.read().require(RULE, Count::FailedOperations, 1..=1)
+}
+
+/// An owner that has just replied is sent updates without a probe, and those must wait for it if it falls silent.
+async fn await_idle_links(stage: &Stage) {
+    sleep(stage.trips(4) + Duration::from_millis(20)).await;
 }
 
 /// A burst overflows the queues. Anti-entropy delivers the rest at once, at a cost that depends on the number

@@ -95,7 +95,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         require(is_right, "a healthy cluster answers like a single map", || {
             format!("{keys:?} at {} with {level:?}: {}", session.node(), difference.unwrap_or_default())
         })?;
-        let is_local = level == Consistency::One && keys.iter().all(|key| stage.owners(key).contains(&node));
+        let is_owner = keys.iter().all(|key| stage.owners(key).contains(&node));
+        let is_local = level == Consistency::One && is_owner;
         let (rule, bound) = match (is_write, is_local) {
             // A node that does not own the key first learns that one owner lacks it.
             (false, _) if reads_collection && stage.is_full() => {
@@ -116,7 +117,11 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
                 ("a write takes two exchanges", stage.trips(trips * (2 + u64::from(stage.is_full()))))
             }
         };
-        require_elapsed(rule, began, Duration::ZERO..=bound)?;
+        // An owner gathers the quorum, and is probed before a write. The common owner of several keys may first have to
+        // confirm that it has the updates of another.
+        let to_owner = if level == Consistency::One { 0 } else { 1 + u64::from(is_write) };
+        let forwarding = if is_owner { 0 } else { to_owner + u64::from(keys.len() > 1) };
+        require_elapsed(rule, began, Duration::ZERO..=bound + stage.trips(trips) * forwarding as u32)?;
         if expires {
             sleep(TTL + stage.trips(1)).await;
         } else if is_write && needs_pauses {
