@@ -48,7 +48,7 @@ pub(crate) struct ExecutionLock {
 /// A guard that holds the lock for one connection.
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
-    /// The read guard. It is `None` only while the lock is held exclusively.
+    /// The read guard. It is `None` while the lock is held exclusively or released.
     shared: Option<RwLockReadGuard<'a, ()>>,
     /// The write guard, if the lock is held exclusively until this guard is dropped.
     exclusive: Option<RwLockWriteGuard<'a, ()>>,
@@ -70,10 +70,14 @@ impl ExecutionLock {
     /// Like `shared`, for an application's tasks. If they blocked all threads of the runtime, a script that holds
     /// the lock could neither fetch a key nor be killed.
     pub(crate) async fn await_shared(&self) -> ExecutionGuard<'_> {
+        let mut patience = TASK_PATIENCE;
         loop {
-            if let Some(shared) = self.lock.try_read_for(TASK_PATIENCE) {
+            if let Some(shared) = self.lock.try_read_for(std::mem::take(&mut patience)) {
                 let before = self.buffers.set_buffering(Buffering::Batch);
                 return ExecutionGuard { lock: self, shared: Some(shared), exclusive: None, before };
+            }
+            if tokio::runtime::Handle::try_current().is_err() {
+                return self.shared();
             }
             Box::pin(tokio::time::sleep(TASK_PATIENCE)).await;
         }
@@ -102,6 +106,22 @@ impl ExecutionLock {
 }
 
 impl ExecutionGuard<'_> {
+    /// Releases a shared lock during slow work on snapshots. A command that waited to take the lock exclusively would
+    /// hold up all others meanwhile.
+    #[cfg(feature = "redis")]
+    pub(crate) fn unlocked<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        if self.exclusive.is_some() {
+            return run();
+        }
+        let ExecutionLock { lock, buffers, .. } = self.lock;
+        buffers.set_buffering(Buffering::Off);
+        self.shared = None;
+        let result = run();
+        self.shared = Some(worker::read(lock));
+        buffers.set_buffering(Buffering::Batch);
+        result
+    }
+
     /// Calls `run` with the lock held exclusively, after other connections have stopped executing commands.
     pub(crate) fn exclusive<R>(&mut self, run: impl FnOnce() -> R) -> R {
         if self.exclusive.is_some() {

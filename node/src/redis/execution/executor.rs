@@ -162,7 +162,17 @@ impl Executor {
         {
             return self.run_isolated(command, args, reply, guard);
         }
+        let may_read_long = !command.has(flag::FAST) && command.reads_keys();
+        if may_read_long && !self.is_tracked() && self.takes_long(command, args) {
+            command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key));
+            return self.read_snapshots(command, args, reply, guard);
+        }
         self.run(command, args, reply)
+    }
+
+    /// Tracking begins in `run`, and would miss the changes since earlier snapshots.
+    fn is_tracked(&self) -> bool {
+        self.session.tracking.is_some() || self.session.key_log.is_some()
     }
 
     /// Queues a command. Returns `false` if no transaction is open.
@@ -203,13 +213,23 @@ impl Executor {
         if uses_snapshots && command.may_write() && uses_several_keys(command, args) {
             return self.write_from_snapshots(command, args, reply, guard);
         }
-        // Tracking begins in `run`, and would miss the changes since the snapshots.
-        let is_tracked = self.session.tracking.is_some() || self.session.key_log.is_some();
-        if !uses_snapshots || is_tracked {
+        if !uses_snapshots || self.is_tracked() {
             return guard.exclusive(|| self.run(command, args, reply));
         }
         guard.exclusive(|| command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key)));
-        let result = self.run(command, args, reply);
+        self.read_snapshots(command, args, reply, guard)
+    }
+
+    /// Runs a command that only reads the snapshots of its keys.
+    #[inline(never)]
+    fn read_snapshots(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> CommandResult {
+        let result = guard.unlocked(|| self.run(command, args, reply));
         // Snapshots are dropped in any case, because the next command must read the present values.
         worker::occupy(|| drop(self.session.engine.drop_snapshots()));
         result
@@ -229,10 +249,11 @@ impl Executor {
         };
         let before = versions(&self.session.engine);
         command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key));
-        worker::occupy(|| match command.prepare {
+        let prepare = || match command.prepare {
             Some(prepare) => prepare(&mut self.session, args),
             None => self.prepare_store(command, args),
-        });
+        };
+        guard.unlocked(|| worker::occupy(prepare));
         let snapshots = self.session.engine.drop_snapshots();
 
         let result = guard.exclusive(|| {
