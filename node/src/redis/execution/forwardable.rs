@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::transaction::TransactionState;
+use super::transaction::{Transaction, TransactionState};
 use crate::cluster::slot::slot_of;
 use crate::redis::command::{Command, Keys, Routing, flag};
 use crate::redis::protocol::{Args, Protocol, Reply};
@@ -26,7 +26,7 @@ pub(super) fn has_other_owner(
         command.has(flag::FLUSHES) || matches!(command.routing, Routing::Never) && needs_this_node(command)
     };
     !keys.iter().all(|key| engine.serves_key(key))
-        && !transaction.open().is_some_and(|open| open.has_failed())
+        && !transaction.open().is_some_and(Transaction::has_failed)
         && !transaction.executed_by(command, args).any(|(command, _)| stays(command))
         && keys.iter().all(|key| engine.may_run_elsewhere(key))
         && engine.forwarding().has_common_owner(&keys.iter().map(|key| slot_of(key)))
