@@ -205,7 +205,7 @@ fn hyperloglogs() -> Vec<Sample> {
     vec![
         call!("HyperLogLog::add", Nothing, "@hll", |cache, key, new| cache.hyperloglog(key).add([new]).await),
         call!("HyperLogLog::count", Nothing, "@hll", |cache, key, _| cache.hyperloglog(key).count().await),
-        call!("HyperLogLog::merge", Change, "@hll", |cache, key, new| {
+        call!("HyperLogLog::merge", Registers, "@hll", |cache, key, new| {
             cache.hyperloglog(format!("{key}:{new}")).merge([key]).await
         }),
     ]

@@ -33,6 +33,8 @@ pub(super) enum Growth {
     Change,
     /// The non-owner may receive bytes in proportion to the reply.
     Reply,
+    /// The registers of one estimate may pass through the non-owner.
+    Registers,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -20,6 +20,7 @@ const BURST_BYTES: u64 = 40_000;
 const ATTEMPTS: usize = 4;
 /// A hedged read receives its reply twice, and packets have headers.
 const REPLY_FACTOR: u64 = 3;
+const REGISTERS_BYTES: u64 = 12 * 1024;
 /// The network is quiet if it carries less than [`SLACK_BYTES`] in this time, which is three round trips.
 const QUIET_TIME: Duration = Duration::from_millis(12);
 const POLLS_LIMIT: usize = 500;
@@ -63,6 +64,7 @@ impl Cost {
         match growth {
             Growth::Nothing => self.total_bytes,
             Growth::Change => self.received_bytes,
+            Growth::Registers => self.received_bytes.saturating_sub(REGISTERS_BYTES),
             Growth::Reply => self.received_bytes.saturating_sub(REPLY_FACTOR * self.reply_bytes),
         }
     }
@@ -88,6 +90,9 @@ impl Testbed {
         let sha = owner.call(&["SCRIPT", "LOAD", SCRIPT]).await.unwrap().text;
         owner.require(&format!("SET {tag} v")).await;
         let payload = owner.require(&format!("DUMP {tag}")).await.text;
+        // The first routed command makes the nodes choose their primaries, whatever its keys are.
+        Client::connect(&servers[NON_OWNER]).require(&format!("LPOP {tag}absent")).await;
+        sleep(Duration::from_secs(5)).await;
         let loaded = BTreeSet::new();
         Self { cluster, sizes, tag, servers, owner, table, sha, payload, loaded, notifies: false, runs: 0 }
     }
