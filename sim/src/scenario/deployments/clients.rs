@@ -58,11 +58,6 @@ impl<'a> Data<'a> {
             totals,
         };
         let client = &mut data.connect(Consistency::Quorum)?;
-        if run.setup.grace_ms.is_some() && run.setup.eviction.is_some() {
-            // LFU would keep the much used keys from before a loss, and evict the new ones.
-            data.call(client, "FLUSHALL").await?;
-            sleep(SECOND).await;
-        }
         for number in 0..HOT_KEYS {
             data.call(client, &data.increment_command(number, START)).await?;
         }
