@@ -1,4 +1,5 @@
-//! Has owners execute one client's commands. Each *round* sends those that are not executed yet, one request to each owner.
+//! Sends one client's commands to their owners. Each *round* sends the commands that have not been executed yet, in one
+//! request per owner.
 
 use std::sync::Arc;
 use std::time::Duration;

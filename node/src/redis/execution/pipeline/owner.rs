@@ -23,7 +23,7 @@ pub(super) struct PeerRequests {
 }
 
 impl PeerRequests {
-    /// Returns whether this node may execute a request now. If not, it returns that one and all later ones.
+    /// Returns whether this node may execute a request now. Otherwise it and all later ones go back to the sender.
     pub(super) fn admits(&self, Executor { session, transaction, .. }: &Executor, args: Args<'_>) -> bool {
         let engine = &session.engine;
         let Some(command) = COMMANDS.named(args) else { return false };

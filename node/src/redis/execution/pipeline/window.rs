@@ -32,9 +32,9 @@ pub(super) struct Window {
     forwarded: ForwardedCommands,
     /// The levels of all forwarded requests.
     levels: Levels,
-    /// Whether they may share their batches with other clients.
+    /// Whether the forwarded requests may share their batches with other clients.
     is_short: bool,
-    /// The number of change notices that this node had received before they were sent.
+    /// The number of change notices that this node had received before the requests were forwarded.
     notices: u64,
 }
 
