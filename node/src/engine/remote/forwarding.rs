@@ -162,6 +162,9 @@ impl Engine {
         if self.routing().is_lagging(primary) {
             Box::pin(forwarding.await_lagging(primary)).await;
         }
+        if !self.serves_all() {
+            forwarding.await_updates_at_primary(primary, &visit).await;
+        }
         visit
     }
 

@@ -38,9 +38,12 @@ impl Engine {
                 Primary::Here(_) => continue,
                 Primary::Other(primary) => {
                     let slots = keys.iter().copied().map(slot_of).collect();
-                    let _gate = Box::pin(self.enter_primary(&primary, slots)).await;
+                    let visit = Box::pin(self.enter_primary(&primary, slots)).await;
                     let Some(job) = job(&primary) else { return Ok(None) };
                     if let Some(reply) = self.route_to(&primary, keys, access, Job { slot, ..job }).await? {
+                        if access == Access::Write {
+                            self.forwarding().note_routed_writes(&primary, &visit);
+                        }
                         return decode(&reply);
                     }
                 }

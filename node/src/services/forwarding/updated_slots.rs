@@ -1,4 +1,4 @@
-//! Lets fetches and commands at other owners see the updates that this node has forwarded.
+//! Lets fetches and commands at other owners see the updates that this node has forwarded or routed.
 //!
 //! The owner that has executed them is asked first, unless it is late. Another owner is asked only once it confirms that it has them, or
 //! the first one counts as failed.
@@ -9,11 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use rumour_crdt::{ActorId, Hlc};
-use rumour_transport::{NodeId, PeerInfo, RequestRefused};
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::links::Affinity;
-use super::{AwaitDelivery, ForwardingService, HasMerged, lag_limit};
+use super::{AwaitDelivery, ForwardingService, HasMerged, SlotVisit, UNDECLARED_SLOT, lag_limit};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve};
 use crate::services::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};
@@ -56,6 +56,32 @@ impl ForwardingService {
     pub(crate) async fn await_spread_of(&self, keys: &[Bytes]) {
         if self.gate.is_active() && !self.updated_elsewhere(keys, self.replica.incarnation).is_empty() {
             self.await_spread().await;
+        }
+    }
+
+    /// Waits until a primary has the updates that other owners have made to the visited slots. Their barriers do not
+    /// wait for a primary that lags.
+    pub(crate) async fn await_updates_at_primary(&self, primary: &Peer, visit: &SlotVisit) {
+        let site = primary.info().incarnation;
+        let now = Instant::now();
+        let updated = self.links.lock().updated_elsewhere(visit.slots(), site, now);
+        if !updated.is_empty() && HasMerged::is_supported_by(primary) {
+            Box::pin(self.await_updates(site, &updated, now + ANSWER_TIMEOUT)).await;
+        }
+    }
+
+    /// Records that a primary has written to the visited slots. Its barrier has not waited for the owners that lag.
+    pub(crate) fn note_routed_writes(&self, primary: &Peer, visit: &SlotVisit) {
+        let is_forwarded =
+            |slot: &u16| *slot != UNDECLARED_SLOT && !self.replica.store.serves_slot(usize::from(*slot));
+        for slot in visit.slots().filter(is_forwarded).filter(|_| AwaitDelivery::is_supported_by(primary)) {
+            let affinity = Affinity {
+                incarnation: primary.info().incarnation,
+                // The reply has advanced this node's clock past the writes.
+                written: self.replica.clock.latest(),
+                answered_at: Instant::now(),
+            };
+            self.links.lock().set_affinity(slot, affinity);
         }
     }
 

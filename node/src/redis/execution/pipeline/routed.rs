@@ -314,12 +314,13 @@ impl Pipeline {
             (Err(_), None) => return false,
             (Err(_), Some(sent)) => Box::pin(self.recover(&sent, slot, count)).await,
         };
-        drop(visit);
         let executed = result.executed;
         if !only_reads && executed > 0 {
             self.executor.session.written_at.insert(primary.node().clone());
             self.executor.session.engine.remember(|| slot);
+            self.executor.session.engine.forwarding().note_routed_writes(primary, &visit);
         }
+        drop(visit);
         let rest = self.relay_job(result, count, began, &mut tracking, output);
         self.executor.session.finish_forwarded(tracking, &rest).await;
         if self.executor.session.closing {
