@@ -16,7 +16,7 @@ use crate::cluster::slot::{SLOTS, slot_of};
 /// The holders of a key that its changes reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum HolderReach {
-    /// The queue of a connected holder has dropped changes.
+    /// The queue of a connected holder has dropped changes that are not offered again.
     Incomplete,
     Connected,
     All,
@@ -115,11 +115,11 @@ impl Fanout {
     /// Returns which holders of `key` receive all its changes from their queues.
     pub(crate) fn reach_of(&self, key: &[u8]) -> HolderReach {
         let mut reach = HolderReach::All;
-        self.queues.read().of(key, |queue, _| {
+        self.queues.read().of(key, |queue, is_owner| {
             let outbox = queue.outbox.lock();
             if outbox.linked().is_none() {
                 reach = reach.min(HolderReach::Connected);
-            } else if !outbox.takes_copies() {
+            } else if outbox.may_miss_copies(is_owner) {
                 reach = HolderReach::Incomplete;
             }
         });

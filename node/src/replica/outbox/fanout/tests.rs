@@ -35,6 +35,27 @@ fn enqueue_requires_room_for_every_connected_owner() {
 }
 
 #[test]
+fn foreign_copy_reaches_its_holders_unless_a_former_owner_had_no_room() {
+    let latest = founded(copies(1), members([1, 3])).followed_by(members(1..=3));
+    let owners = Arc::new(Owners::of(&latest.expect("it is one")));
+    let key = key_where(|slot| owners.before(slot) == [0] && owners.now(slot) == [1]);
+    let (fanout, [former, owner]) = routed(Routes { owners, former: vec![true; 2] });
+    for (queue, incarnation) in [(&former, 1), (&owner, 2)] {
+        let mut outbox = queue.outbox.lock();
+        let link = outbox.connected(incarnation);
+        outbox.mark_all_waiting();
+        outbox.lost(link, b"evicted");
+    }
+    assert_eq!(fanout.reach_of(key.as_bytes()), HolderReach::All);
+
+    for (queue, reach) in [(owner, HolderReach::All), (former, HolderReach::Incomplete)] {
+        queue.outbox.lock().push_key(b"first", Priority::Normal);
+        assert_eq!(queue.outbox.lock().push_key(b"second", Priority::Normal), None);
+        assert_eq!(fanout.reach_of(key.as_bytes()), reach);
+    }
+}
+
+#[test]
 fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     let latest = founded(copies(1), members([1, 3])).followed_by(members(1..=3));
     let owners = Arc::new(Owners::of(&latest.expect("it is one")));

@@ -45,6 +45,12 @@ impl Outbox {
         self.linked.is_some() && !self.overflowed() && self.has_all_waiting
     }
 
+    /// Returns whether the connected peer may miss a change of a foreign copy for good. A change that has no room is
+    /// offered again only for the sake of an owner.
+    pub(in crate::replica::outbox) fn may_miss_copies(&self, is_owner: bool) -> bool {
+        !self.has_all_waiting || !is_owner && self.has_lacked_room
+    }
+
     /// Returns the number of the latest link, and whether it [takes copies](Self::takes_copies).
     pub(in crate::replica::outbox) fn link_state(&self) -> (u64, bool) {
         (self.link, self.takes_copies())
@@ -205,5 +211,6 @@ impl Outbox {
         }
         self.acquainted = true;
         self.making_up = false;
+        self.has_lacked_room &= self.overflowed;
     }
 }

@@ -256,7 +256,7 @@ impl Outbox {
     pub(crate) fn lost(&mut self, link: u64, key: &[u8]) {
         if link == self.link {
             self.awaited.lose(key, self.log.sent());
-            self.overflow();
+            self.leave_to_sync();
         }
     }
 

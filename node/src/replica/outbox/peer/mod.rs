@@ -63,6 +63,8 @@ pub(crate) struct Outbox {
     /// Whether the log has had every foreign copy that waits for another owner. Sync does not deliver those.
     has_all_waiting: bool,
     overflowed: bool,
+    /// Whether an unrepaired overflow was for lack of room. The eviction of a logged key affects no other key.
+    has_lacked_room: bool,
     /// Whether a sync session that repairs an earlier overflow is running or was aborted.
     making_up: bool,
     /// Whether a frame is due even without records, and whether anybody but the link has asked for it.
@@ -211,6 +213,11 @@ impl Outbox {
     }
 
     fn overflow(&mut self) {
+        self.has_lacked_room = true;
+        self.leave_to_sync();
+    }
+
+    fn leave_to_sync(&mut self) {
         // While the peer is connected, the writer keeps a foreign change that has no room, and offers it again.
         self.has_all_waiting &= self.linked.is_some();
         self.overflowed = true;
