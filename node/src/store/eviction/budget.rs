@@ -18,6 +18,8 @@ use crate::store::{MemoryStatus, SHARDS, Store};
 
 /// A node that uses more than this share of its limit, in percent, does not ask repairs for the keys that it lacks.
 const NEARLY_FULL_PERCENT: usize = 97;
+/// The largest overshoot that counts, in percent of the limit. A node under 7/8 of its limit always has room.
+const OVERSHOOT_PERCENT_MAX: usize = 9;
 /// Memory overhead of a dead record in its table and in the tombstone queue.
 const DEAD_OVERHEAD_BYTES: usize = 64;
 /// What a dead record may cost beyond that: a table of its own, and the spare capacity of the queue.
@@ -81,6 +83,8 @@ pub(in crate::store) struct Memory {
     /// because cursors that move in step would always visit the same shards.
     pub(in crate::store) hand: AtomicUsize,
     pub(in crate::store) newcomer_hand: AtomicUsize,
+    /// The bytes that the latest eviction freed beyond what was needed.
+    overshoot: AtomicUsize,
     pub(in crate::store) dead_hand: AtomicUsize,
     pub(in crate::store) version_hand: AtomicUsize,
     pub(in crate::store) hooks: OnceLock<Hooks>,
@@ -183,8 +187,16 @@ impl Memory {
         self.used.load(Relaxed) > self.bytes_limit()
     }
 
+    /// Records the room that an eviction has left.
+    pub(super) fn note_overshoot(&self) {
+        let limit = self.bytes_limit();
+        let room = limit.saturating_sub(self.used());
+        self.overshoot.store(room.min(limit / 100 * OVERSHOOT_PERCENT_MAX), Relaxed);
+    }
+
+    /// The room that a large victim has left does not count, or a repair would fetch all evicted keys again.
     pub(in crate::store) fn is_nearly_full(&self) -> bool {
-        self.used.load(Relaxed) > self.bytes_limit() / 100 * NEARLY_FULL_PERCENT
+        self.used() + self.overshoot.load(Relaxed) > self.bytes_limit() / 100 * NEARLY_FULL_PERCENT
     }
 }
 

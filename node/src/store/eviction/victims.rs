@@ -2,7 +2,8 @@
 //!
 //! A sample is a run of consecutive records, starting where the last sample ended, and those with the lowest rank
 //! are evicted. Keys are hashed, so consecutive records are a random sample. Every record is sampled equally often.
-//! Under LFU, newcomers are evicted first if they exceed their share and were not used since they arrived.
+//! Under LFU, newcomers are evicted first if they exceed their share and were not used since they arrived. They
+//! are also evicted instead of a single victim that is used repeatedly.
 //!
 //! A large store evicts a batch at a time. The victims then share a lock, and their cache misses overlap.
 
@@ -23,6 +24,8 @@ pub(super) const BATCH_VICTIMS: usize = 16;
 const BATCH_SHARE: usize = 512;
 /// Maximum number of samples taken while all candidates have changes that peers lack.
 const SAMPLES_LIMIT: usize = 4;
+/// Under LFU, a key with this use count is worth more than an unused newcomer.
+const REPEATED_USES: u64 = 2;
 
 /// The shape of a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,16 +86,16 @@ impl Store {
             bytes_left: self.memory.used().saturating_sub(bytes_limit) + bytes_limit / BATCH_SHARE,
             victims: 0,
         };
-        let newcomers = self.memory.newcomers.present.load(Relaxed);
         let probation = &self.memory.newcomers.probation;
-        // Keep the most recent newcomers, because a request may be about to use them.
-        let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
-        let has_evicted = newcomers > probation.next_limit(live) && self.evict_newcomers(later, &mut quota)
+        let has_evicted = self.evict_newcomers_beyond(probation.next_limit(live), &mut quota)
             || quota.victims_limit > 1 && self.evict_batch(&mut quota)
-            || self.evict_one()
+            || self.evict_one(&mut quota)
             || self.evict_newcomers(0, &mut Quota { victims_limit: 1, ..quota });
         if quota.victims > 1 {
             probation.count_further(quota.victims - 1);
+        }
+        if has_evicted {
+            self.memory.note_overshoot();
         }
         has_evicted
     }
@@ -103,6 +106,26 @@ impl Store {
         let is_evicted = self.evict_from(shard, candidate, false);
         quota.bytes_left = quota.bytes_left.saturating_sub(before.saturating_sub(shard.counts().bytes));
         is_evicted
+    }
+
+    /// Looks for unused newcomers to evict while more than `limit` are queued. Returns whether it found any.
+    ///
+    /// The older half of the queue may hold only used and deleted keys. Samples skip newcomers, so giving up then
+    /// could leave the used keys as the only candidates.
+    fn evict_newcomers_beyond(&self, limit: usize, quota: &mut Quota) -> bool {
+        let mut before = usize::MAX;
+        loop {
+            let newcomers = self.memory.newcomers.present.load(Relaxed);
+            if newcomers <= limit || newcomers >= before {
+                return false;
+            }
+            // Keep the most recent newcomers, because a request may be about to use them.
+            let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
+            if self.evict_newcomers(later, quota) {
+                return true;
+            }
+            before = newcomers;
+        }
     }
 
     /// Evicts newcomers of one shard that were not used since they arrived and have at least `later` newer arrivals,
@@ -173,17 +196,20 @@ impl Store {
 
     /// Evicts the best candidate of a small sample. Returns whether there was one: if another thread evicted it
     /// first, memory was freed all the same.
-    fn evict_one(&self) -> bool {
+    fn evict_one(&self, quota: &mut Quota) -> bool {
         let mut spared = None;
         for _ in 0..SAMPLES_LIMIT {
             let sample = self.sample();
             if let Some(best) = sample.best {
-                self.evict(best, false);
+                // The newcomers' share counts keys, so large ones can take all memory without exceeding it.
+                if best.rank < REPEATED_USES || !self.evict_newcomers_beyond(0, quota) {
+                    self.evict(best, false);
+                }
                 return true;
             }
             spared = [spared, sample.spared].into_iter().flatten().min();
         }
-        // Every candidate has changes that some peer lacks, but the memory limit takes priority.
+        // Every cold candidate has changes that some peer lacks, but the memory limit takes priority.
         spared.inspect(|candidate| self.evict(*candidate, true)).is_some()
     }
 
@@ -195,6 +221,7 @@ impl Store {
 
     fn sample(&self) -> Sample {
         let mut sample = Sample::default();
+        let mut in_transit = Candidates::new();
         self.visit_sample(SINGLE, &mut |rank, slot, record, actors| {
             let beats = |other: Option<Candidate>| other.is_none_or(|other| rank < other.rank);
             if !beats(sample.best) {
@@ -207,10 +234,20 @@ impl Store {
             }
             if !self.is_spared(slot, record, actors) {
                 sample.best = Some(candidate);
-            } else if beats(sample.spared) {
+                return;
+            }
+            if beats(sample.spared) {
                 sample.spared = Some(candidate);
             }
+            if !self.is_protected(record, actors) {
+                in_transit.push(candidate);
+            }
         });
+        // A burst of writes can fill a store of few keys. The keys in use are then the only ones that all peers have.
+        in_transit.retain(|candidate| sample.best.is_some_and(|best| candidate.rank < best.rank));
+        if in_transit.len() >= SINGLE.records / 2 && self.evicts_any() {
+            return Sample { best: None, spared: in_transit.into_iter().min() };
+        }
         sample
     }
 

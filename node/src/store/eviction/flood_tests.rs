@@ -1,0 +1,81 @@
+//! Tests of a store that is flooded with large new keys.
+
+use rumour_crdt::{Hlc, Minter};
+
+use super::probation::Victim;
+use crate::store::tests::{get, limited, write};
+use crate::store::{EvictionPolicy, Hooks, Store};
+
+const LIMIT: u64 = 250_000;
+const POLICIES: [EvictionPolicy; 2] = [EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru];
+
+fn fill(store: &Store, minter: &mut Minter, number: usize) {
+    write(store, minter, format!("filler{number}").as_bytes(), Some(&[b'.'; 8_000]), 1000);
+}
+
+/// Writes twice the limit, and asserts that `keys` small keys survive if they are read after each write.
+fn assert_keys_survive_flood(store: &Store, minter: &mut Minter, keys: usize) {
+    let keys = Vec::from_iter((0..keys).map(|number| format!("used{number}")));
+    for key in &keys {
+        write(store, minter, key.as_bytes(), Some(b"v"), 1000);
+    }
+    for number in 0..64 {
+        fill(store, minter, number);
+        for key in &keys {
+            assert!(get(store, key.as_bytes(), 1000).is_some(), "{key} after filler {number}");
+        }
+    }
+    assert!(store.memory_use().used_bytes <= LIMIT);
+}
+
+#[test]
+fn keys_in_use_survive_when_the_older_newcomers_are_used_or_deleted() {
+    for policy in POLICIES {
+        let (store, mut minter) = limited(policy, LIMIT);
+        for number in 0..20 {
+            let key = format!("deleted{number}");
+            write(&store, &mut minter, key.as_bytes(), Some(b"v"), 1000);
+            write(&store, &mut minter, key.as_bytes(), None, 1000);
+        }
+        assert_keys_survive_flood(&store, &mut minter, 12);
+    }
+}
+
+#[test]
+fn keys_in_use_survive_large_newcomers_within_their_share() {
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, LIMIT);
+    // Returning keys keep the flood from counting as a scan.
+    for _ in 0..100 {
+        store.memory.newcomers.probation.note_returned(Victim::Newcomer);
+    }
+    assert_keys_survive_flood(&store, &mut minter, 100);
+}
+
+#[test]
+fn key_in_use_survives_when_all_others_are_unacknowledged() {
+    for policy in POLICIES {
+        let (store, mut minter) = limited(policy, LIMIT);
+        store.set_hooks(Hooks {
+            is_in_transit: Box::new(|key, _| key.starts_with(b"filler")),
+            has_share: Box::new(|_| false),
+            clock: Box::new(Hlc::default),
+            evicted: Box::new(|_| ()),
+        });
+        assert_keys_survive_flood(&store, &mut minter, 1);
+    }
+}
+
+#[test]
+fn store_stays_full_after_it_evicts_a_large_value() {
+    for limit in (150_000..158_000).step_by(2_000) {
+        let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, limit);
+        for number in 0..30 {
+            fill(&store, &mut minter, number);
+        }
+        assert!(store.capacity().is_full, "{:?}", store.memory_use());
+        for number in 25..30 {
+            write(&store, &mut minter, format!("filler{number}").as_bytes(), None, 1000);
+        }
+        assert!(!store.capacity().is_full, "{:?}", store.memory_use());
+    }
+}
