@@ -135,6 +135,7 @@ pub(super) fn offline_replica(
         units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
+        awaits_purges: false.into(),
         is_settling: false.into(),
         progress_changed: tokio::sync::Notify::new(),
         confirms: std::sync::atomic::AtomicBool::new(false),

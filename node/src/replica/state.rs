@@ -92,6 +92,8 @@ pub(crate) struct Replica {
     /// Only the owners' confirmations and debts may be locked under this lock.
     pub(crate) filling: RankedMutex<Filling>,
     /// Whether this node has caught up for the first time, and still awaits the purges that follow in a full cluster.
+    pub(crate) awaits_purges: AtomicBool,
+    /// Whether this node withholds its readiness until those purges have ended.
     pub(crate) is_settling: AtomicBool,
     /// Notified when the set of owners that count towards a quorum changes.
     pub(crate) progress_changed: Notify,

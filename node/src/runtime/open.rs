@@ -237,6 +237,7 @@ fn replica(
         units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
+        awaits_purges: false.into(),
         is_settling: false.into(),
         progress_changed: Notify::new(),
         confirms: AtomicBool::new(false),

@@ -2,7 +2,7 @@
 //!
 //! Its peers cannot confirm their writes for it until they have repaired it, so they purge it of the keys that they
 //! evict meanwhile. If the next node of a rolling restart stopped before those keys are fetched again, it could take
-//! their last copies with it.
+//! their last copies with it. The delay ends early if all earlier members go, because no node would be ready.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -30,6 +30,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(250);
 const LATE_ROUND_PAUSE: Duration = Duration::from_secs(10);
 /// A single round could miss a purge that is paid between two of its answers.
 const CALM_ROUNDS: u32 = 2;
+const PREDECESSOR_TICK: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks a peer to repair and purge the sender without delay. The reply says whether it has nothing left to do.
@@ -89,14 +90,29 @@ impl Runtime {
             return;
         }
         self.replica.is_settling.store(true, SeqCst);
+        self.replica.awaits_purges.store(true, SeqCst);
+        self.peers.spawn(self.clone().watch_predecessors());
         let runtime = self.clone();
         self.peers.spawn(async move {
             let become_ready = || {
                 runtime.replica.is_settling.store(false, SeqCst);
+                runtime.replica.awaits_purges.store(false, SeqCst);
                 runtime.peers.trace_progress(format_args!("has settled"));
             };
             settle(|| runtime.settle_round(), become_ready).await;
         });
+    }
+
+    /// Stops withholding readiness once none of the earlier members stays. The repairs continue.
+    async fn watch_predecessors(self: Arc<Self>) {
+        let predecessors = self.replica.cluster.lock().predecessors();
+        while !predecessors.is_empty() && self.replica.is_settling.load(SeqCst) {
+            if !self.replica.cluster.lock().does_any_stay(&predecessors) {
+                tracing::info!("not waiting for repairs to become ready, because no earlier member stays");
+                self.replica.is_settling.store(false, SeqCst);
+            }
+            sleep(PREDECESSOR_TICK).await;
+        }
     }
 
     async fn settle_round(self: &Arc<Self>) -> SettlingRound {
@@ -143,8 +159,8 @@ impl Runtime {
 impl Serve<Settle> for Runtime {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, _: Settle) -> Result<bool, RequestRefused> {
         // The copies of an owner that has not caught up would be doubted during the next restart.
-        let has_caught_up = self.replica.cluster.lock().has_caught_up();
-        Ok(!self.sync_if_due(from) && has_caught_up)
+        let must_catch_up = self.replica.cluster.lock().must_catch_up();
+        Ok(!self.sync_if_due(from) && !must_catch_up)
     }
 }
 

@@ -117,6 +117,24 @@ impl ClusterConfig {
         !self.new_name.is_over
     }
 
+    /// Returns the connected nodes that had caught up before the latest change of the members.
+    pub(crate) fn predecessors(&self) -> Vec<u64> {
+        let peers = self.live_peers().map(|peer| peer.incarnation);
+        peers.filter(|peer| self.progress_of(*peer).was_complete).collect()
+    }
+
+    /// Returns whether one of these incarnations is connected, and neither stops nor leaves.
+    pub(crate) fn does_any_stay(&self, incarnations: &[u64]) -> bool {
+        self.live_peers().any(|peer| incarnations.contains(&peer.incarnation) && !self.is_going(peer))
+    }
+
+    /// Returns whether this node has yet to catch up in a member's place. A newcomer on trial has no place.
+    pub(crate) fn must_catch_up(&self) -> bool {
+        let has_place =
+            self.configuration().is_none_or(|known| known.incarnation_of(&self.me.node).is_some());
+        has_place && !self.has_caught_up()
+    }
+
     /// Returns whether this node has a new name, and became ready without members that are still unreachable.
     pub(crate) fn is_ready_by_timeout(&self) -> bool {
         self.new_name.has_timed_out

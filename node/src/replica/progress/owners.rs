@@ -108,7 +108,7 @@ impl Replica {
 
         let has_outage = self.cluster.lock().has_outage();
         let has_joined = !self.cluster.lock().is_joining();
-        let is_joining = !has_joined || self.is_settling.load(SeqCst);
+        let is_joining = !has_joined || self.awaits_purges.load(SeqCst);
         if is_joining {
             self.fanout.confirm_from_start(|| self.clock.is_pristine());
         }

@@ -115,3 +115,28 @@ async fn newcomer_stays_unready_until_its_silent_predecessors_are_forgotten() {
     assert!(time_to_ready(&mut world, 3, true, SOON).is_some());
     assert!(world.cluster(3).is_established());
 }
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_join_together_rely_only_on_earlier_members_to_be_ready() {
+    let mut world = World::seeded(5).at_rest();
+    world.restart(3);
+    world.restart(4);
+    world.pass(SOON);
+    let predecessors = world.cluster(4).predecessors();
+    steps(&mut world, [0, 1]);
+    assert!(world.cluster(4).does_any_stay(&predecessors));
+    steps(&mut world, [2]);
+    assert!(!world.cluster(4).does_any_stay(&predecessors));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_node_with_the_name_of_a_member_must_catch_up() {
+    let mut world = World::seeded(4).at_rest();
+    world.leave(3);
+    world.pass(SOON);
+    world.restart(2);
+    world.start(3);
+    world.connect();
+    assert!(!world.cluster(3).has_caught_up());
+    assert_eq!([0, 2, 3].map(|node| world.cluster(node).must_catch_up()), [false, true, false]);
+}
