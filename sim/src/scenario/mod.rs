@@ -229,6 +229,8 @@ pub fn all() -> &'static [Scenario] {
         deployments::GRACEFUL,
         deployments::KILLED,
         deployments::BUSY,
+        deployments::SLOW,
+        deployments::IN_FLIGHT,
         rollout::CALM,
         rollout::PARTITIONED,
         rollout::ORPHANED,

@@ -11,6 +11,7 @@ mod determinism;
 mod evicted;
 mod explain;
 mod first_lock;
+mod lagging_owners;
 mod notifications;
 mod parts;
 mod pause;

@@ -9,19 +9,17 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rumour::{Consistency, EvictionPolicy};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{MEMORY_BYTES, Run, SECOND};
 use crate::scenario::common::require;
 use crate::workload::Reply;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::{REPLY_BOUND, RoutedClient};
 
-/// The number of counters and hashes in constant use.
-const HOT_KEYS: usize = 6;
 /// The first total of a hot key. A key that was reset does not reach it again.
 const START: i64 = 1_000_000;
 const JOBS: i64 = 12;
-const FILLER_BYTES: usize = 8_000;
+const FILLERS_PER_PIPELINE: usize = 6;
 
 /// A connection, which stays in use after its node was told to stop.
 pub(super) struct Client {
@@ -39,7 +37,7 @@ pub(super) struct Data<'a> {
     /// The strings that were written once. None changes more than once again, which could hide a loss.
     unchanged: RefCell<VecDeque<String>>,
     /// The answered and the attempted total of each hot key.
-    totals: RefCell<[RangeInclusive<i64>; HOT_KEYS]>,
+    totals: RefCell<Vec<RangeInclusive<i64>>>,
 }
 
 struct Expected {
@@ -49,7 +47,7 @@ struct Expected {
 
 impl<'a> Data<'a> {
     pub(super) async fn preload(run: &'a Run) -> Option<Self> {
-        let totals = RefCell::new(std::array::from_fn(|_| START..=START));
+        let totals = RefCell::new(vec![START..=START; run.setup.hot_keys]);
         let data = Self {
             run,
             prefix: run.now_ms(),
@@ -58,15 +56,15 @@ impl<'a> Data<'a> {
             totals,
         };
         let client = &mut data.connect(Consistency::Quorum)?;
-        for number in 0..HOT_KEYS {
+        for number in 0..run.setup.hot_keys {
             data.call(client, &data.increment_command(number, START)).await?;
         }
         let jobs = String::from_iter((0..JOBS).map(|job| format!(" {job}")));
         data.call(client, &format!("RPUSH {}{jobs}", data.list(false))).await?;
         if run.setup.eviction.is_some() {
             let nodes = run.cluster.running().len();
-            for number in 0..MEMORY_BYTES * nodes / run.copies() / FILLER_BYTES {
-                data.increment(client, number % HOT_KEYS).await?;
+            for number in 0..MEMORY_BYTES * nodes / run.copies() / run.setup.filler_bytes {
+                data.increment(client, number % run.setup.hot_keys).await?;
                 data.fill(client, number).await?;
             }
         }
@@ -111,7 +109,9 @@ impl<'a> Data<'a> {
                 3 if self.run.setup.eviction.is_some() => self.fill(&mut client, turn).await,
                 _ => self.create(&mut client).await,
             };
-            if answered.is_some() && self.increment(&mut client, turn % HOT_KEYS).await.is_some() {
+            if answered.is_some()
+                && self.increment(&mut client, turn % self.run.setup.hot_keys).await.is_some()
+            {
                 connected = (self.draw(5) > 0).then_some(client);
             }
         }
@@ -126,10 +126,39 @@ impl<'a> Data<'a> {
                 continue;
             };
             let mut is_answered = true;
-            for number in 0..HOT_KEYS {
+            for number in 0..self.run.setup.hot_keys {
                 is_answered &= self.increment(&mut client, number).await.is_some();
             }
             connected = is_answered.then_some(client);
+        }
+    }
+
+    /// Sends pipelines of increments through `node` until `is_done`, and keeps the cluster evicting.
+    pub(super) async fn count_and_fill(&self, node: usize, is_done: impl Fn() -> bool) {
+        let mut connected = None;
+        while !is_done() {
+            sleep(Duration::from_millis(self.draw(400))).await;
+            let Some(mut client) = connected.take().or_else(|| self.connect_to(node, Consistency::One))
+            else {
+                continue;
+            };
+            let mut is_answered = self.increment_all(&mut client).await.is_some();
+            for number in 0..FILLERS_PER_PIPELINE {
+                is_answered = is_answered && self.fill(&mut client, number).await.is_some();
+            }
+            connected = is_answered.then_some(client);
+        }
+    }
+
+    /// Creates strings at `Quorum` until `is_done`, so that a write is nearly always in flight.
+    pub(super) async fn keep_creating(&self, is_done: impl Fn() -> bool) {
+        let mut connected = None;
+        while !is_done() {
+            sleep(Duration::from_millis(1 + self.draw(30))).await;
+            let Some(mut client) = connected.take().or_else(|| self.connect(Consistency::Quorum)) else {
+                continue;
+            };
+            connected = self.create(&mut client).await.map(|()| client);
         }
     }
 
@@ -147,7 +176,7 @@ impl<'a> Data<'a> {
                 format!("{key} is {value:?} at n{node}, after{history}")
             });
         }
-        for number in 0..HOT_KEYS {
+        for number in 0..self.run.setup.hot_keys {
             let command = self.increment_command(number, 0);
             let total = self.call(client, &command).await?.number().ok()?;
             let expected = self.totals.borrow()[number].clone();
@@ -222,6 +251,29 @@ impl<'a> Data<'a> {
     async fn increment(&self, client: &mut Client, number: usize) -> Option<()> {
         let command = self.increment_command(number, 1);
         let reply = self.call(client, &command).await;
+        self.check_increment(client, number, reply)
+    }
+
+    /// Increments all hot keys in one pipeline. Returns `None` if the connection has timed out.
+    async fn increment_all(&self, client: &mut Client) -> Option<()> {
+        let numbers = 0..self.run.setup.hot_keys;
+        let commands = Vec::from_iter(numbers.clone().map(|number| self.increment_command(number, 1)));
+        let words = Vec::from_iter(commands.iter().map(|command| Vec::from_iter(command.split(' '))));
+        let pipeline = Vec::from_iter(words.iter().map(Vec::as_slice));
+        let replies = timeout(REPLY_BOUND, client.connection.send(&pipeline)).await;
+        self.run.note(format_args!("client increments all hot keys at {}: {replies:?}", client.incarnation));
+
+        let is_answered = replies.is_ok();
+        let mut replies = replies.into_iter().flatten();
+        for number in numbers {
+            self.check_increment(client, number, replies.next().and_then(Result::ok));
+        }
+        is_answered.then_some(())
+    }
+
+    /// Records an increment by one, which is in doubt without a `reply`.
+    fn check_increment(&self, client: &Client, number: usize, reply: Option<Reply>) -> Option<()> {
+        let command = self.increment_command(number, 1);
         let expected = &mut self.totals.borrow_mut()[number];
         *expected = expected.start() + i64::from(reply.is_some())..=expected.end() + 1;
         let total = reply?.number().ok()?;
@@ -235,8 +287,11 @@ impl<'a> Data<'a> {
     }
 
     async fn fill(&self, client: &mut Client, number: usize) -> Option<()> {
-        let command =
-            format!("SETEX filler-{}-{number} 3600 {}", self.run.now_ms(), ".".repeat(FILLER_BYTES));
+        let command = format!(
+            "SETEX filler-{}-{number} 3600 {}",
+            self.run.now_ms(),
+            ".".repeat(self.run.setup.filler_bytes)
+        );
         self.call(client, &command).await.map(drop)
     }
 

@@ -4,8 +4,10 @@
 //! there are no snapshots and all nodes were told to stop before a newcomer had connected.
 
 mod clients;
+mod load;
 mod orchestrator;
 mod plan;
+mod snapshots;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -14,18 +16,16 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use futures_util::future::{join, join_all, join3};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rumour::snapshot::SnapshotSettings;
-use rumour::{Consistency, MemoryLimit, Tuning};
+use rumour::{MemoryLimit, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::clients::Data;
 use self::plan::{Folders, Goal, Phase, Plan, Setup, Variant};
 use super::common::require;
-use super::evidence::WRITE;
+use super::evidence::{EVICTION, WRITE};
 use super::{Evidence, Figures, Scenario};
 use crate::check::Tracer;
 use crate::cluster::{Cluster, Writers};
@@ -55,6 +55,24 @@ pub(super) const BUSY: Scenario = Scenario {
     summary: "deployments of a full cluster over slow links: counters and hashes that change all the time are not reset",
     script: |world, nodes_max| Box::pin(script(world, nodes_max, Variant::Busy)),
     ..GRACEFUL
+};
+
+pub(super) const SLOW: Scenario = Scenario {
+    name: "deployments-slow",
+    summary: "nodes leave and join a full cluster on overloaded machines: counters and hashes in use are not reset",
+    nodes_default: 5,
+    nodes_min: 4,
+    evidence: &[WRITE, EVICTION],
+    script: |world, nodes| Box::pin(script(world, nodes, Variant::Slow)),
+};
+
+pub(super) const IN_FLIGHT: Scenario = Scenario {
+    name: "deployments-in-flight",
+    summary: "writes are in flight during handovers and a large snapshot: each reaches its quorum, and none is saved in part",
+    nodes_default: 2,
+    nodes_min: 2,
+    evidence: &[WRITE],
+    script: |world, nodes| Box::pin(script(world, nodes, Variant::InFlight)),
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -199,50 +217,13 @@ impl Run {
             data.check().await?;
             self.cluster.check_quorums().await;
         }
+        if self.setup.variant == Variant::InFlight {
+            return self.check_large_snapshot().await;
+        }
         if self.setup.grace_ms.is_none() && self.setup.folders != Folders::None && !data.may_be_evicted() {
             self.check_snapshot_beside_moves(&data).await?;
         }
         Some(())
-    }
-
-    async fn play_under_load(&self, phases: &[Phase], data: &Data<'_>) -> Option<()> {
-        let is_done = Cell::new(false);
-        let play = async {
-            for phase in phases {
-                self.play(phase, data).await?;
-            }
-            Some(())
-        };
-        let work = |level| data.work(level, || is_done.get());
-        let counting = (0..self.setup.counting_clients).map(|_| data.count(|| is_done.get()));
-        let clients = join3(work(Consistency::One), work(Consistency::Quorum), join_all(counting));
-        join(play.inspect(|_| is_done.set(true)), clients).await.0
-    }
-
-    /// Takes a snapshot while jobs move, and reads it by crashing and starting all nodes.
-    async fn check_snapshot_beside_moves(&self, data: &Data<'_>) -> Option<()> {
-        let mut client = data.connect(Consistency::One)?;
-        let is_done = Cell::new(false);
-        let moves = async {
-            while !is_done.get() && data.move_job(&mut client).await.is_some() {
-                sleep(SECOND / 100).await;
-            }
-        };
-        join(self.take_snapshot().inspect(|_| is_done.set(true)), moves).await.0?;
-        let nodes = self.cluster.running();
-        nodes.iter().for_each(|node| self.cluster.crash(*node));
-        for node in nodes {
-            self.start(node).await;
-        }
-        self.reach(Goal::Settled).await?;
-        data.check_jobs("a snapshot holds each job once").await
-    }
-
-    async fn take_snapshot(&self) -> Option<()> {
-        let taken = self.cluster.engines().next()?.take_cluster_snapshot().await;
-        self.note(format_args!("snapshot: {taken:?}"));
-        require(&self.cluster, taken.is_ok(), "a healthy cluster takes a snapshot", || format!("{taken:?}"));
-        taken.ok().map(drop)
     }
 
     async fn take_lock(&self) -> Option<()> {

@@ -10,6 +10,7 @@ use rumour::EvictionPolicy;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Setup {
+    pub(super) variant: Variant,
     pub(super) nodes: usize,
     pub(super) replicas: Option<NonZeroU16>,
     /// The policy of a full cluster. `VolatileTtl` may evict only the fillers.
@@ -20,8 +21,9 @@ pub(super) struct Setup {
     pub(super) rebalance_after_s: u64,
     /// The time from a signal to the kill.
     pub(super) grace_ms: Option<u64>,
-    /// The number of further clients that increment the hot keys with hardly a pause.
-    pub(super) counting_clients: usize,
+    /// The number of counters and hashes in constant use.
+    pub(super) hot_keys: usize,
+    pub(super) filler_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub(super) enum Variant {
     Graceful,
     Killed,
     Busy,
+    Slow,
+    InFlight,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +81,7 @@ impl Setup {
     pub(super) fn draw(rng: &mut SmallRng, nodes_max: usize, variant: Variant) -> Self {
         let policy = pick(rng, &[EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl]);
         let setup = Self {
+            variant,
             nodes: pick(rng, &[1, 2, 3, 3, 3, 4, 5, nodes_max]).min(nodes_max),
             replicas: NonZeroU16::new(pick(rng, &[3, 3, 3, 3, 1, 2, 0])),
             eviction: rng.random_ratio(2, 5).then_some(policy),
@@ -86,20 +91,41 @@ impl Setup {
             // A short trial saves CPU time, but only the default outlasts a handover.
             rebalance_after_s: pick(rng, &[10, 30]),
             grace_ms: (variant == Variant::Killed).then_some(pick(rng, &[2, 10, 50, 200, 500, 1_500])),
-            counting_clients: 0,
+            hot_keys: 6,
+            filler_bytes: 8_000,
         };
-        if variant != Variant::Busy {
-            return setup;
-        }
-        Self {
-            nodes: setup.nodes.max(3).min(nodes_max),
+        let full = Self {
             eviction: Some(EvictionPolicy::AllKeysLfu),
             folders: Folders::None,
             uses_locks: false,
-            latency_ms: pick(rng, &[5, 30, 80]),
             rebalance_after_s: 10,
-            counting_clients: 2,
             ..setup
+        };
+        match variant {
+            Variant::Graceful | Variant::Killed => setup,
+            Variant::Busy => {
+                Self { nodes: setup.nodes.max(3).min(nodes_max), latency_ms: pick(rng, &[5, 30, 80]), ..full }
+            }
+            Variant::Slow => Self {
+                nodes: nodes_max,
+                replicas: NonZeroU16::new(3),
+                latency_ms: 1,
+                hot_keys: 48,
+                // The fillers must far outnumber the hot keys, so that every sample for an eviction has one.
+                filler_bytes: 500,
+                ..full
+            },
+            Variant::InFlight => Self {
+                nodes: nodes_max,
+                // With two copies, a quorum needs every new owner.
+                replicas: NonZeroU16::new(2),
+                eviction: None,
+                folders: Folders::Shared,
+                uses_locks: false,
+                latency_ms: 30,
+                rebalance_after_s: 10,
+                ..setup
+            },
         }
     }
 }
@@ -119,22 +145,49 @@ impl Plan {
         let wanted = Vec::from_iter(0..setup.nodes);
         let mut plan =
             Self { phases: Vec::new(), names: setup.nodes, predecessors: BTreeMap::new(), wanted, rng };
-        for _ in 0..plan.rng.random_range(2..=3) {
-            plan.wanted.shuffle(&mut plan.rng);
-            match plan.rng.random_range(0..10) {
-                0..4 => plan.mix(),
-                // These replacements overlap with the old nodes, so they cannot take over their folders.
-                4 if setup.folders != Folders::Own => plan.replace_all(),
-                4..7 => plan.blue_green(),
-                7 if plan.wanted.len() > 1 => plan.roll(),
-                _ => plan.restart_all(),
+        match setup.variant {
+            Variant::Graceful | Variant::Killed | Variant::Busy => plan.draw_operations(setup),
+            Variant::Slow => {
+                plan.shrink(2);
+                plan.grow(2);
+            }
+            Variant::InFlight => {
+                plan.grow(2);
+                plan.wanted.reverse();
+                plan.shrink(setup.nodes);
+                plan.shrink(1);
             }
         }
-        plan.settle();
-        if setup.folders == Folders::Own && setup.grace_ms.is_none() && plan.rng.random_ratio(1, 2) {
-            plan.rename_all();
-        }
         plan
+    }
+
+    fn draw_operations(&mut self, setup: Setup) {
+        for _ in 0..self.rng.random_range(2..=3) {
+            self.wanted.shuffle(&mut self.rng);
+            match self.rng.random_range(0..10) {
+                0..4 => self.mix(),
+                // These replacements overlap with the old nodes, so they cannot take over their folders.
+                4 if setup.folders != Folders::Own => self.replace_all(),
+                4..7 => self.blue_green(),
+                7 if self.wanted.len() > 1 => self.roll(),
+                _ => self.restart_all(),
+            }
+        }
+        self.settle();
+        if setup.folders == Folders::Own && setup.grace_ms.is_none() && self.rng.random_ratio(1, 2) {
+            self.rename_all();
+        }
+    }
+
+    fn grow(&mut self, count: usize) {
+        let starts = self.add_names(count);
+        self.push("nodes join", starts, Goal::Settled);
+    }
+
+    /// The last `count` of the wanted nodes leave.
+    fn shrink(&mut self, count: usize) {
+        let leaving = self.wanted.split_off(self.wanted.len() - count);
+        self.push("nodes leave", each(&leaving, Action::Leave), Goal::Settled);
     }
 
     /// One node stays, which may still be on trial. The others restart, stop or leave, while new ones join.
