@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Replica;
 use super::outbox::AckTracker;
+use crate::snapshot::protocol::LatestUnits;
 
 /// How long a reader waits for open writes that do not seem to concern its keys.
 const OPEN_WRITES_PATIENCE: Duration = Duration::from_millis(50);
@@ -38,6 +39,7 @@ type AttachmentHandler = Box<dyn Fn(ActorId, &[u8]) + Send + Sync>;
 pub(crate) struct Units {
     /// The number of threads that are executing a unit.
     pub(super) open: AtomicUsize,
+    pub(crate) latest: Mutex<LatestUnits>,
     /// The shared flush watermark before the latest flush inside a unit, and the watermark of that flush.
     pub(super) flush: Mutex<Option<(Stamp, Stamp)>>,
     /// The peers that have sent a unit over a channel that is still open.

@@ -44,6 +44,8 @@ struct ScopeState {
     buffer: Buffer,
     /// Whether the present unit has flushed, which counts as an open write.
     has_flushed: bool,
+    /// Whether the present unit has flushed a database other than 0.
+    has_flushed_database: bool,
     /// The [marks](super::outbox::Fanout::mark_buffered) of the buffered keys.
     marks: Vec<usize>,
     /// Guards that must outlive the buffered records.
@@ -69,6 +71,10 @@ impl WriteBuffers for Replica {
                 // The unit had no other change.
                 *self.units.flush.lock() = None;
                 self.store.open_writes().end_kept();
+            }
+            if std::mem::take(&mut scope.has_flushed_database) {
+                let ended = self.clock.latest();
+                self.units.latest.lock().database_flush = ended;
             }
             scope.replica = self.address();
             let before = std::mem::replace(&mut scope.buffering, buffering);
@@ -216,6 +222,11 @@ impl Replica {
         self.fanout.announce();
     }
 
+    /// Records that this thread's present unit, if there is one, flushes a database other than 0.
+    pub(crate) fn note_database_flush(&self) {
+        self.with_scope(|scope| scope.has_flushed_database = scope.buffering == Buffering::Unit);
+    }
+
     /// Drops `guard` once the writes that this thread has made are in the logs.
     #[cfg(feature = "redis")]
     pub(crate) fn keep_until_logged(&self, guard: Box<dyn Any>) {
@@ -278,6 +289,11 @@ impl Replica {
         self.fanout.append(buffer, is_unit);
         if buffer.has_unstored() {
             self.store_if_needed(buffer);
+        }
+        if is_unit {
+            let ended = self.clock.latest();
+            let mut latest = self.units.latest.lock();
+            latest.any = latest.any.max(ended);
         }
         buffer.unlogged().for_each(|key| self.keep_unsent(key));
         marks.drain(..).for_each(|mark| self.fanout.unmark_buffered(mark));

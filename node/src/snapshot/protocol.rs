@@ -31,6 +31,8 @@ pub(crate) enum Request {
     Loaded,
     /// Asks whose location a waiting node has. Since wire version 5.
     Predecessor,
+    /// Asks when the receiver last ran units. Repeated while it runs a long one. Since wire version 5.
+    LatestUnits,
 }
 
 /// The steps of a round, in order. All nodes complete each step before the next one begins.
@@ -82,6 +84,15 @@ pub(crate) enum Reply {
     /// The snapshot's [time](Manifest::until), if the receiver knows it.
     Loaded(Option<Hlc>),
     Predecessor(Option<Predecessor>),
+    LatestUnits(LatestUnits),
+}
+
+/// The times at which a node's latest units ended, or zero if it has run none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LatestUnits {
+    pub(crate) any: Hlc,
+    /// The end of the latest unit that flushed a database other than 0.
+    pub(crate) database_flush: Hlc,
 }
 
 /// The node that last wrote parts to a location of its own, and the latest snapshot there.

@@ -132,6 +132,7 @@ impl Engine {
     pub(super) fn drop_databases(&self, only: Option<u8>) {
         let beginning = only.map_or_else(|| RESERVED.into(), |database| database_prefix(database).into());
         let stamp = self.inner.clock.mint(None);
+        self.inner.note_database_flush();
         self.inner.apply_local_invalidations(&[Invalidation::new(Scope::Prefix(beginning), stamp)]);
         worker::occupy(|| self.inner.store.sweep_databases(only, self.inner.clock.due_ms()));
     }

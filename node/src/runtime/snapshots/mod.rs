@@ -1,11 +1,13 @@
 //! Snapshots in a running node:
 //!
 //! - `lead` coordinates a round, `round` is each node's part in it, and `write` writes the node's files,
+//! - `cut_checks` verifies that those files split no unit,
 //! - `start` finds out whether the cluster is running; if it is not, the nodes `load` the latest snapshot,
 //! - `location` checks the node's location, and marks the snapshots in it,
 //! - `rewrite` restores keys of a snapshot into a running cluster.
 
 mod at_stop;
+mod cut_checks;
 mod lead;
 mod load;
 mod location;
@@ -252,6 +254,7 @@ impl Runtime {
             }
             Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
             Request::Predecessor => Ok(Reply::Predecessor(self.snapshots()?.start.lock().writer.clone())),
+            Request::LatestUnits => Ok(self.report_latest_units()),
             Request::Loaded => Ok(Reply::Loaded(
                 self.snapshots.as_ref().and_then(|snapshots| snapshots.loaded.get().copied()),
             )),

@@ -105,6 +105,7 @@ impl PortionWriter {
             runtime.sync_until(&clocks).await?;
         }
         let mut cut = self.make_cut(&runtime, &slots).await?;
+        runtime.check_database_flushes(&clocks).await?;
         let in_order = Vec::from_iter(slots.iter());
         let mut is_done = false;
         while !is_done {
@@ -180,7 +181,9 @@ impl PortionWriter {
                 let attempt = || (self.cut_now(replica, slots), self.awaited_log(runtime, &mut wait));
                 if let Some((cut, None)) = runtime.services.execution_lock.between_units(attempt) {
                     tracing::debug!(pause_us = now.elapsed().as_micros() as u64, "made the snapshot's cut");
-                    return Ok(cut);
+                    if !runtime.may_split_unit(&mut wait).await? {
+                        return Ok(cut);
+                    }
                 }
             }
             sleep(CUT_RETRY_INTERVAL).await;

@@ -16,6 +16,8 @@ pub(crate) struct LogWait {
     first: BTreeMap<ActorId, (Hlc, Hlc)>,
     /// Replication stops listing a writer whose log is slow, so these are remembered here.
     unit_writers: BTreeSet<ActorId>,
+    /// The writers whose relayed writes were last seen ahead of their logs, and the times that those logs had reached.
+    overtaken: BTreeMap<ActorId, Hlc>,
     stalled_since: Option<Instant>,
 }
 
@@ -23,12 +25,30 @@ impl LogWait {
     /// Records the state of a writer's log, and returns whether the cut must wait for it.
     pub(crate) fn awaits(&mut self, writer: ActorId, relayed: Hlc, merged: Hlc, sends_units: bool) -> bool {
         self.unit_writers.extend(sends_units.then_some(writer));
+        if merged < relayed {
+            self.overtaken.insert(writer, merged);
+        } else {
+            self.overtaken.remove(&writer);
+        }
+
         let (first, reached) = self.first.entry(writer).or_insert((relayed, merged));
         if merged.min(*first) > *reached {
             *reached = merged;
             self.stalled_since = None;
         }
         merged < if self.unit_writers.contains(&writer) { relayed } else { *first }
+    }
+
+    /// Returns whether the cut may show writes that the log of `writer` has not delivered.
+    pub(crate) fn is_overtaken(&self, writer: ActorId) -> bool {
+        self.overtaken.contains_key(&writer)
+    }
+
+    /// Returns whether an overtaken log lacked its writer's latest unit. The next cut then waits for that log.
+    pub(crate) fn lacks_unit(&mut self, writer: ActorId, latest_unit: Hlc) -> bool {
+        let is_lacking = self.overtaken.remove(&writer).is_some_and(|merged| merged < latest_unit);
+        self.unit_writers.extend(is_lacking.then_some(writer));
+        is_lacking
     }
 
     /// Returns whether to give up. Only progress towards the first relayed writes counts, which bounds the wait.

@@ -125,3 +125,20 @@ fn wait_for_units_that_are_always_overtaken_is_bounded() {
     }
     assert!(!wait.awaits(writer, time(42), time(42), false));
 }
+
+#[test]
+fn database_flush_counts_only_in_a_unit_and_until_its_end() {
+    let [replica] = engines();
+    let engine = replica.engine();
+    assert!(engine.flush_database(1).is_ok());
+    replica.as_unit(|| engine.set_plain("key", "value"));
+    assert_eq!(replica.units.latest.lock().database_flush, Hlc::ZERO);
+
+    let offered = replica.as_unit(|| {
+        assert!(engine.flush_database(1).is_ok());
+        let offered = replica.clock.send_time();
+        engine.set_plain("key", "value");
+        offered
+    });
+    assert!(replica.units.latest.lock().database_flush > offered);
+}

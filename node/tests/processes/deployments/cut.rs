@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
+use std::time::Duration;
 
+use super::own_folder;
 use crate::shared::StopGuard;
 use crate::snapshots::save;
 use crate::support::{
@@ -75,6 +77,12 @@ fn check_keys(client: &mut Client, worker: usize) {
     assert_eq!(left, client.say(&format!("GET right:{worker}")));
 }
 
+fn crash_and_restart(nodes: &mut [Node]) {
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().for_each(|node| *node = node.spec.start());
+    nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
+}
+
 /// Takes a snapshot beside three workers, kills all nodes, and checks what they load.
 fn check_snapshot_beside_units(mut nodes: Vec<Node>) {
     // These keys make the snapshot last for many units.
@@ -96,9 +104,7 @@ fn check_snapshot_beside_units(mut nodes: Vec<Node>) {
         save(&nodes[0]);
     });
 
-    nodes.iter_mut().for_each(Node::kill);
-    nodes.iter_mut().for_each(|node| *node = node.spec.start());
-    nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
+    crash_and_restart(&mut nodes);
     for node in &nodes {
         (0..steps.len()).for_each(|worker| check_keys(&mut node.client(), worker));
     }
@@ -116,4 +122,38 @@ fn snapshot_of_three_nodes_holds_units_whole() {
     let nodes = cluster_with(&dir, 3, |spec| spec.with("--snapshots", "saved"));
     eventually("all have caught up", || nodes.iter().all(|node| is_caught_up(&node.status(), 3)));
     check_snapshot_beside_units(nodes);
+}
+
+#[test]
+fn snapshot_holds_a_database_flush_with_its_transaction() {
+    let dir = TempDir::new();
+    let mut nodes = cluster_with(&dir, 3, own_folder);
+    eventually("all have caught up", || nodes.iter().all(|node| is_caught_up(&node.status(), 3)));
+    save(&nodes[0]);
+
+    let is_stopped = &AtomicBool::new(false);
+    let steps = [0; 3].map(AtomicUsize::new);
+    thread::scope(|scope| {
+        let _stop = StopGuard(is_stopped);
+        for (worker, step) in steps.iter().enumerate() {
+            let mut client = nodes[worker].client_with(&format!("SELECT {}", worker + 1));
+            scope.spawn(move || {
+                while !is_stopped.load(Relaxed) {
+                    let set = format!("SET key:{} value", step.fetch_add(1, Relaxed));
+                    let replies = client.say_all(&["MULTI", "FLUSHDB", set.as_str(), "EXEC"]);
+                    assert!(!replies.iter().any(|reply| reply.is_error("")), "{replies:?}");
+                }
+            });
+        }
+        eventually("all workers run", || steps.iter().all(|step| step.load(Relaxed) > 1));
+        scope.spawn(|| save(&nodes[0]));
+        // The rounds are repeated until the flushes end.
+        thread::sleep(Duration::from_secs(1));
+    });
+
+    crash_and_restart(&mut nodes);
+    for database in 1..=steps.len() {
+        let keys = nodes[0].client_with(&format!("SELECT {database}")).say("KEYS *");
+        assert!(matches!(&keys, Reply::Many(keys) if keys.len() == 1), "database {database}: {keys:?}");
+    }
 }

@@ -16,6 +16,7 @@ use crate::base::execution_lock::{Buffering, WriteBuffers};
 use crate::engine::testing::{engine_at, engines};
 use crate::replica::Replica;
 use crate::replica::outbox::{OutboundChange, Priority};
+use crate::store::LogWait;
 
 /// Values that fit into a log frame, and that need a batch.
 const SIZES: [usize; 2] = [10, 300_000];
@@ -210,4 +211,32 @@ async fn keys_of_a_unit_are_handed_out_once_a_peer_has_it() {
     to_b.carry();
     assert!(may_read(b"a") && tracker.is_held_by(b.incarnation));
     assert!(a.track_units(&b.node).await.is_none() && a.track_units(&c.node).await.is_some());
+}
+
+#[test]
+fn cut_is_repeated_if_a_read_has_overtaken_the_first_unit() {
+    let [writer, peer] = engines();
+    let _wire = Wire::connect(&writer, &peer);
+    let engine = writer.engine();
+    let actor = writer.store.actor();
+    let merged = writer.clock.send_time();
+    let mut wait = LogWait::default();
+    assert!(!wait.awaits(actor, merged, merged, false));
+
+    engine.set_plain("plain", "value");
+    assert!(!wait.awaits(actor, writer.clock.latest(), merged, false));
+    assert!(!wait.lacks_unit(actor, writer.units.latest.lock().any), "plain writes may overtake");
+
+    writer.as_unit(|| {
+        engine.set_plain("left", "value");
+        engine.set_plain("right", "value");
+    });
+    let relayed = writer.clock.latest();
+    assert!(!wait.awaits(actor, relayed, merged, false), "no frame has shown a unit");
+    assert!(wait.is_overtaken(actor));
+    assert!(wait.lacks_unit(actor, writer.units.latest.lock().any));
+
+    assert!(wait.awaits(actor, relayed, merged, false));
+    assert!(!wait.awaits(actor, relayed, relayed, false));
+    assert!(!wait.is_overtaken(actor));
 }
