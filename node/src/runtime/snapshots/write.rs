@@ -16,6 +16,7 @@ use crate::base::database::{JOURNAL, database_of};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::ANY_WRITER;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::Reply;
@@ -205,11 +206,12 @@ impl PortionWriter {
         let latest = times.entry(flushed.actor).or_default();
         *latest = flushed.time.max(*latest);
 
+        let unknown = times.get(&ANY_WRITER).copied().unwrap_or_default();
         let pulled = replica.progress().pulled_until();
         let mut awaited = None;
         for peer in runtime.peers.met() {
             let writer = ActorId::new(peer.info().incarnation);
-            let Some(&relayed) = times.get(&writer) else { continue };
+            let relayed = times.get(&writer).copied().unwrap_or_default();
             let lacks = |time| {
                 let logs = replica.units.await_logs(replica.store.actor(), [(writer, time)].into(), false);
                 logs.now_or_never().is_none()
@@ -217,9 +219,10 @@ impl PortionWriter {
             let sends_units = lacks(Hlc::MAX);
             let received = replica.progress().received_until(writer);
             let synced = received.max(pulled.get(&writer).copied().unwrap_or_default());
-            let is_delivered = !lacks(relayed) && lacks(Hlc::MAX);
-            let logged = if is_delivered { relayed } else { replica.log_merged_through(writer) };
-            if wait.awaits(writer, relayed, synced.max(logged), sends_units) {
+            let delivered = [relayed, unknown].into_iter().filter(|time| !lacks(*time) && lacks(Hlc::MAX));
+            let merged = delivered.fold(synced.max(replica.log_merged_through(writer)), Hlc::max);
+            let is_awaited = relayed > Hlc::ZERO && wait.awaits(writer, relayed, merged, sends_units);
+            if wait.awaits_unknown(writer, unknown, merged) || is_awaited {
                 awaited = Some(peer.node().clone());
             }
         }

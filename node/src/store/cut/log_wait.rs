@@ -18,6 +18,8 @@ pub(crate) struct LogWait {
     unit_writers: BTreeSet<ActorId>,
     /// The writers whose relayed writes were last seen ahead of their logs, and the times that those logs had reached.
     overtaken: BTreeMap<ActorId, Hlc>,
+    /// The end of the unit that each writer's log lacked at an earlier cut.
+    lacked_units: BTreeMap<ActorId, Hlc>,
     stalled_since: Option<Instant>,
 }
 
@@ -39,6 +41,15 @@ impl LogWait {
         merged < if self.unit_writers.contains(&writer) { relayed } else { *first }
     }
 
+    /// Like [`awaits`](Self::awaits), which must precede it, for relayed states whose writers are unknown. An idle log
+    /// may never reach their time, so the cut waits only for a unit that it is known to lack.
+    pub(crate) fn awaits_unknown(&mut self, writer: ActorId, relayed: Hlc, merged: Hlc) -> bool {
+        if merged < relayed {
+            self.overtaken.insert(writer, merged);
+        }
+        self.lacked_units.get(&writer).is_some_and(|unit| merged < relayed.min(*unit))
+    }
+
     /// Returns whether the cut may show writes that the log of `writer` has not delivered.
     pub(crate) fn is_overtaken(&self, writer: ActorId) -> bool {
         self.overtaken.contains_key(&writer)
@@ -47,7 +58,10 @@ impl LogWait {
     /// Returns whether an overtaken log lacked its writer's latest unit. The next cut then waits for that log.
     pub(crate) fn lacks_unit(&mut self, writer: ActorId, latest_unit: Hlc) -> bool {
         let is_lacking = self.overtaken.remove(&writer).is_some_and(|merged| merged < latest_unit);
-        self.unit_writers.extend(is_lacking.then_some(writer));
+        if is_lacking {
+            self.unit_writers.insert(writer);
+            self.lacked_units.insert(writer, latest_unit);
+        }
         is_lacking
     }
 

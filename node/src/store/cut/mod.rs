@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
 use super::layout::originals::{Originals, ShardCut};
-use super::{Copies, Delivery, Found, SHARDS, SLOTS_PER_SHARD, Store, VersionItem};
+use super::{Copies, Delivery, Found, SHARDS, SLOTS_PER_SHARD, Store, VersionItem, is_written_only_by};
 use crate::cluster::slot_set::SlotSet;
+use crate::progress::ANY_WRITER;
 
 pub(crate) use log_wait::LogWait;
 
@@ -71,19 +72,25 @@ impl Store {
 
     /// Must precede the merge of `incoming`, so that no cut shows a relayed write that is not recorded.
     pub(super) fn note_if_relayed(&self, slot: usize, incoming: &Entry, brought: Delivery) {
-        let is_relayed = match brought {
-            Delivery::ByReplication(sender) => sender.actor != incoming.newest().actor,
-            Delivery::BySync(_) | Delivery::AsHeld => true,
-            Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_) => false,
+        let newest = incoming.newest();
+        let is_state = incoming.contents().is_some() && !incoming.is_delta();
+        let (is_relayed, hides_writers) = match brought {
+            Delivery::ByReplication(sender) => {
+                (sender.actor != newest.actor, is_state && !is_written_only_by(incoming, sender.actor))
+            }
+            Delivery::BySync(_) | Delivery::AsHeld => (true, incoming.contents().is_some()),
+            Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_) => return,
         };
-        if !is_relayed || !self.held.contains(slot) {
+        if !(is_relayed || hides_writers) || !self.held.contains(slot) || newest.is_derived() {
             return;
         }
         let Some(relayed) = self.relayed.lock().upgrade() else { return };
-        let newest = incoming.newest();
-        if !newest.is_derived() {
-            let mut times = relayed.lock();
-            let time = times.entry(newest.actor).or_default();
+        let mut times = relayed.lock();
+        // A counter or collection does not show who made its earlier changes.
+        for writer in
+            is_relayed.then_some(newest.actor).into_iter().chain(hides_writers.then_some(ANY_WRITER))
+        {
+            let time = times.entry(writer).or_default();
             *time = newest.time.max(*time);
         }
     }

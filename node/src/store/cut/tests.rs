@@ -142,3 +142,15 @@ fn database_flush_counts_only_in_a_unit_and_until_its_end() {
     });
     assert!(replica.units.latest.lock().database_flush > offered);
 }
+
+#[test]
+fn cut_waits_for_a_unit_that_a_later_change_of_another_node_may_hide() {
+    let at = |ms| Hlc::from_parts(ms, 0);
+    let writer = ActorId::new(2);
+    let mut wait = LogWait::default();
+    assert!(!wait.awaits_unknown(writer, at(9), at(3)));
+    assert!(wait.lacks_unit(writer, at(5)));
+    assert!(wait.awaits_unknown(writer, at(9), at(4)));
+    assert!(!wait.awaits_unknown(writer, at(9), at(5)), "the writer may be idle since its unit");
+    assert!(!wait.lacks_unit(writer, at(5)));
+}
