@@ -185,6 +185,11 @@ impl PortionWriter {
                     if !runtime.may_split_unit(&mut wait).await? {
                         return Ok(cut);
                     }
+                    if wait.has_stalled(now) {
+                        return Err(SnapshotError::unavailable(
+                            "replication does not catch up: check the links",
+                        ));
+                    }
                 }
             }
             sleep(CUT_RETRY_INTERVAL).await;
@@ -221,7 +226,7 @@ impl PortionWriter {
             let synced = received.max(pulled.get(&writer).copied().unwrap_or_default());
             let delivered = [relayed, unknown].into_iter().filter(|time| !lacks(*time) && lacks(Hlc::MAX));
             let merged = delivered.fold(synced.max(replica.log_merged_through(writer)), Hlc::max);
-            let is_awaited = relayed > Hlc::ZERO && wait.awaits(writer, relayed, merged, sends_units);
+            let is_awaited = wait.awaits(writer, relayed, merged, sends_units);
             if wait.awaits_unknown(writer, unknown, merged) || is_awaited {
                 awaited = Some(peer.node().clone());
             }

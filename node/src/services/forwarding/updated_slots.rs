@@ -38,16 +38,19 @@ impl ForwardedUpdates for ForwardingService {
         if updated.is_empty() {
             return None;
         }
-        Some(Box::pin(async move {
-            if !self.await_updates(source, &updated, Instant::now() + ANSWER_TIMEOUT).await {
-                let mut links = self.links.lock();
-                updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
-            }
-        }))
+        Some(Box::pin(async move { self.await_or_give_up(source, updated).await }))
     }
 }
 
 impl ForwardingService {
+    /// Waits until `site` has these updates. If that takes too long, later requests do not wait for them again.
+    async fn await_or_give_up(&self, site: u64, updated: BTreeMap<u16, Affinity>) {
+        if !self.await_updates(site, &updated, Instant::now() + ANSWER_TIMEOUT).await {
+            let mut links = self.links.lock();
+            updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
+        }
+    }
+
     fn updated_elsewhere(&self, keys: &[Bytes], site: u64) -> BTreeMap<u16, Affinity> {
         self.links.lock().updated_elsewhere(keys.iter().map(|key| slot_of(key)), site, Instant::now())
     }
@@ -63,10 +66,9 @@ impl ForwardingService {
     /// wait for a primary that lags.
     pub(crate) async fn await_updates_at_primary(&self, primary: &Peer, visit: &SlotVisit) {
         let site = primary.info().incarnation;
-        let now = Instant::now();
-        let updated = self.links.lock().updated_elsewhere(visit.slots(), site, now);
+        let updated = self.links.lock().updated_elsewhere(visit.slots(), site, Instant::now());
         if !updated.is_empty() && HasMerged::is_supported_by(primary) {
-            Box::pin(self.await_updates(site, &updated, now + ANSWER_TIMEOUT)).await;
+            Box::pin(self.await_or_give_up(site, updated)).await;
         }
     }
 

@@ -32,6 +32,9 @@ impl LogWait {
         } else {
             self.overtaken.remove(&writer);
         }
+        if relayed == Hlc::ZERO {
+            return false;
+        }
 
         let (first, reached) = self.first.entry(writer).or_insert((relayed, merged));
         if merged.min(*first) > *reached {
