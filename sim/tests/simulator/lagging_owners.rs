@@ -64,6 +64,21 @@ async fn stall_link(cluster: &Cluster, left: usize, right: usize) {
 
 #[test]
 fn routed_script_drains_each_forwarded_member_once() {
+    check_drains(async |cluster, owners, _| stall_link(cluster, owners[0], owners[1]).await);
+}
+
+/// The non-owner learns late that one owner is a candidate, and sends its first scripts to the other.
+#[test]
+fn first_routed_script_is_not_relayed_past_forwarded_updates() {
+    check_drains(async |cluster, owners, non_owner| {
+        cluster.slow_down(owners[0], non_owner, Some(STALL));
+        cluster.slow_down(owners[1], owners[0], Some(LinkFaults { latency_ms: 60, ..LinkFaults::NONE }));
+        sleep(Duration::from_secs(2)).await;
+    });
+}
+
+/// Adds and drains members while `faults` runs, which is given the owners and the clients' node.
+fn check_drains(faults: impl AsyncFnOnce(&Cluster, &[usize], usize) + Send + 'static) {
     let mut settings = Settings::new(1);
     settings.ownership.replicas = NonZeroU16::new(2);
     let (added, drained) = output_of(run(settings, |world| async move {
@@ -82,7 +97,7 @@ fn routed_script_drains_each_forwarded_member_once() {
 
         let is_done = Cell::new(false);
         let stalls = async {
-            stall_link(&cluster, owners[0], owners[1]).await;
+            faults(&cluster, &owners, non_owner).await;
             is_done.set(true);
         };
         let adders = join_all(keys.iter().map(|key| add(&server, key, &is_done)));

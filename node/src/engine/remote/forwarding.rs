@@ -158,8 +158,10 @@ impl Engine {
             drop(self.execution_lock().exclusive());
         }
         let visit = forwarding.enter(&mut slots, Site::Peer(primary.info().incarnation)).await;
+        // The barrier skips a primary that lags, which may catch up with only its older writes meanwhile.
+        let was_lagging = self.routing().is_lagging(primary);
         self.routing().barrier().await;
-        if self.routing().is_lagging(primary) {
+        if was_lagging || self.routing().is_lagging(primary) {
             Box::pin(forwarding.await_lagging(primary)).await;
         }
         if !self.serves_all() {

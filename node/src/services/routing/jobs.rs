@@ -338,6 +338,10 @@ impl RoutingService {
             match self.primary(job.slot) {
                 // The sender may be unable to reach the earlier candidate.
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
+                    let may_relay = self.state.read().primaries.may_relay(peer.node(), earlier.node());
+                    if !may_relay && !matches!(job.kind, JobKind::Receipt(_)) {
+                        return Ok(JobResult::default());
+                    }
                     if matches!(job.kind, JobKind::Call) && earlier.protocol_version() < VERSION_5 {
                         // An empty reply makes the sender run the call without a primary.
                         return Ok(JobResult { executed: 1, ..JobResult::default() });

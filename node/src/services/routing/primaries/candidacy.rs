@@ -131,6 +131,13 @@ impl Primaries {
         self.is_needed && others.any(|(_, other)| other.candidacy.as_ref().is_some_and(|it| it.lacks(node)))
     }
 
+    /// Returns whether this node may pass a member's commands on to `primary`. If only some nodes own each key, that
+    /// member may be forwarding updates of the same keys here, and relies on its commands running here too. It must
+    /// then choose the primary itself, unless it cannot reach it.
+    pub(crate) fn may_relay(&self, member: &NodeId, primary: &NodeId) -> bool {
+        self.has_one_primary() || self.candidacy_of(member).is_some_and(|theirs| theirs.lacks(primary))
+    }
+
     /// Collects the candidates that only other members reach. Returns whether they have changed.
     pub(super) fn update_distant(&mut self) -> bool {
         let mut distant = BTreeMap::new();
