@@ -219,7 +219,8 @@ fn cut_is_repeated_if_a_read_has_overtaken_the_first_unit() {
     let _wire = Wire::connect(&writer, &peer);
     let engine = writer.engine();
     let actor = writer.store.actor();
-    let merged = writer.clock.send_time();
+    engine.set_plain("merged", "value");
+    let merged = writer.clock.latest();
     let mut wait = LogWait::default();
     assert!(!wait.awaits(actor, merged, merged, false));
 
