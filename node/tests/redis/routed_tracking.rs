@@ -101,6 +101,10 @@ fn forwarded_read_of_a_foreign_key_stays_cached() {
     let (mut reader, mut writer) = (listening(&nodes[0], "NOLOOP"), nodes[1].client());
     let mut neighbour = nodes[0].client();
     assert!(dropped(&mut reader).is_empty(), "the subscription begins");
+    // A node that begins a subscription or changes its slots invalidates everything, including the reads in flight.
+    eventually("both primaries answer without invalidations", || {
+        (0..10).all(|n| invalidated(&mut reader, &[&format!("GET unused{n}")]).is_empty())
+    });
     for key in (0..10).map(|n| format!("k{n}")) {
         let get = format!("GET {key}");
         assert_eq!(invalidated(&mut reader, &[&get]), "");
