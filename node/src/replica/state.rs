@@ -93,7 +93,7 @@ pub(crate) struct Replica {
     pub(crate) filling: RankedMutex<Filling>,
     /// Whether this node has caught up for the first time, and still awaits the purges that follow in a full cluster.
     pub(crate) awaits_purges: AtomicBool,
-    /// Whether this node withholds its readiness until those purges have ended.
+    /// Whether this node withholds its readiness while it awaits the purges after its first catch-up.
     pub(crate) is_settling: AtomicBool,
     /// Notified when the set of owners that count towards a quorum changes.
     pub(crate) progress_changed: Notify,

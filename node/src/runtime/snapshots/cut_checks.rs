@@ -49,7 +49,8 @@ impl Runtime {
         latest.map_or(Reply::Working, Reply::LatestUnits)
     }
 
-    /// Waits for the unit that `party` is running. The end of the round cancels the wait.
+    /// Returns when the latest transactions or scripts of a node ended. If one is running, waits until it or the
+    /// snapshot ends.
     async fn latest_units_of(&self, party: &Party) -> Outcome<LatestUnits> {
         loop {
             let reply = match &party.peer {

@@ -44,8 +44,9 @@ impl LogWait {
         merged < if self.unit_writers.contains(&writer) { relayed } else { *first }
     }
 
-    /// Like [`awaits`](Self::awaits), which must precede it, for relayed states whose writers are unknown. An idle log
-    /// may never reach their time, so the cut waits only for a unit that it is known to lack.
+    /// Returns whether the cut must wait for `writer`, whose changes a relayed counter or collection may contain. The log
+    /// of an idle writer may never reach the time `relayed`, so the cut waits only for a unit that it is known to lack.
+    /// Call [`awaits`](Self::awaits) first.
     pub(crate) fn awaits_unknown(&mut self, writer: ActorId, relayed: Hlc, merged: Hlc) -> bool {
         if merged < relayed {
             self.overtaken.insert(writer, merged);
