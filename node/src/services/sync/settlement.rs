@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::messages::Stage;
 use super::{Purge, Settlement, SyncService};
 use crate::base::worker;
+use crate::cluster::slot::SLOTS;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
 use crate::progress::{Handover, later};
 use crate::replica::NEW_OWNER_GRACE;
@@ -30,6 +31,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the end of a repair waits for replication to deliver the entries that were too large for the session.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
+/// The number of keys and slots that a pass over the store visits between two yields.
+const VISITS_PER_STEP: usize = 4096;
 
 impl SyncService {
     /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
@@ -159,7 +162,7 @@ impl SyncService {
             store.purge_parked(&handover.debt);
             let mut purged = Purged::default();
             let slots: Vec<u16> = slots.iter().collect();
-            for slots in slots.chunks(16) {
+            for slots in slots.chunks(self.slots_per_step()) {
                 slots.iter().for_each(|slot| {
                     store.purge_slot(*slot, &handover.debt, applied.as_deref(), until, &mut purged);
                 });
@@ -189,6 +192,11 @@ impl SyncService {
         Ok(self.replica.clock.send_time())
     }
 
+    /// Sizes the steps of a pass by their work, because each yield takes long on a busy node.
+    fn slots_per_step(&self) -> usize {
+        VISITS_PER_STEP.div_ceil(1 + self.replica.store.len() / SLOTS)
+    }
+
     /// Returns the earliest end of a fill that may have copied the stale values of a connected creditor. Earlier fills
     /// ended before that node started.
     fn earliest_exposed_fill(&self, creditor: ActorId) -> Option<Hlc> {
@@ -215,7 +223,7 @@ impl SyncService {
         };
         let clock = self.replica.clock.send_time();
         let slots: Vec<u16> = unfilled.iter().filter(|_| horizon > Hlc::ZERO).collect();
-        for slots in slots.chunks(256) {
+        for slots in slots.chunks(self.slots_per_step()) {
             let has_joined = self.replica.phase.is_serving() || self.replica.cluster.lock().is_established();
             for slot in slots {
                 let is_served = has_joined && self.replica.store.serves_slot(usize::from(*slot));

@@ -23,12 +23,13 @@ use crate::store::layout::shard::Shard;
 use crate::store::{Actors, Delivery, SLOTS_PER_SHARD, Store, is_written_only_by};
 use parked::ParkedKey;
 
-/// A counter or collection is in use for this long after a write.
-const IN_USE_MS: u64 = 15_000;
+/// A counter or collection is in use if it was written during the move, or within this time before it. The move may
+/// slow its clients down, so their pauses say nothing.
+const IN_USE_MS: u64 = 30_000;
 /// The protection outlasts a move by this time, in which the former owners sync once more.
 const MOVE_GRACE: Duration = Duration::from_secs(5);
-/// After this time, the parked writes of a key count as evicted.
-const PARKING_TIMEOUT: Duration = Duration::from_secs(30);
+/// In a move that does not end, a write is protected or parked for at most this time.
+const PROTECTION_LIMIT: Duration = Duration::from_secs(900);
 /// Limits the parked entries, which do not count towards the memory limit.
 const PARKED_BYTES_LIMIT: usize = 4 << 20;
 /// Maximum number of keys in use that are recalled together. A full node cannot evict them meanwhile.
@@ -39,6 +40,8 @@ const RECALLED_LIMIT: usize = 32;
 pub(in crate::store) struct Moves {
     /// The bits of the local time at the latest update, or zero if no keys are protected.
     clock: AtomicU64,
+    /// The earliest time, in milliseconds, of a write whose key is in use.
+    in_use_since_ms: AtomicU64,
     has_parked: AtomicBool,
     /// No lock is taken under this one. A key is added or removed only under its shard's lock.
     parking: Mutex<Parking>,
@@ -70,8 +73,7 @@ impl Moves {
 
     /// Returns whether keys are protected, and one that was last `written` then is in use.
     fn protects(&self, written: impl FnOnce() -> Hlc) -> bool {
-        let clock = self.clock();
-        clock > Hlc::ZERO && written().millis() + IN_USE_MS > clock.millis()
+        self.clock() > Hlc::ZERO && written().millis() >= self.in_use_since_ms.load(Relaxed)
     }
 
     fn add(&self, at: Position, entry: &Entry, writer: ActorId, now_ms: u64) -> bool {
@@ -111,6 +113,10 @@ impl Store {
         }
         let is_protecting = self.is_eviction_enabled() && (is_moving || clock < parking.protected_until);
         parking.gained = is_protecting.then(|| gained.clone());
+        // A node that has just started has no time yet.
+        let has_begun = moves.clock().millis() > 0;
+        let age_limit_ms = if has_begun { PROTECTION_LIMIT.as_millis() as u64 } else { IN_USE_MS };
+        moves.in_use_since_ms.fetch_max(clock.millis().saturating_sub(age_limit_ms), Relaxed);
         moves.clock.store(if is_protecting { clock.bits() } else { 0 }, Relaxed);
     }
 
@@ -233,7 +239,7 @@ impl Store {
             let mut shard = self.shard(slot);
             let mut parking = moves.parking.lock();
             let Some(parked) = parking.keys.get(&at) else { continue };
-            let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PARKING_TIMEOUT)
+            let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PROTECTION_LIMIT)
                 || !self.held.contains(slot) && clock < later(parked.since, MOVE_GRACE);
             let held = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next();
             match held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms))) {

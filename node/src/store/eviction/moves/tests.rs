@@ -82,14 +82,14 @@ fn copy_that_a_delta_has_overtaken_is_completed_and_causes_no_debt() {
     assert!(store.doubts_about(KEY).unwrap().iter().any(|doubt| doubt.lacking.contains(&SOURCE)));
     sync(&store, &set, SOURCE);
     assert_eq!(members(&store), Some(2));
-    assert!(!owes_purge_at(&store, 60_000));
+    assert!(!owes_purge_at(&store, 1_000_000));
     assert_eq!(store.memory.moves.parking.lock().bytes, 0);
 }
 
 #[test]
 fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_writer() {
     let (store, _) = with_parked_delta();
-    assert_eq!([30_199, 30_200].map(|ms| owes_purge_at(&store, ms)), [false, true]);
+    assert_eq!([900_199, 900_200].map(|ms| owes_purge_at(&store, ms)), [false, true]);
 
     let (store, _) = with_parked_delta();
     store.follow_move(false, &SlotSet::all(), at(6_000));
@@ -113,7 +113,7 @@ fn dropped_copy_is_replaced_only_by_one_that_contains_it() {
     assert_eq!(members(&store), None);
     sync(&store, &third, SOURCE);
     assert_eq!(members(&store), Some(3));
-    assert!(!owes_purge_at(&store, 60_000));
+    assert!(!owes_purge_at(&store, 1_000_000));
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn deleted_delta_does_not_join_a_new_life_of_its_key() {
 #[test]
 fn purged_delta_does_not_join_a_new_life_of_its_key() {
     let (debtor, _) = with_parked_delta();
-    assert!(owes_purge_at(&debtor, 60_000));
+    assert!(owes_purge_at(&debtor, 1_000_000));
     let (store, _) = with_parked_delta();
     store.purge_parked(&debtor.progress().poll_handovers(SOURCE, false)[0].debt);
     sync(&store, &add(None, 400).0, WRITER);
@@ -137,10 +137,17 @@ fn purged_delta_does_not_join_a_new_life_of_its_key() {
 
 #[test]
 fn collection_outlasts_a_fill_only_while_it_is_in_use() {
-    for (now_ms, expected) in [(1_000, Some(1)), (20_000, None)] {
+    for (began_ms, now_ms, expected) in [
+        (10_000, 10_000, Some(1)),
+        (10_000, 200_000, Some(1)),
+        (10_000, 1_000_000, None),
+        (40_000, 40_000, None),
+    ] {
         let store = new_owner();
         let mut minter = Minter::new(ME);
         sync(&store, &add(None, 50).0, SOURCE);
+        store.follow_move(false, &SlotSet::all(), at(9_000));
+        store.follow_move(true, &SlotSet::all(), at(began_ms));
         store.follow_move(true, &SlotSet::all(), at(now_ms));
         for number in 0..5_000 {
             write(&store, &mut minter, format!("filler{number}").as_bytes(), Some(&[b'v'; 1_000]), now_ms);
