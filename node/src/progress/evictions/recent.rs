@@ -1,6 +1,6 @@
 //! A shard's record of its evictions: each evicted write for a second or two, and a horizon for each slot.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use rumour_crdt::{ActorId, Hlc};
 
@@ -74,6 +74,27 @@ impl Queue {
             self.tags.extend(is_kept.then(|| tag(eviction.hash)));
             is_kept
         });
+    }
+
+    /// Leaves one record for each writer's parked writes to a key. Returns the number of those records.
+    fn merge_parked(&mut self) -> usize {
+        let mut merged = BTreeMap::new();
+        for one in self.items.iter().filter(|one| one.is_parked) {
+            let write = merged.entry((one.hash, one.writer)).or_insert(one.write);
+            *write = write.merged(one.write);
+        }
+        let count = merged.len();
+        self.retain(|one| {
+            if !one.is_parked {
+                return true;
+            }
+            let Some(write) = merged.remove(&(one.hash, one.writer)) else { return false };
+            // The record now also stands for writes before its time.
+            one.is_delta = false;
+            one.write = write;
+            true
+        });
+        count
     }
 
     /// Returns the evictions of one key.
@@ -193,7 +214,10 @@ impl RecentEvictions {
     /// Settles confirmed writes, and turns writes that have waited too long into debts.
     pub(crate) fn review(&mut self, review: &mut Review<'_>) {
         let clock = review.clock;
-        let mut excess = self.waiting.items.len().saturating_sub(WAITING_LIMIT);
+        // A few busy keys can fill the queue during a long move. Their debts would reset them, so they give way last.
+        let parked = if self.waiting.items.len() > WAITING_LIMIT { self.waiting.merge_parked() } else { 0 };
+        let mut parked_excess = parked.saturating_sub(WAITING_LIMIT);
+        let mut other_excess = self.waiting.items.len().saturating_sub(WAITING_LIMIT + parked_excess);
         self.waiting.retain(|eviction| {
             if eviction.at == Hlc::ZERO {
                 eviction.at = clock;
@@ -202,10 +226,12 @@ impl RecentEvictions {
             if eviction.is_parked && eviction.is_delta {
                 eviction.is_parked = review.confirmations.answers_for_writes(eviction.writer);
             }
-            let is_overdue = excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
-            let is_deferred =
-                eviction.is_parked && excess == 0 && review.confirmations.answers_for_writes(eviction.writer);
-            excess = excess.saturating_sub(1);
+            let excess = if eviction.is_parked { &mut parked_excess } else { &mut other_excess };
+            let is_overdue = *excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
+            let is_deferred = eviction.is_parked
+                && *excess == 0
+                && review.confirmations.answers_for_writes(eviction.writer);
+            *excess = excess.saturating_sub(1);
             let waits = review.must_wait(eviction, is_overdue, is_deferred);
             if !waits {
                 // The write may have arrived after the review read the clock. Only a copy that was read after

@@ -30,8 +30,8 @@ const IN_USE_MS: u64 = 30_000;
 const MOVE_GRACE: Duration = Duration::from_secs(5);
 /// In a move that does not end, a write is protected or parked for at most this time.
 const PROTECTION_LIMIT: Duration = Duration::from_secs(900);
-/// Limits the parked entries, which do not count towards the memory limit.
-const PARKED_BYTES_LIMIT: usize = 4 << 20;
+/// The parked entries may take this many bytes in addition to the memory limit, or 1/32 of that limit if it is more.
+const PARKING_BYTES_MIN: usize = 4 << 20;
 /// Maximum number of keys in use that are recalled together. A full node cannot evict them meanwhile.
 const RECALLED_LIMIT: usize = 32;
 
@@ -76,9 +76,11 @@ impl Moves {
         self.clock() > Hlc::ZERO && written().millis() >= self.in_use_since_ms.load(Relaxed)
     }
 
-    fn add(&self, at: Position, entry: &Entry, writer: ActorId, now_ms: u64) -> bool {
+    fn add(&self, at: Position, entry: &Entry, writer: ActorId, room: usize, now_ms: u64) -> bool {
         let parking = &mut *self.parking.lock();
-        if parking.bytes + entry.payload_bytes() > PARKED_BYTES_LIMIT {
+        // Keys that are written only once must leave room for the further writes of busy ones.
+        let reserved = if parking.keys.contains_key(&at) { 0 } else { room / 8 };
+        if parking.bytes + entry.payload_bytes() + reserved > room {
             return false;
         }
         self.has_parked.store(true, Relaxed);
@@ -157,8 +159,9 @@ impl Store {
             }
         }
         let is_gained = || moves.parking.lock().is_gained(at.slot as u16);
+        let room = PARKING_BYTES_MIN.max(self.memory.limit.bytes.map_or(0, |bytes| bytes as usize / 32));
         let is_parked =
-            is_wanted && (is_early || is_gained()) && moves.add(position_of(at), entry, writer, now_ms);
+            is_wanted && (is_early || is_gained()) && moves.add(position_of(at), entry, writer, room, now_ms);
         if !is_parked {
             moves.distrust_deltas(position_of(at));
         }

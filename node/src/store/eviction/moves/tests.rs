@@ -101,6 +101,22 @@ fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_wri
 }
 
 #[test]
+fn busy_key_causes_no_debt_during_a_long_move() {
+    let store = new_owner();
+    let (first, _) = add(None, 50);
+    let mut set = first.clone();
+    for ms in (2..1_102).map(|tick| 100 * tick) {
+        let (grown, delta) = add(Some(&set), ms);
+        set = grown;
+        replicate(&store, delta);
+        assert!(!owes_purge_at(&store, ms), "at {ms} ms");
+    }
+    sync(&store, &first, SOURCE);
+    assert_eq!(members(&store), Some(1_101));
+    assert!(!owes_purge_at(&store, 1_000_000));
+}
+
+#[test]
 fn dropped_copy_is_replaced_only_by_one_that_contains_it() {
     let store = new_owner();
     let (first, _) = add(None, 50);
