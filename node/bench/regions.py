@@ -27,6 +27,7 @@ from typing import Any, TypedDict
 REGIONS = ["a", "b", "c"]
 PREFIX = "rumour-"
 FRAME_BYTES = 65536
+SO_RCVBUFFORCE = 33
 START_LIMIT_S = 60
 HEAL_LIMIT_S = 120
 VALUE = b"v" * 100
@@ -57,12 +58,15 @@ class Switch(threading.Thread):
             sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
             sock.bind((port, 0))
             sock.setblocking(False)
+            sock.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 16 << 20)
             self.sockets.append(sock)
         self.delay_s, self.loss = delay_s, loss
         self.random = random.Random(7)
         self.cut_off: int | None = None
         self.bytes = self.frames = 0
         self.stopped = False
+        # Given a frame's source, target and size, returns when it arrives, or None if it is lost. It replaces `delay_s`.
+        self.shape: Callable[[int, int, int], float | None] | None = None
 
     def run(self) -> None:
         waiting: list[tuple[float, int, int, bytes]] = []
@@ -87,7 +91,9 @@ class Switch(threading.Thread):
                         continue
                     for to in self.targets(source, frame):
                         number += 1
-                        heapq.heappush(waiting, (time.monotonic() + self.delay_s, number, to, frame))
+                        arrival = self.shape(source, to, len(frame)) if self.shape else time.monotonic() + self.delay_s
+                        if arrival is not None:
+                            heapq.heappush(waiting, (arrival, number, to, frame))
 
     def targets(self, source: int, frame: bytes) -> list[int]:
         """Everybody for a broadcast, else the region that the last byte of the address names."""
@@ -126,12 +132,16 @@ class Region:
             run(*inside, "ip", "link", "set", device, "up")
         run("ip", "address", "add", f"10.78.{self.number}.1/30", "dev", self.door)
 
-    def start(self, seeds: "Sequence[Region]") -> None:
-        command = ["ip", "netns", "exec", self.space, self.binary, "run", "--name", f"region-{self.name}"]
+    def start(self, seeds: "Sequence[Region]", flags: Sequence[str] = ()) -> None:
+        command = [self.binary, "run", "--name", f"region-{self.name}", *flags]
         command += ["--key-file", os.path.join(self.folder, "cluster.key"), "--listen", f"{self.peer_ip}:7400"]
         command += ["--redis", f"{self.door_ip}:6379", "--admin", f"{self.door_ip}:7480"]
         for seed in seeds:
             command += ["--seed", f"{seed.peer_ip}:7400"]
+        self.spawn(command)
+
+    def spawn(self, program: Sequence[str]) -> None:
+        command = ["ip", "netns", "exec", self.space, *program]
         with open(os.path.join(self.folder, f"{self.name}.log"), "w") as log:
             self.process = subprocess.Popen(command, stderr=log, stdout=subprocess.DEVNULL, cwd=self.folder)
 
@@ -142,10 +152,16 @@ class Region:
         status: dict[str, Any] = json.loads(done.stdout) if done.returncode == 0 else {}
         return status
 
-    def remove(self) -> None:
+    def kill(self) -> None:
         if self.process:
             self.process.kill()
             self.process.wait()
+
+    def remove(self) -> None:
+        self.kill()
+        # A namespace takes its devices along only after a delay, and the next run needs their names.
+        for device in [self.port, self.door]:
+            subprocess.run(["ip", "link", "del", device], stderr=subprocess.DEVNULL, check=False)
         subprocess.run(["ip", "netns", "del", self.space], stderr=subprocess.DEVNULL, check=False)
 
 
@@ -153,7 +169,7 @@ class Client:
     """A pipelining connection to a Redis door."""
 
     def __init__(self, region: Region) -> None:
-        self.sock = socket.create_connection((region.door_ip, 6379), timeout=30)
+        self.sock = socket.create_connection((region.door_ip, 6379), timeout=HEAL_LIMIT_S)
         self.input = self.sock.makefile("rb")
 
     def call(self, commands: Sequence[Sequence[bytes]]) -> list[bytes | None]:
