@@ -56,6 +56,7 @@ mod rollout;
 mod routing;
 mod silent;
 mod skew;
+mod slow_links;
 mod snapshots;
 mod sources;
 mod swarm;
@@ -264,6 +265,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::AMNESIA,
         large_keys::SCENARIO,
         busy_keys::SCENARIO,
+        slow_links::SCENARIO,
         key_memory::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,

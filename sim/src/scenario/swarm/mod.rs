@@ -1,6 +1,6 @@
 //! Swarm testing: each seed draws its own cluster, clients and faults, to find combinations of faults that no
 //! directed scenario covers. It then runs some [`probes`], which check on a second, healthy cluster that
-//! single operations and faults take no more time and work than they should.
+//! single operations and faults take no more time and work than they should. Some seeds end with [`slow_links`].
 
 mod faults;
 mod plan;
@@ -20,7 +20,7 @@ use super::common::{
     start_each,
 };
 use super::evidence::{FORCED_TOMBSTONE, WRITE};
-use super::{Figures, MET, Scenario, Script, eviction};
+use super::{Figures, MET, Scenario, Script, eviction, slow_links};
 use crate::check::Broken;
 use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
@@ -60,10 +60,15 @@ pub(super) const PROBES: Scenario = Scenario {
 const HISTORY_BYTES: u64 = 40_000;
 /// Low, so that a short run has several invalidations.
 const TAG_READS_PER_WRITE: u32 = 3;
+/// One in this many seeds ends with [`slow_links`]. It shares no factor with the number of situations there.
+const SLOW_LINKS_PERIOD: u64 = 5;
 
 async fn script(world: World, nodes: usize) -> Figures {
     let figures = storm(world.clone(), nodes).await;
     probes::run(&world, Selection::Drawn).await;
+    if world.seed().is_multiple_of(SLOW_LINKS_PERIOD) {
+        slow_links::script(world, nodes).await;
+    }
     figures
 }
 
