@@ -99,6 +99,32 @@ pub fn decode_next<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Co
     Ok(value)
 }
 
+/// The maximum size of a value that is sent in several frames.
+const LARGE_BYTES_LIMIT: usize = 1 << 30;
+
+/// Like [`encode`], for a value of up to 1 GiB, which the caller sends in several frames.
+///
+/// # Errors
+/// As for [`encode`].
+pub fn encode_large<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
+    let mut pieces = Pieces::new(LARGE_BYTES_LIMIT, LARGE_BYTES_LIMIT, 0);
+    pieces.encode(value)?;
+    Ok(pieces.finish().pop_front().unwrap_or_default().into())
+}
+
+/// Decodes the output of [`encode_large`]. The value may borrow from the input.
+///
+/// # Errors
+/// As for [`decode_next`].
+pub fn decode_large<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> Result<T, CodecError> {
+    // A false length in a short input must not cause a large allocation.
+    if bytes.len() <= MAX_BODY_BYTES / 2 {
+        return decode_next(&mut bytes);
+    }
+    let decoded = bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<LARGE_BYTES_LIMIT>());
+    decoded.map(|(value, _)| value).map_err(|error| CodecError::Decode(error.to_string()))
+}
+
 /// A writer that enforces the size limit, because bincode's own limit does not apply to encoding.
 struct Body<'a> {
     bytes: &'a mut Vec<u8>,
