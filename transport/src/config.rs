@@ -106,7 +106,7 @@ pub struct Limits {
     pub idle_timeout: Duration,
     /// Interval between keep-alives on an idle connection. Keep it well below `idle_timeout`. Default 3 s.
     pub keep_alive: Duration,
-    /// Timeout for receiving the rest of a request or gossip message once it has started. Default 30 s.
+    /// An incoming request or gossip message is dropped after making no progress for this long. Default 30 s.
     pub read_timeout: Duration,
     /// Maximum number of incoming handshakes in progress. Further attempts are ignored until the peer
     /// retries. Default 64.
@@ -124,8 +124,9 @@ pub struct Limits {
     /// Maximum number of gossip messages in flight to one peer that are too large for a datagram. Further
     /// ones are dropped. Default 4.
     pub gossip_streams: usize,
-    /// Flow control window in bytes. It is the send window of a connection and, capped at 2 MiB, the receive
-    /// window of each stream. A connection's receive window is twice this size. Default 8 MiB.
+    /// Flow control window in bytes. It limits the large messages in flight to a peer and, capped at 2 MiB, is
+    /// the receive window of each stream. A connection's send window is 1.5 times this size, and its receive
+    /// window twice. Default 8 MiB.
     pub window_bytes: u32,
     /// Size of the UDP socket's kernel buffer in each direction. Default 4 MB.
     pub socket_buffer_bytes: usize,

@@ -80,6 +80,11 @@ impl FrameBuffer {
         Ok(self.open.map(|(_, bytes)| bytes))
     }
 
+    /// Returns the body length of the frame that is partly received, or 0 if there is none.
+    pub(crate) fn open_body_bytes(&self) -> usize {
+        self.open.map_or(0, |(_, bytes)| bytes)
+    }
+
     /// Returns the next frame if it has arrived completely.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         self.announced_bytes()?;

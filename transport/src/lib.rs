@@ -12,6 +12,7 @@
 //! ([`Binding::Custom`]).
 
 mod accept;
+mod bulk;
 #[doc(hidden)]
 pub mod certificates;
 pub mod codec;
@@ -30,6 +31,7 @@ mod identity;
 mod key;
 mod lanes;
 mod links;
+mod options;
 mod peer;
 mod pending_dials;
 mod process;
@@ -52,10 +54,11 @@ pub use hello::{PeerInfo, Refusal, RefusalCode};
 pub use id::{ClusterName, NameError, NodeId};
 pub use identity::Identity;
 pub use key::ClusterKey;
+pub use options::{Congestion, NetworkOptions, UnknownCongestion};
 pub use peer::{MAX_GOSSIP_BYTES, Peer};
 #[doc(hidden)]
 pub use process::{Process, Scheduler};
-pub use stats::{Refused, Stats};
+pub use stats::{PathStats, Refused, Stats};
 pub use stream::{FrameReceiver, FrameSender};
 pub use tls::PROTOCOL_VERSION;
 pub use transport::Transport;

@@ -1,5 +1,6 @@
 //! The handle through which the node sends requests and gossip to a connected peer and opens channels.
 
+use crate::bulk::{Bulk, unless_stalled};
 use crate::codec;
 use crate::config::Limits;
 use crate::error::{FrameError, RequestError, RequestRefused, StreamError};
@@ -7,13 +8,14 @@ use crate::frame::{Frame, LAYOUT_VERSION, MAX_BODY_BYTES};
 use crate::hello::{PeerInfo, plain};
 use crate::id::NodeId;
 use crate::lanes::{LANE_BODY_BYTES_MAX, Lanes};
-use crate::stats::{Counters, Reason, add};
+use crate::stats::{Counters, PathStats, Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, StreamKind};
 use crate::tasks::Tasks;
 use bytes::{BufMut, Bytes, BytesMut};
 use quinn::{Connection, VarInt};
 use std::fmt;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -34,7 +36,7 @@ struct Inner {
     since: Instant,
     gossip_streams: Arc<Semaphore>,
     lanes: Lanes,
-    limits: Limits,
+    bulk: Bulk,
     counters: Arc<Counters>,
     tasks: Tasks,
 }
@@ -86,6 +88,20 @@ impl Peer {
         self.0.connection.rtt()
     }
 
+    /// Returns about when a frame of more than 64 KiB last made progress, in either direction. A frame that this
+    /// node sends on its channel counts only when it starts.
+    #[must_use]
+    pub fn bulk_moved_at(&self) -> Option<Instant> {
+        self.0.bulk.moved_at(self.0.connection.stats().frame_rx.acks)
+    }
+
+    /// Returns the packet counters of this connection.
+    #[must_use]
+    pub fn path_stats(&self) -> PathStats {
+        let path = self.0.connection.stats().path;
+        PathStats { sent_packets: path.sent_packets, lost_packets: path.lost_packets }
+    }
+
     /// Returns whether the connection is open, as far as this node knows.
     #[must_use]
     pub fn is_open(&self) -> bool {
@@ -103,16 +119,23 @@ impl Peer {
     /// [`RequestError::may_have_run`] reports whether the peer may have executed the request. Dropping the
     /// future releases all local state, but the peer still runs a fully received request to completion.
     pub async fn request(&self, kind: u8, body: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
-        if body.len() > MAX_BODY_BYTES {
-            return Err(RequestError::TooLarge { bytes: body.len(), limit: MAX_BODY_BYTES });
-        }
+        check_size(&body)?;
         let mut sent = false;
-        match tokio::time::timeout(timeout, self.exchange(kind, body, &mut sent)).await {
-            Err(_) => Err(RequestError::Timeout { sent }),
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(StreamError::Frame(error))) => Err(RequestError::BadReply(error.to_string())),
-            Ok(Err(error)) => Err(RequestError::Closed { sent, reason: error.to_string() }),
-        }
+        let ended = tokio::time::timeout(timeout, self.exchange(kind, body, None, &mut sent)).await;
+        conclude(ended.ok().flatten(), sent)
+    }
+
+    /// Like [`request`](Self::request), for messages that may take any time to cross the link.
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request). It times out if, for the time `stall`, the peer acknowledges no packet
+    /// while the request is on its way, does not begin to reply once it has the request, or sends nothing more
+    /// of the reply or of the large messages ahead of it.
+    pub async fn transfer(&self, kind: u8, body: Bytes, stall: Duration) -> Result<Bytes, RequestError> {
+        check_size(&body)?;
+        let mut sent = false;
+        let ended = self.exchange(kind, body, Some(stall), &mut sent).await;
+        conclude(ended, sent)
     }
 
     /// Like [`request`](Self::request), for frequent requests. Those of one kind share a long-lived stream, which
@@ -133,27 +156,64 @@ impl Peer {
         self.0.lanes.request(self, kind, body, timeout).await
     }
 
+    /// Sends a request on a stream of its own and receives the reply. Returns `None` if either stalls.
     async fn exchange(
         &self,
         kind: u8,
         body: Bytes,
+        stall: Option<Duration>,
         sent: &mut bool,
-    ) -> Result<Result<Bytes, RequestError>, StreamError> {
+    ) -> Option<Result<Option<Frame>, StreamError>> {
+        // quinn does not report the progress of one stream. Streams take turns, and the peer stops a request
+        // that it cannot read, so the progress of the connection stands in for it.
+        let acks = || self.0.connection.stats().frame_rx.acks;
+        let uploaded =
+            unless_stalled(stall, acks, pin!(self.upload(kind, body, stall.is_some(), sent))).await?;
+        match uploaded {
+            Ok(mut rx) => self.0.bulk.receive(&mut rx, stall).await,
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    /// Sends a request, and returns the stream of its reply.
+    async fn upload(
+        &self,
+        kind: u8,
+        body: Bytes,
+        awaits_delivery: bool,
+        sent: &mut bool,
+    ) -> Result<FrameReceiver, StreamError> {
+        // The header waits too, because it makes the peer reserve memory.
+        let room = self.0.bulk.reserve(body.len()).await;
         let (tx, rx) = self.0.connection.open_bi().await?;
         *sent = true;
         self.count_request();
         let mut tx = FrameSender::new(tx);
         let mut rx = self.receiver(rx);
+        self.0.bulk.prioritize(&tx, body.len());
         // A peer that refuses a request without reading all of it stops the stream, but still replies.
         match tx.begin(StreamKind::Request, Some((kind, body))).await {
-            Ok(()) => tx.finish(),
-            Err(StreamError::Reset { .. }) => drop(tx),
-            Err(error) => return Err(error),
+            Err(StreamError::Reset { .. }) => return Ok(rx),
+            written => written?,
         }
-        Ok(rx
-            .recv()
-            .await?
-            .map_or_else(|| Err(RequestError::BadReply("it is missing".to_owned())), outcome_of))
+
+        let delivered = awaits_delivery.then(|| tx.delivered());
+        match room {
+            // The bytes stay in the window even if the caller stops waiting.
+            Some(room) => self.spawn(async move {
+                tx.finish_and_await_ack().await;
+                drop(room);
+            }),
+            None => tx.finish(),
+        }
+        if let Some(delivered) = delivered {
+            tokio::select! {
+                biased;
+                announced = rx.announced_bytes() => { announced?; }
+                () = delivered => {}
+            }
+        }
+        Ok(rx)
     }
 
     /// Sends a gossip message of at most [`MAX_GOSSIP_BYTES`], as a datagram if it fits and otherwise on its
@@ -190,11 +250,11 @@ impl Peer {
         };
         add(&inner.counters.gossip_streams_out, 1);
         let connection = inner.connection.clone();
-        let timeout = inner.limits.read_timeout;
         inner.tasks.spawn(async move {
             let _permit = permit;
             let sending = async {
                 let mut tx = FrameSender::new(connection.open_uni().await?);
+                tx.set_urgent();
                 tx.begin(StreamKind::Gossip, Some((0, body))).await?;
                 // Hold the permit until the peer has the data, or the data queued in send buffers would be
                 // unbounded.
@@ -202,7 +262,7 @@ impl Peer {
                 Ok::<(), StreamError>(())
             };
             // Lost gossip is harmless, because the next round repeats it.
-            let _ = tokio::time::timeout(timeout, sending).await;
+            let _ = sending.await;
         });
     }
 
@@ -225,11 +285,16 @@ impl Peer {
         let mut tx = FrameSender::new(tx);
         // The peer only sees a new QUIC stream once data is sent on it.
         tx.begin(mark, None).await?;
-        Ok((tx, self.receiver(rx)))
+        Ok((tx.watched(&self.0.bulk.activity), self.receiver(rx)))
     }
 
     fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {
         FrameReceiver::new(stream, MAX_BODY_BYTES, Some(self.0.counters.clone()), self.0.info.addr)
+            .watched(&self.0.bulk.activity)
+    }
+
+    pub(crate) fn bulk(&self) -> &Bulk {
+        &self.0.bulk
     }
 
     pub(crate) fn lanes(&self) -> &Lanes {
@@ -285,7 +350,7 @@ impl Peer {
             since: Instant::now(),
             gossip_streams: Arc::new(Semaphore::new(limits.gossip_streams)),
             lanes: Lanes::default(),
-            limits: limits.clone(),
+            bulk: Bulk::new(limits.window_bytes),
             counters: counters.clone(),
             tasks: tasks.clone(),
         }))
@@ -298,6 +363,23 @@ impl fmt::Debug for Peer {
             .field("info", &self.0.info)
             .field("open", &self.is_open())
             .finish_non_exhaustive()
+    }
+}
+
+fn check_size(body: &Bytes) -> Result<(), RequestError> {
+    if body.len() > MAX_BODY_BYTES {
+        return Err(RequestError::TooLarge { bytes: body.len(), limit: MAX_BODY_BYTES });
+    }
+    Ok(())
+}
+
+/// Returns the outcome of a request on a stream of its own. `ended` is `None` after a timeout.
+fn conclude(ended: Option<Result<Option<Frame>, StreamError>>, sent: bool) -> Result<Bytes, RequestError> {
+    match ended.ok_or(RequestError::Timeout { sent })? {
+        Ok(Some(reply)) => outcome_of(reply),
+        Ok(None) => Err(RequestError::BadReply("it is missing".to_owned())),
+        Err(StreamError::Frame(error)) => Err(RequestError::BadReply(error.to_string())),
+        Err(error) => Err(RequestError::Closed { sent, reason: error.to_string() }),
     }
 }
 

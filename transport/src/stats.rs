@@ -40,6 +40,16 @@ pub struct Stats {
     pub refused: Refused,
 }
 
+/// The traffic that this node has sent on one connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PathStats {
+    /// Packets sent.
+    pub sent_packets: u64,
+    /// Packets that QUIC considers lost, without its probes for larger datagrams.
+    pub lost_packets: u64,
+}
+
 macro_rules! reasons {
     ($($(#[$doc:meta])* $field:ident $variant:ident,)*) => {
         /// The number of refusals for each reason.

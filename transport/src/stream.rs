@@ -2,12 +2,15 @@
 
 use crate::error::{FrameError, StreamError};
 use crate::frame::{Frame, FrameBuffer, header};
+use crate::lanes::LANE_BODY_BYTES_MAX;
 use crate::stats::{Counters, Reason};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 /// The sending half of a stream of frames. Dropping it finishes the stream gracefully after the frames
 /// already sent.
@@ -17,6 +20,7 @@ pub struct FrameSender {
     /// Whether a frame is partly written. If so, the stream must be reset, so that the reader does not see a
     /// clean end.
     unfinished: bool,
+    activity: Option<Activity>,
 }
 
 /// The receiving half of a stream of frames. Dropping it notifies the sender that the stream is no longer
@@ -30,6 +34,16 @@ pub struct FrameReceiver {
     from: SocketAddr,
     /// The permit that counts this stream towards the peer's limit of open channels.
     place: Option<OwnedSemaphorePermit>,
+    activity: Option<Activity>,
+}
+
+/// When a large frame last made progress on a connection.
+pub(crate) type Activity = Arc<Mutex<Option<Instant>>>;
+
+fn record_progress(activity: Option<&Activity>, body_bytes: usize) {
+    if let Some(activity) = activity.filter(|_| body_bytes > LANE_BODY_BYTES_MAX) {
+        *activity.lock() = Some(Instant::now());
+    }
 }
 
 /// The purpose of a stream, sent as its first byte.
@@ -50,7 +64,13 @@ pub(crate) const OVERFLOW: VarInt = VarInt::from_u32(3);
 
 impl FrameSender {
     pub(crate) fn new(stream: SendStream) -> FrameSender {
-        FrameSender { stream, unfinished: false }
+        FrameSender { stream, unfinished: false, activity: None }
+    }
+
+    /// Records the progress of this stream's large frames in `activity`.
+    pub(crate) fn watched(mut self, activity: &Activity) -> Self {
+        self.activity = Some(activity.clone());
+        self
     }
 
     /// Sends one frame, waiting while flow control or congestion control blocks the stream.
@@ -62,6 +82,7 @@ impl FrameSender {
     /// After [`FrameError::TooLong`] the stream is unchanged. After any other error it is unusable.
     pub async fn send(&mut self, kind: u8, body: Bytes) -> Result<(), StreamError> {
         let header = header(kind, body.len())?;
+        record_progress(self.activity.as_ref(), body.len());
         self.write(&mut [Bytes::copy_from_slice(&header), body]).await
     }
 
@@ -75,6 +96,38 @@ impl FrameSender {
         let number = number.to_be_bytes();
         let head = [&header(kind, number.len() + body.len())?[..], &number].concat();
         self.write(&mut [head.into(), body]).await
+    }
+
+    /// Sends the header of a frame at once, and its body after `turn`. The reader can thus distinguish a frame
+    /// that is queued from one that does not exist.
+    pub(crate) async fn send_after<T>(
+        &mut self,
+        frame: Frame,
+        turn: impl Future<Output = T>,
+    ) -> Result<T, StreamError> {
+        let header = header(frame.kind, frame.body.len())?;
+        self.unfinished = true;
+        self.stream.write_all(&header).await?;
+        let turn = tokio::select! {
+            biased;
+            turn = turn => turn,
+            () = self.delivered() => return Err(StreamError::Unfinished),
+        };
+        self.stream.write_chunk(frame.body).await?;
+        self.unfinished = false;
+        Ok(turn)
+    }
+
+    /// Sends this stream's data before that of ordinary streams.
+    pub(crate) fn set_urgent(&self) {
+        // This fails only on a closed stream, which the next write reports.
+        let _ = self.stream.set_priority(1);
+    }
+
+    /// Completes once the peer has acknowledged the whole stream, has stopped it, or is gone.
+    pub(crate) fn delivered(&self) -> impl Future<Output = ()> + use<> {
+        let stopped = self.stream.stopped();
+        async { drop(stopped.await) }
     }
 
     /// Writes the stream kind byte, together with the first frame if there is one.
@@ -137,7 +190,20 @@ impl FrameReceiver {
         counters: Option<Arc<Counters>>,
         from: SocketAddr,
     ) -> FrameReceiver {
-        FrameReceiver { stream, buffer: FrameBuffer::new(body_bytes_max), counters, from, place: None }
+        FrameReceiver {
+            stream,
+            buffer: FrameBuffer::new(body_bytes_max),
+            counters,
+            from,
+            place: None,
+            activity: None,
+        }
+    }
+
+    /// Records the progress of this stream's large frames in `activity`.
+    pub(crate) fn watched(mut self, activity: &Activity) -> Self {
+        self.activity = Some(activity.clone());
+        self
     }
 
     /// Receives the next frame, or `None` if the sender has finished the stream.
@@ -147,6 +213,11 @@ impl FrameReceiver {
     /// # Errors
     /// After any error the stream is unusable.
     pub async fn recv(&mut self) -> Result<Option<Frame>, StreamError> {
+        self.recv_reporting(|| ()).await
+    }
+
+    /// Like [`recv`](Self::recv), and calls `on_chunk` whenever bytes arrive.
+    pub(crate) async fn recv_reporting(&mut self, on_chunk: impl Fn()) -> Result<Option<Frame>, StreamError> {
         loop {
             let next = self.buffer.next();
             if let Some(frame) = self.counted(next)? {
@@ -155,6 +226,7 @@ impl FrameReceiver {
             if !self.fill().await? {
                 return Ok(None);
             }
+            on_chunk();
         }
     }
 
@@ -199,6 +271,7 @@ impl FrameReceiver {
             Some(chunk) => {
                 // Copy the bytes, because a chunk keeps its whole datagram allocated.
                 self.buffer.push(&chunk.bytes);
+                record_progress(self.activity.as_ref(), self.buffer.open_body_bytes());
                 Ok(true)
             }
             None => {

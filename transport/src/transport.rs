@@ -10,6 +10,7 @@ use crate::hello::PeerInfo;
 use crate::id::NodeId;
 use crate::identity::Identity;
 use crate::links::Links;
+use crate::options::NetworkOptions;
 use crate::peer::{Peer, close_code};
 use crate::pending_dials::Dialing;
 use crate::shared::Shared;
@@ -57,6 +58,18 @@ impl Transport {
     /// # Errors
     /// On error, no tasks are left running.
     pub fn open(config: TransportConfig, handler: Arc<dyn Handler>) -> Result<Transport, OpenError> {
+        Self::open_with(config, NetworkOptions::default(), handler)
+    }
+
+    /// Like [`open`](Self::open), with options for the network.
+    ///
+    /// # Errors
+    /// On error, no tasks are left running.
+    pub fn open_with(
+        config: TransportConfig,
+        options: NetworkOptions,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Transport, OpenError> {
         config.limits.check()?;
         let (counters, addresses, tasks) = <(Arc<Counters>, Arc<Addresses>, Tasks)>::default();
         let bound = bind(&config.binding, config.limits.socket_buffer_bytes, &tasks)?;
@@ -66,7 +79,7 @@ impl Transport {
             .map_err(OpenError::Socket)?;
         let port = socket.local_addr().map_err(OpenError::Socket)?.port();
 
-        let streams = Arc::new(stream_config(&config.limits));
+        let streams = Arc::new(stream_config(&config.limits, options));
         let server = server_config(tls.server()?.0, &streams, &config);
         let endpoint = Endpoint::new_with_abstract_socket(
             endpoint_config(&config.identity),
@@ -264,9 +277,9 @@ const GOSSIP_STREAMS_MAX: u32 = 64;
 /// Maximum receive window of one stream. quinn closes a connection when a stream has more than 1,024 gaps.
 /// Each gap takes a lost and a received datagram of at least 1,150 bytes each, so this window cannot hold
 /// that many. Transfers that need a larger window on a high-latency link use several streams.
-const STREAM_WINDOW_BYTES_MAX: u32 = 2 << 20;
+pub(crate) const STREAM_WINDOW_BYTES_MAX: u32 = 2 << 20;
 
-fn stream_config(limits: &Limits) -> quinn::TransportConfig {
+fn stream_config(limits: &Limits, options: NetworkOptions) -> quinn::TransportConfig {
     let mut config = quinn::TransportConfig::default();
     let mut discovery = quinn::MtuDiscoveryConfig::default();
     discovery.upper_bound(DATAGRAM_BYTES_MAX);
@@ -278,8 +291,9 @@ fn stream_config(limits: &Limits) -> quinn::TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(GOSSIP_STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(limits.window_bytes.min(STREAM_WINDOW_BYTES_MAX)))
         .receive_window(VarInt::from_u32(limits.window_bytes.saturating_mul(2).min(1 << 30)))
-        .send_window(u64::from(limits.window_bytes))
-        .mtu_discovery_config(Some(discovery))
-        .enable_segmentation_offload(true);
+        // Bulk messages take at most `window_bytes`. The rest is for channels and small messages.
+        .send_window(u64::from(limits.window_bytes) * 3 / 2)
+        .mtu_discovery_config(Some(discovery));
+    options.apply(&mut config);
     config
 }

@@ -87,6 +87,32 @@ pub(crate) trait Rpc: Serialize {
             Ok((Self::decode_reply(&reply)?, sent + reply.len()))
         }
     }
+
+    /// Sends a request that may be large or have a large reply. It times out only after making
+    /// [no progress](Peer::transfer) for `stall`.
+    fn transfer(
+        &self,
+        peer: &Peer,
+        stall: Duration,
+    ) -> impl Future<Output = Result<Self::Reply, PeerError>> + Send {
+        let sent = self.transfer_counted(peer, stall);
+        async { Ok(sent.await?.0) }
+    }
+
+    /// Like [`transfer`](Self::transfer), and also returns the bytes of the request and the reply together.
+    fn transfer_counted(
+        &self,
+        peer: &Peer,
+        stall: Duration,
+    ) -> impl Future<Output = Result<(Self::Reply, usize), PeerError>> + Send {
+        let body = encode_for(self, peer);
+        async move {
+            let body = body?;
+            let sent = body.len();
+            let reply = peer.transfer(Self::KIND, body, stall).await?;
+            Ok((Self::decode_reply(&reply)?, sent + reply.len()))
+        }
+    }
 }
 
 /// A service that answers requests of type `R`.

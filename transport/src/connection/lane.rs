@@ -11,10 +11,13 @@ use crate::stats::{Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, StreamKind};
 use bytes::Bytes;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Maximum number of lanes that one peer may have open.
 pub(super) const LANES_MAX: usize = 16;
+/// Interval between checks that a caller still waits for a large reply.
+const CALLER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The reply to the request with this kind and number.
 struct Answer {
@@ -91,14 +94,20 @@ impl Serving {
         Ok(None)
     }
 
-    /// Receives a reply on a stream of its own. Reads it only if a caller waits for it.
-    pub(super) async fn large_reply(&self, rx: &mut FrameReceiver) -> Result<(), StreamError> {
-        let (number, Frame { kind, .. }) = self.numbered(rx.recv().await?.ok_or_else(|| self.missing())?)?;
-        if self.peer.lanes().awaits(kind, number) {
-            let reply = rx.recv().await?.ok_or_else(|| self.missing())?;
-            self.peer.lanes().complete(kind, number, reply);
+    /// Receives a reply on a stream of its own. Reads it only while a caller waits for it.
+    pub(super) async fn large_reply(&self, rx: &mut FrameReceiver) -> Option<()> {
+        let (number, Frame { kind, .. }) = self.numbered(self.read_frame(rx).await?).ok()?;
+        let abandoned = async {
+            while self.peer.lanes().awaits(kind, number) {
+                tokio::time::sleep(CALLER_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = abandoned => {}
+            reply = self.read_frame(rx) => self.peer.lanes().complete(kind, number, reply?),
         }
-        Ok(())
+        Some(())
     }
 
     fn numbered(&self, frame: Frame) -> Result<(u64, Frame), FrameError> {
@@ -110,7 +119,5 @@ impl Serving {
 async fn send_large_reply(peer: &Peer, kind: u8, number: u64, reply: Frame) -> Result<(), StreamError> {
     let (mut tx, _rx) = peer.open_stream(StreamKind::LargeReply).await?;
     tx.send_numbered(kind, number, Bytes::new()).await?;
-    tx.send(reply.kind, reply.body).await?;
-    tx.finish();
-    Ok(())
+    peer.bulk().reply(tx, reply).await
 }

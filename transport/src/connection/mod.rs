@@ -107,19 +107,17 @@ impl Serving {
     /// Reads one gossip message from its dedicated stream.
     async fn message(self: Arc<Self>, stream: RecvStream) {
         let mut rx = self.receiver(stream, MAX_GOSSIP_BYTES);
-        let reading = async {
-            let mark = rx.mark().await?;
-            if mark != StreamKind::Gossip as u8 {
-                return self.unknown_kind(mark);
-            }
-            rx.recv().await?.ok_or_else(|| self.missing())
+        let frame = match self.in_time(rx.mark()).await {
+            Some(Ok(mark)) if mark == StreamKind::Gossip as u8 => self.read_frame(&mut rx).await,
+            Some(Ok(mark)) => self.unknown_kind(mark).ok(),
+            Some(Err(_)) | None => None,
         };
-        match self.in_time(reading).await {
-            Some(Ok(frame)) => {
+        match frame {
+            Some(frame) => {
                 add(&self.shared.counters.gossip_in, 1);
                 self.handler.gossip(self.peer.info().clone(), frame.body);
             }
-            Some(Err(_)) | None => rx.stop(UNREADABLE),
+            None => rx.stop(UNREADABLE),
         }
     }
 
@@ -133,7 +131,7 @@ impl Serving {
             Some(Ok(mark)) if mark == StreamKind::Lane as u8 => self.lane(tx, rx).await,
             // The request's own timeout reports a reply that does not arrive.
             Some(Ok(mark)) if mark == StreamKind::LargeReply as u8 => {
-                let _ = self.in_time(self.large_reply(&mut rx)).await;
+                self.large_reply(&mut rx).await;
             }
             Some(Ok(mark)) => {
                 let _ = self.unknown_kind::<()>(mark);
@@ -143,30 +141,35 @@ impl Serving {
         }
     }
 
-    async fn request(&self, mut tx: FrameSender, mut rx: FrameReceiver) {
-        let Some(Ok((frame, _permit))) = self.in_time(self.read_request(&mut rx)).await else {
+    async fn request(&self, tx: FrameSender, mut rx: FrameReceiver) {
+        let Some((frame, permit)) = self.read_request(&mut rx).await else {
             abandon(tx, rx);
             return;
         };
         add(&self.shared.counters.requests_in, 1);
         let outcome = self.handler.request(self.peer.info().clone(), frame.kind, frame.body).await;
+        // Otherwise two nodes could each queue replies behind requests that wait for the other's memory.
+        drop(permit);
         let Some(reply) = reply_frame(outcome) else { return tx.abandon(UNREADABLE) };
         // If sending failed, the requester is gone and there is nobody to notify.
-        if tx.send(reply.kind, reply.body).await.is_ok() {
-            tx.finish();
-        }
+        let _ = self.peer.bulk().reply(tx, reply).await;
     }
 
     /// Reads a request's single frame once the peer's memory budget allows it. The whole amount is reserved
     /// before the body is read, so that waiting requests cannot block each other with partial reservations.
-    async fn read_request(
-        &self,
-        rx: &mut FrameReceiver,
-    ) -> Result<(Frame, OwnedSemaphorePermit), StreamError> {
-        let bytes = rx.announced_bytes().await?.ok_or_else(|| self.missing())?;
-        let permit = self.reserve(bytes).await?;
-        let frame = rx.recv().await?.ok_or_else(|| self.missing())?;
-        Ok((frame, permit))
+    async fn read_request(&self, rx: &mut FrameReceiver) -> Option<(Frame, OwnedSemaphorePermit)> {
+        let admission = async {
+            let bytes = rx.announced_bytes().await?.ok_or_else(|| self.missing())?;
+            self.reserve(bytes).await
+        };
+        let permit = self.in_time(admission).await?.ok()?;
+        Some((self.read_frame(rx).await?, permit))
+    }
+
+    /// Reads a frame for as long as it makes progress.
+    async fn read_frame(&self, rx: &mut FrameReceiver) -> Option<Frame> {
+        let frame = self.peer.bulk().receive(rx, Some(self.shared.limits.read_timeout)).await?.ok()?;
+        frame.ok_or_else(|| self.missing()).ok()
     }
 
     /// Waits until the peer's memory budget has room for a request of this size.
@@ -194,6 +197,7 @@ impl Serving {
             Some(self.shared.counters.clone()),
             self.peer.remote_addr(),
         )
+        .watched(&self.peer.bulk().activity)
     }
 
     async fn in_time<T>(&self, reading: impl Future<Output = T>) -> Option<T> {

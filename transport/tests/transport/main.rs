@@ -4,4 +4,5 @@ mod long_line;
 mod memory;
 mod offload;
 mod own_ca;
+mod slow_line;
 mod udp;

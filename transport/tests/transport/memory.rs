@@ -23,10 +23,14 @@ pub(super) struct Memory {
     line: Line,
 }
 
-/// The latency and loss of a link.
+/// A link drops the datagrams that would wait longer than this.
+const QUEUE_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// The latency, bandwidth and loss of a link.
 #[derive(Debug, Clone)]
 pub(super) struct Line {
     pub(super) delay: Duration,
+    pub(super) time_per_byte: Duration,
     /// Maximum datagram size. Longer datagrams are dropped.
     pub(super) datagram_bytes_max: usize,
     /// The number of datagrams after which a sender loses every second datagram for one round trip.
@@ -35,7 +39,12 @@ pub(super) struct Line {
 
 impl Default for Line {
     fn default() -> Self {
-        Line { delay: Duration::from_millis(1), datagram_bytes_max: usize::MAX, fails_after: usize::MAX }
+        Line {
+            delay: Duration::from_millis(1),
+            time_per_byte: Duration::ZERO,
+            datagram_bytes_max: usize::MAX,
+            fails_after: usize::MAX,
+        }
     }
 }
 
@@ -51,6 +60,7 @@ struct MemorySocket {
     addr: SocketAddr,
     sent: AtomicUsize,
     failed: OnceLock<Instant>,
+    busy_until: Mutex<Instant>,
 }
 
 impl Memory {
@@ -72,6 +82,7 @@ impl Network for Memory {
                 addr,
                 sent: AtomicUsize::new(0),
                 failed: OnceLock::new(),
+                busy_until: Mutex::new(Instant::now()),
             }),
             runtime: Arc::new(quinn::TokioRuntime),
             tls_time: Arc::new(FixedTime(SINCE_1970)),
@@ -95,14 +106,21 @@ impl AsyncUdpSocket for MemorySocket {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let (network, from, to) = (self.network.clone(), self.addr, transmit.destination);
         let datagram = transmit.contents.to_vec();
-        let Line { delay, datagram_bytes_max, fails_after } = network.line;
+        let Line { delay, time_per_byte, datagram_bytes_max, fails_after } = network.line;
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
         let fails = number >= fails_after && self.failed.get_or_init(Instant::now).elapsed() < delay * 2;
         if datagram.len() > datagram_bytes_max || fails && number.is_multiple_of(2) {
             return Ok(());
         }
+        let mut busy_until = self.busy_until.lock();
+        let queued =
+            busy_until.saturating_duration_since(Instant::now()) + time_per_byte * datagram.len() as u32;
+        if queued > QUEUE_TIME_MAX {
+            return Ok(());
+        }
+        *busy_until = Instant::now() + queued;
         tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
+            tokio::time::sleep(queued + delay).await;
             if let Some(inbox) = network.inboxes.lock().get_mut(&to) {
                 inbox.datagrams.push_back((from, datagram));
                 if let Some(waker) = inbox.waker.take() {
