@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use rumour_transport::Peer;
+use tokio::time::Instant;
+
 use super::Runtime;
 use crate::cluster::membership::Member;
-use crate::report::status::{CertificateStatus, MemberStatus, SeedStatus, Status};
+use crate::report::status::{CertificateStatus, LinkStatus, MemberStatus, SeedStatus, Status};
 
 impl Runtime {
     pub(super) fn report_status(&self, status: &mut Status) {
@@ -57,6 +60,18 @@ impl Runtime {
             slots: slots as u64,
             maintenance_until_ms,
             redis: member.redis.as_ref().map(ToString::to_string),
+            link: self.peers.by_name(&member.node).map(|peer| self.link_status(&peer)),
+        }
+    }
+
+    fn link_status(&self, peer: &Peer) -> LinkStatus {
+        let path = peer.path_stats();
+        LinkStatus {
+            round_trip_us: peer.rtt().as_micros() as u64,
+            sent_packets: path.sent_packets,
+            lost_packets: path.lost_packets,
+            lag_ms: self.replica.fanout.lag_of(peer.node(), Instant::now()).unwrap_or_default().as_millis()
+                as u64,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Renders the node's metrics in the Prometheus text format.
 
 mod health;
+mod links;
 mod locks;
 mod membership;
 mod operations;
@@ -128,6 +129,7 @@ pub(super) fn render(
     health::register_process(all.sub_registry_with_prefix("process"));
     let registry = all.sub_registry_with_prefix("rumour");
     health::register(registry, status, coverage);
+    links::register(registry, status);
     membership::register(registry, status);
     status.locks.iter().for_each(|status| locks::register(registry, status));
     status.rate_limits.iter().for_each(|status| rate_limits::register(registry, status));

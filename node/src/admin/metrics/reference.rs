@@ -42,8 +42,8 @@ fn complete(status: Status) -> Status {
         "locks": LockStatus { table: Some(LockTable::default()), ..LockStatus::default() },
         "rate_limits": crate::report::status::RateLimitStatus::default(),
         "members": [{
-            "node": "a", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_off_ms": 0,
-            "clock_fault": false,
+            "node": "peer", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_off_ms": 0,
+            "clock_fault": false, "link": crate::report::status::LinkStatus::default(),
         }],
         "membership": {
             "blocked": { "reason": "no_majority", "nodes": ["a"], "since_ms": 1 },

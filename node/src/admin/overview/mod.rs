@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::cluster::membership::MemberState;
 use crate::engine::Engine;
-use crate::report::status::{Coverage, LockStatus, RoutingStatus, Status, Warning};
+use crate::report::status::{Coverage, LinkStatus, LockStatus, RoutingStatus, Status, Warning};
 pub(super) use history::History;
 pub use history::{MemberFigures, Sample};
 pub use verdict::{Health, Verdict};
@@ -75,6 +75,9 @@ pub struct MemberOverview {
     pub problem: Option<String>,
     /// The member's statistics; `None` if it has not responded.
     pub figures: Option<MemberFigures>,
+    /// The connection to the member from the node that produced the overview.
+    #[serde(default)]
+    pub link: Option<LinkStatus>,
 }
 
 /// Polls all nodes for their figures continuously, so that the charts have data as soon as the page is

@@ -108,6 +108,7 @@ pub(super) fn members(
             zone: listed.map_or(place.zone, |member| member.zone.clone()),
             addr: listed.map(|member| member.addr.clone()).unwrap_or_default(),
             slots: listed.map_or(place.slots, |member| member.slots),
+            link: listed.and_then(|member| member.link),
             clock_off_ms: listed.and_then(|member| member.clock_off_ms).filter(|_| !is_away),
             problem: (ailment != MemberProblem::None).then(|| problem.to_owned()),
             figures,

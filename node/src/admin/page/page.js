@@ -6,8 +6,9 @@
  * @typedef {Advice & {health: string, may_fail: number}} Verdict
  * @typedef {{version: string, keys: number, lag_s: number, memory_bytes: number, memory_max_bytes: number,
  *   ops_per_s: number}} Figures
+ * @typedef {{round_trip_us: number, sent_packets: number, lost_packets: number, lag_ms: number}} Link
  * @typedef {{node: string, state: string, zone: string, addr: string, slots: number, clock_off_ms: number | null,
- *   problem: string | null, figures: Figures | null}} Member
+ *   problem: string | null, figures: Figures | null, link: Link | null}} Member
  * @typedef {{complete: number, short: number, ownerless: number, moving: boolean}} Slots
  * @typedef {{at_ms: number, ops_per_s: number, errors_per_s: number, hit_ratio: number | null, p50_s: number | null,
  *   p99_s: number | null, lag_s: number, memory_bytes: number}} Sample
@@ -259,6 +260,16 @@ function memory({ memory_bytes: used, memory_max_bytes: limit }) {
   ];
 }
 
+/** Shows loss and backlog only where they matter. @param {Link} link @returns {Child[]} */
+function linkFigures(link) {
+  const loss = (100 * link.lost_packets) / Math.max(1, link.sent_packets);
+  return [
+    duration(link.round_trip_us / 1e6),
+    loss >= 0.1 && soft(` · ${loss.toFixed(1)} % lost`),
+    link.lag_ms >= 1000 && soft(` · ${duration(link.lag_ms / 1000)} behind`),
+  ];
+}
+
 /** @param {Member} member @param {string} asked */
 function memberRow(member, asked) {
   const { node, state, problem, figures, clock_off_ms: off } = member;
@@ -280,6 +291,7 @@ function memberRow(member, asked) {
     number(figures && rate(figures.ops_per_s)),
     number(figures && WHOLE.format(figures.keys)),
     number(WHOLE.format(member.slots)),
+    number(...(member.link ? linkFigures(member.link) : [])),
     html("td", { class: "soft" }, figures?.version ?? NONE),
     html("td", { class: "soft" }, member.addr || NONE),
   );

@@ -186,6 +186,23 @@ pub struct MemberStatus {
     /// epoch; `None` unless it is in maintenance mode.
     #[serde(default)]
     pub maintenance_until_ms: Option<u64>,
+    /// The connection from this node to the member; `None` if there is none.
+    #[serde(default)]
+    pub link: Option<LinkStatus>,
+}
+
+/// The connection to a peer. Its counters start at zero with each new connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LinkStatus {
+    /// The smoothed round-trip time, in microseconds.
+    pub round_trip_us: u64,
+    /// Packets sent to the peer.
+    pub sent_packets: u64,
+    /// Packets lost on the way to the peer.
+    pub lost_packets: u64,
+    /// The age of the oldest write that the peer has not acknowledged, in milliseconds.
+    pub lag_ms: u64,
 }
 
 /// The member list that a majority of the cluster agreed on.

@@ -165,6 +165,11 @@ impl Fanout {
             .unwrap_or_default()
     }
 
+    /// Returns the age of the oldest write queued for `peer`, if it is connected.
+    pub(crate) fn lag_of(&self, peer: &NodeId, now: Instant) -> Option<Duration> {
+        self.queues.read().by_node.get(peer)?.outbox.lock().lag(now)
+    }
+
     /// Returns whether the queue of `peer` has overflowed since the last sync session with it. Only sync can
     /// deliver the dropped keys.
     pub(crate) fn overflowed(&self, peer: &NodeId) -> bool {
