@@ -163,7 +163,9 @@ impl Runtime {
     fn handover_progress(&self) -> HandoverProgress {
         let counters = &self.replica.counters;
         // Slots move by sync. Replication is no progress, because clients can keep it busy forever.
-        let synced = counters.sync_entries_sent.get() + counters.sync_entries_handed.get();
+        let synced = counters.sync_entries_sent.get()
+            + counters.sync_entries_handed.get()
+            + self.services.sync.peer_copy_reports();
         let cluster = self.replica.cluster.lock();
         HandoverProgress {
             epoch: cluster.progress().known.map(|(_, epoch)| epoch),

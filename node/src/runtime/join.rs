@@ -21,7 +21,8 @@ const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval of the join task.
 const JOIN_TICK: Duration = Duration::from_millis(50);
 
-/// How long a fill may make no progress before the join stops waiting for it.
+/// How long the join waits for a silent peer that has little data or wire version 4. Sync tracks the progress of all
+/// other copies.
 const FILL_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Runtime {
@@ -90,7 +91,7 @@ impl Runtime {
         let replica = &self.replica;
         let parts = &self.replica.counters.replication_parts_received;
         replica.awaited.lock().clear();
-        let mut filled = self.sync_with(peer, Thoroughness::Everything).await;
+        let mut filled = self.sync_in_turn(peer, Thoroughness::Everything).await;
         let mut arrived = parts.get();
         let mut since = Instant::now();
         while filled && !replica.awaited.lock().is_empty() {
@@ -130,7 +131,8 @@ impl Runtime {
                 && in_time
                 && now - session.last_reply_at < FILL_STALL_TIMEOUT
         };
-        let filling = joining.is_overdue(now) && self.services.sync.any_session(is_fill);
+        let is_copying = !joining.is_filled() && self.services.sync.is_copying();
+        let filling = joining.is_overdue(now) && (is_copying || self.services.sync.any_session(is_fill));
         joining.is_done(now) && !self.has_unresolved_seeds() && !filling
     }
 

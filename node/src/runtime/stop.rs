@@ -20,7 +20,7 @@ use crate::services::sync::Thoroughness;
 
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
 const DRAIN_STALL: Duration = Duration::from_secs(5);
-/// Total time limit for draining the queues, regardless of progress.
+/// Time limit for the rest of a drain, once the links have sent what was queued at its start.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
 /// seconds.
@@ -238,6 +238,8 @@ impl Runtime {
                 + counters.former_slots_compared.get()
         };
         let mut sent = progress();
+        let log_end = |peer| self.replica.fanout.undelivered(&peer).map(|offsets| (peer, offsets.end));
+        let log_ends = Vec::from_iter(self.connected_peers().into_iter().filter_map(log_end));
         loop {
             if !hurried && departure.hurry.clone().now_or_never().is_some() {
                 deadline = deadline.min(Instant::now() + DRAIN_LIMIT);
@@ -251,6 +253,9 @@ impl Runtime {
                 least = least.min(fanout.queued());
                 sent = progress();
                 stalls = Instant::now() + DRAIN_STALL;
+                if !hurried && log_ends.iter().any(|(peer, end)| fanout.is_sending(peer, *end)) {
+                    deadline = Instant::now() + DRAIN_TIMEOUT;
+                }
             }
             // Foreign copies that did not fit into the queues are added as the queues empty.
             while self.replica.clear_foreign() {}

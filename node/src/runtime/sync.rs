@@ -1,8 +1,10 @@
 //! Schedules sync sessions: periodically with a random peer, and when a peer returns.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rand::RngExt;
 use rand::seq::index;
 use rumour_transport::NodeId;
@@ -12,7 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use super::Runtime;
 use crate::services::sync::Thoroughness;
 
-/// Interval of the check for queues that have overflowed and are empty again.
+/// Interval of the check for backlogs, and for queues that have overflowed and are empty again.
 const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long replication must be idle before this node syncs with a peer that has returned.
 const QUIET: Duration = Duration::from_secs(1);
@@ -45,6 +47,7 @@ impl Runtime {
         let mut next = Instant::now() + self.jittered_interval();
         let mut look = interval(OVERFLOW_CHECK_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut behind = BTreeSet::new();
         loop {
             tokio::select! {
                 biased;
@@ -53,6 +56,7 @@ impl Runtime {
                     None => return,
                 },
                 _ = look.tick() => {
+                    behind = self.services.sync.announce_backlogs(&behind);
                     // A burst of writes has ended, so sync the overflow without waiting for the next
                     // interval.
                     let peers = self.connected_peers().into_iter();
@@ -99,7 +103,7 @@ impl Runtime {
     pub(super) fn spawn_session(self: &Arc<Self>, peer: NodeId, care: Thoroughness) {
         let runtime = self.clone();
         self.peers.spawn(async move {
-            if runtime.sync_with(&peer, care).await {
+            if runtime.sync_in_turn(&peer, care).await {
                 runtime.announce_if_caught_up();
             }
         });
@@ -108,7 +112,16 @@ impl Runtime {
     /// Runs one session with a peer, unless this node may still start from a snapshot. Returns whether it
     /// succeeded. The future is safe to cancel.
     pub(super) async fn sync_with(&self, peer: &NodeId, care: Thoroughness) -> bool {
-        let has_synced = !self.awaits_snapshot() && self.services.sync.sync_with(peer, care).await;
+        self.run_sync(Box::pin(self.services.sync.sync_with(peer, care))).await
+    }
+
+    /// Like [`sync_with`](Self::sync_with), but lets logs and copies deliver first.
+    pub(super) async fn sync_in_turn(&self, peer: &NodeId, care: Thoroughness) -> bool {
+        self.run_sync(Box::pin(self.services.sync.sync_in_turn(peer, care))).await
+    }
+
+    async fn run_sync(&self, session: BoxFuture<'_, bool>) -> bool {
+        let has_synced = !self.awaits_snapshot() && session.await;
         if has_synced {
             self.progress.notify_one();
         }

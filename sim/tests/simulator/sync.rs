@@ -54,3 +54,23 @@ fn fill_respects_the_sync_rate_limit() {
         "four megabytes in {bounded:?}, and in {free:?} unbounded"
     );
 }
+
+#[test]
+fn restarted_node_is_sent_one_copy() {
+    const KEYS: u64 = 1_000;
+    let outcome = Simulation::new(3).nodes(3).run(|cluster| async move {
+        for key in 0..KEYS {
+            cluster.cache(0).unwrap().set(format!("key-{key}"), vec![b'v'; 1_000]).await.unwrap();
+        }
+        sleep(Duration::from_secs(3)).await;
+        cluster.crash(2);
+        let sent_by = |node| cluster.engine(node).unwrap().status().sync.entries_sent;
+        let before = sent_by(0) + sent_by(1);
+        cluster.start(2).await.unwrap();
+        cluster.wait_until_serving(2).await;
+        sleep(Duration::from_secs(5)).await;
+        sent_by(0) + sent_by(1) - before
+    });
+    let sent = output_of(outcome);
+    assert!((KEYS..=KEYS * 13 / 10).contains(&sent), "{sent} entries for {KEYS} keys");
+}

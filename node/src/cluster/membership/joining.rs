@@ -103,6 +103,10 @@ impl Joining {
         self.filled = true;
     }
 
+    pub(crate) fn is_filled(&self) -> bool {
+        self.filled
+    }
+
     /// Returns whether the clocks of all reachable peers have been read.
     pub(crate) fn has_all_clocks(&self) -> bool {
         !self.peers.values().any(|contact| matches!(contact, Contact::Pending(_)))

@@ -11,8 +11,8 @@ use super::messages::SyncReply;
 use crate::peers::{PeerError, Rpc};
 use crate::replica::Replica;
 
-/// How long one step may take.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long one step may make no progress.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which a message that waits for the log checks whether that is still of use.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -21,6 +21,11 @@ pub(super) struct Answered {
     pub(super) number: u32,
     pub(super) reply: SyncReply,
     pub(super) bytes: usize,
+}
+
+/// Returns whether a request or its reply grows with the differences.
+pub(super) fn is_bulk(request: &SyncRequest) -> bool {
+    !matches!(request, SyncRequest::Root { .. } | SyncRequest::Done { .. })
 }
 
 pub(super) async fn ask(
@@ -35,7 +40,11 @@ pub(super) async fn ask(
     if request.shows_state() {
         await_units(replica, link.node(), Some(link)).await?;
     }
-    let (reply, bytes) = request.send_counted(link, STEP_TIMEOUT).await?;
+    let (reply, bytes) = if is_bulk(&request) {
+        request.transfer_counted(link, STEP_TIMEOUT).await?
+    } else {
+        request.send_counted(link, STEP_TIMEOUT).await?
+    };
     Ok(Answered { number, reply, bytes })
 }
 

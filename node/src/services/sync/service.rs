@@ -13,10 +13,12 @@ use rand::RngExt;
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::messages::{Stage, SyncReply};
-use super::sending::{Answered, ask, await_units};
+use super::sending::{Answered, ask, await_units, is_bulk};
+use super::sizing::MessageSizes;
+use super::turns::{DEFERRED, Turns};
 use super::{Report, STALE, Step, SyncRequest, SyncScope};
 use crate::base::worker;
 use crate::cluster::placement::Configuration;
@@ -28,8 +30,8 @@ use crate::services::progress::MergedRequest;
 use crate::services::reads::ReadService;
 use crate::services::sync::{SyncAnswer, SyncSession, respond};
 
-/// Time limit for a whole session. Entries merged before the timeout are kept.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
+/// Interval at which a running session checks whether it should give way to a log or a copy.
+const TURN_CHECK: Duration = Duration::from_secs(1);
 
 /// Interval at which the comparison of former slots checks whether its large entries have arrived.
 const ARRIVAL_CHECK: Duration = Duration::from_millis(50);
@@ -61,6 +63,8 @@ pub(crate) struct UnderWay {
     pub(crate) begun: Instant,
     /// When the peer last answered, or when the session began.
     pub(crate) last_reply_at: Instant,
+    /// When the session next checks whether it should give way, if it ever does.
+    check_at: Option<Instant>,
 }
 
 /// Returns a rate limiter for `bytes_a_second` that releases a hundredth of that every 10 ms.
@@ -74,11 +78,13 @@ pub(crate) struct SyncService {
     pub(super) peers: Arc<Peers>,
     pub(super) replica: Arc<Replica>,
     invalidation: Arc<InvalidationService>,
-    reads: Arc<ReadService>,
+    pub(super) reads: Arc<ReadService>,
+    pub(super) turns: Turns,
+    sizes: MessageSizes,
     syncing: Mutex<SyncState>,
     /// The peers with which the scheduler is to start a session soon.
     kicks: mpsc::Sender<NodeId>,
-    turns: Semaphore,
+    permits: Semaphore,
     /// Limits the bytes that sessions transfer.
     pace: RateLimiter,
 }
@@ -91,11 +97,22 @@ impl SyncService {
         kicks: mpsc::Sender<NodeId>,
         bytes_a_second: usize,
     ) -> Self {
-        let turns = Semaphore::new(SESSIONS_LIMIT);
+        let permits = Semaphore::new(SESSIONS_LIMIT);
         let pace = pace(bytes_a_second);
         let replica = peers.replica.clone();
         let peers = peers.clone();
-        Self { peers, replica, invalidation, reads, syncing: Mutex::default(), kicks, turns, pace }
+        Self {
+            peers,
+            replica,
+            invalidation,
+            reads,
+            turns: Turns::default(),
+            sizes: MessageSizes::default(),
+            syncing: Mutex::default(),
+            kicks,
+            permits,
+            pace,
+        }
     }
 
     pub(crate) fn is_syncing(&self, peer: &NodeId) -> bool {
@@ -121,23 +138,35 @@ impl SyncService {
     /// Runs one session with a peer, after waiting for a permit. Returns whether it succeeded. Only one
     /// session per peer runs at a time. The future is safe to cancel.
     pub(crate) async fn sync_with(self: &Arc<Self>, peer: &NodeId, care: Thoroughness) -> bool {
-        if !self.peers.is_met(peer) {
-            return false;
-        }
-        let Some(_syncing) = SessionGuard::begin(self, peer, care) else { return false };
-        let Ok(_turn) = self.turns.acquire().await else { return false };
-        let Some(link) = self.peers.by_name(peer) else { return false };
-        let ended_well = self.run_session(peer, &link, care).await;
-        if ended_well {
-            self.syncing.lock().last = Some(Instant::now());
-        }
-        ended_well
+        self.try_session(peer, care, None).await.is_ok()
     }
 
-    async fn run_session(self: &Arc<Self>, peer: &NodeId, link: &Peer, care: Thoroughness) -> bool {
+    /// Like [`sync_with`](Self::sync_with). From `yields_after` on, the session gives way to logs and copies.
+    pub(super) async fn try_session(
+        self: &Arc<Self>,
+        peer: &NodeId,
+        care: Thoroughness,
+        yields_after: Option<Duration>,
+    ) -> Result<Report, PeerError> {
+        if !self.peers.is_met(peer) {
+            return Err(PeerError::Disconnected);
+        }
+        let _syncing = SessionGuard::begin(self, peer, care, yields_after)
+            .ok_or(PeerError::Protocol("another session is running"))?;
+        let _permit = self.permits.acquire().await.map_err(|_| PeerError::Stopping)?;
+        let link = self.peers.by_name(peer).ok_or(PeerError::Disconnected)?;
+        let ended = self.session(&link, care).await;
+        if self.count_session(peer, &ended) {
+            self.syncing.lock().last = Some(Instant::now());
+        }
+        ended
+    }
+
+    /// Counts and logs the end of a session. Returns whether it succeeded.
+    fn count_session(&self, peer: &NodeId, ended: &Result<Report, PeerError>) -> bool {
         let counters = &self.replica.counters;
-        let ended = timeout(SESSION_TIMEOUT, self.session(link, care)).await;
-        match ended.unwrap_or(Err(PeerError::Timeout)) {
+        match ended {
+            Err(PeerError::Protocol(DEFERRED)) => false,
             Ok(report) => {
                 counters.sync_sessions.add(1);
                 tracing::debug!(%peer, ?report, "sync session ended");
@@ -195,13 +224,14 @@ impl SyncService {
     }
 
     /// Compares slots that this node has given up with an owner. Returns whether all differing entries have arrived.
-    /// Large ones may take `patience` more than the session.
+    /// Large ones may take `patience` more than the peer reports, because a version 4 peer reports nothing.
     pub(crate) async fn compare_former(&self, link: &Peer, slots: &SlotSet, patience: Duration) -> bool {
         let salt = self.peers.rng.lock().random();
         let mut session = SyncSession::new(link.node().clone(), actor_of(link), salt, false)
             .over_former(&self.replica, slots);
         let compared = async {
-            self.drive(&mut session, link, Some(SyncScope::Former), Hlc::ZERO).await.ok()?;
+            let report = self.drive(&mut session, link, Some(SyncScope::Former), Hlc::ZERO).await.ok()?;
+            self.await_arrival(link, report.handed).await.ok()?;
             let is_awaited = || self.replica.awaited.lock().iter().any(|at| slots.contains(at.slot));
             let deadline = Instant::now() + patience;
             while is_awaited() {
@@ -210,7 +240,7 @@ impl SyncService {
             }
             Some(())
         };
-        let is_complete = matches!(timeout(SESSION_TIMEOUT, compared).await, Ok(Some(())));
+        let is_complete = compared.await.is_some();
         self.replica.awaited.lock().retain(|at| !slots.contains(at.slot));
         is_complete
     }
@@ -245,16 +275,20 @@ impl SyncService {
                 self.request_sync(link.node());
                 return Err(PeerError::Protocol("eviction began during the session"));
             }
-            let busy = session.take_busy_keys();
-            if !busy.is_empty() && !self.reads.pull(link, &busy).await {
-                session.leave_out_busy_keys();
-            }
+            session.shrink_messages(self.sizes.halvings(link));
             let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
+            if scope.is_none() && replies.is_empty() && self.is_turn_check_due(link, &step) {
+                self.check_turn(link).await?;
+            }
             let must_wait = matches!(step, Step::Wait);
             match step {
                 Step::Working | Step::Wait => {}
-                Step::Send(number, request) => replies.push(ask(&self.replica, link, number, request)),
+                Step::Send(number, request) => {
+                    replies.push(self.sizes.measure(link, ask(&self.replica, link, number, request)));
+                }
+                Step::CompareLarge => owed = self.compare_large(session, link).await?,
                 Step::Settle => {
+                    self.await_arrival(link, session.report().handed).await?;
                     self.settle_with(link, Stage::Repaired).await?;
                     // Settling has waited for the entries that were left to replication.
                     self.note_repaired(link, Report { handed: 0, ..session.report() }, began);
@@ -275,6 +309,20 @@ impl SyncService {
                 else => return Err(PeerError::Protocol("the session waits, but no request is in flight")),
             }
         }
+    }
+
+    /// Returns whether a session must check its turn before `step`. One that finds no differences never does.
+    fn is_turn_check_due(&self, link: &Peer, step: &Step) -> bool {
+        let is_bulk_request = matches!(step, Step::Send(_, request) if is_bulk(request));
+        if !is_bulk_request && !matches!(step, Step::CompareLarge) {
+            return false;
+        }
+        let now = Instant::now();
+        let mut syncing = self.syncing.lock();
+        let check_at = syncing.under_way.get_mut(link.node()).and_then(|session| session.check_at.as_mut());
+        let Some(check_at) = check_at.filter(|at| **at <= now) else { return false };
+        *check_at = now + TURN_CHECK + 4 * link.rtt();
+        true
     }
 
     /// Settles with the peer if either may evict. Returns the scope of the session if any node has evicted.
@@ -441,11 +489,17 @@ struct SessionGuard<'a> {
 
 impl<'a> SessionGuard<'a> {
     /// Returns `None` if another session with the peer is in progress.
-    fn begin(service: &'a SyncService, peer: &'a NodeId, care: Thoroughness) -> Option<Self> {
+    fn begin(
+        service: &'a SyncService,
+        peer: &'a NodeId,
+        care: Thoroughness,
+        yields_after: Option<Duration>,
+    ) -> Option<Self> {
         let mut syncing = service.syncing.lock();
         let now = Instant::now();
         let Entry::Vacant(place) = syncing.under_way.entry(peer.clone()) else { return None };
-        place.insert(UnderWay { care, begun: now, last_reply_at: now });
+        let check_at = yields_after.map(|delay| now + delay);
+        place.insert(UnderWay { care, begun: now, last_reply_at: now, check_at });
         Some(Self { service, peer })
     }
 }

@@ -19,8 +19,7 @@ use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
 use crate::store::{Purged, SlotContents};
 
-/// Timeout for a settlement or a purge, which may transfer megabytes and require a pass over the peer's
-/// store.
+/// How long a settlement or a purge may make no progress. Either may require a pass over the peer's store.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
@@ -29,7 +28,7 @@ const PURGE_CONCURRENCY: usize = 4;
 /// Pause before debts are sent again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the end of a repair waits for replication to deliver the entries that were too large for the session.
+/// How long the end of a repair waits for its large entries while no link is sending them.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// The number of keys and slots that a pass over the store visits between two yields.
 const VISITS_PER_STEP: usize = 4096;
@@ -39,7 +38,7 @@ impl SyncService {
     pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, PeerError> {
         self.peers.track_owners();
         let request = self.settlement(stage);
-        let (paid, reply) = tokio::join!(self.pay(peer, stage), request.send(peer, TIMEOUT));
+        let (paid, reply) = tokio::join!(self.pay(peer, stage), request.transfer(peer, TIMEOUT));
         let reply = reply?;
         self.apply_settlement(actor_of(peer), &reply)?;
         paid.map(|()| reply.horizon)
@@ -123,7 +122,7 @@ impl SyncService {
         let handovers = store.progress().poll_handovers(owner, stage != Stage::Routine);
         let send = async |Handover { creditor, debt, is_paid }| {
             let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: &*debt, is_paid };
-            let clock = self.peers.advance_clock_past(purge.send(peer, TIMEOUT).await?)?;
+            let clock = self.peers.advance_clock_past(purge.transfer(peer, TIMEOUT).await?)?;
             if creditor == owner {
                 store.progress().handle_debt_paid(creditor, &debt, clock);
             }
@@ -244,8 +243,12 @@ impl SyncService {
     /// have evicted them again.
     pub(super) async fn await_handover(&self, peer: &Peer) -> Result<(), PeerError> {
         let queue = self.replica.fanout.queue(peer.node());
-        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        let handed_until = queue.outbox.lock().handed_until();
+        let mut deadline = Instant::now() + HANDOVER_TIMEOUT;
         loop {
+            if peer.is_open() && self.replica.fanout.is_sending(peer.node(), handed_until) {
+                deadline = Instant::now() + HANDOVER_TIMEOUT;
+            }
             let handing = queue.outbox.lock().take_handoff_status();
             match handing {
                 HandoffStatus::Done => return Ok(()),

@@ -1,5 +1,7 @@
 //! Passes this node's marks through the queues, so that peers learn which of its writes they have merged.
 
+use std::ops::Range;
+
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 
@@ -74,6 +76,23 @@ impl Fanout {
             .by_node
             .values()
             .for_each(|queue| queue.outbox.lock().progress.handle_skipped_write());
+    }
+
+    /// Returns the offsets of the changes that `peer` lacks, if it is linked.
+    pub(crate) fn undelivered(&self, peer: &NodeId) -> Option<Range<u64>> {
+        let queues = self.queues.read();
+        let outbox = queues.by_node.get(peer)?.outbox.lock();
+        outbox.linked().map(|_| outbox.undelivered())
+    }
+
+    /// Returns whether a link is still sending the log of `peer` before `offset`.
+    pub(crate) fn is_sending(&self, peer: &NodeId, offset: u64) -> bool {
+        self.undelivered(peer).is_some_and(|offsets| offsets.start < offset)
+    }
+
+    /// Returns the offset at which `peer` has every key that sync handed to its log.
+    pub(crate) fn handed_until(&self, peer: &NodeId) -> u64 {
+        self.queues.read().by_node.get(peer).map_or(0, |queue| queue.outbox.lock().handed_until())
     }
 
     /// Returns whether more keys are queued for `peer` than a link that keeps up would have.

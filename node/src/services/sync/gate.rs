@@ -1,0 +1,273 @@
+//! Decides when a sync session may run, so that it does not send what a log or a copy is delivering.
+//!
+//! The gate only delays sessions. It never changes what they compare or prove.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use rumour_crdt::ActorId;
+use tokio::time::Instant;
+
+/// A log has a backlog if it takes longer than this to deliver a change.
+const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
+/// A backlog stops delaying sessions after this many rounds in which it has not shrunk.
+const STEADY_ROUNDS: u32 = 3;
+/// The longest time for which one backlog delays sessions. Another peer may have a far better link.
+const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
+/// How long a writer's notice of its backlog is valid.
+const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+/// How long a source may be silent before another peer takes its place.
+const SOURCE_STALL: Duration = Duration::from_secs(5);
+/// How long a fill counts as running without progress. It leaves time to replace a source.
+const FILL_STALL: Duration = SOURCE_STALL.saturating_mul(2);
+/// Once this many copies of a fill have failed midway, a source that fails is passed over.
+const FAILURES_LIMIT: u32 = 8;
+
+/// The deliveries that sessions wait for. Does no I/O: `now` is passed in.
+///
+/// Call [`sample_log`](Self::sample_log) regularly for each peer, and [`follow_fill`](Self::follow_fill) before each
+/// decision about a copy.
+#[derive(Default)]
+pub(super) struct SessionGate {
+    logs: BTreeMap<ActorId, LogRounds>,
+    /// The writers that have a backlog for this node, each with the time of its latest notice.
+    notices: BTreeMap<ActorId, Instant>,
+    copies: BTreeMap<ActorId, RunningCopy>,
+    fill: Fill,
+}
+
+/// Measures a log in rounds. A round ends when the peer has all that was logged at its start.
+struct LogRounds {
+    round_began: Instant,
+    round_end: u64,
+    /// When the log last kept up, or was linked.
+    level_at: Instant,
+    /// The shortest round of the backlog, if there is one.
+    shortest: Option<Duration>,
+    steady_rounds: u32,
+}
+
+/// A session that fills this node, and the delivery of its large keys.
+struct RunningCopy {
+    /// Whether it is the fill's first with that peer. Later ones have little to transfer.
+    is_first: bool,
+    began: Instant,
+    answered_at: Instant,
+}
+
+/// The copies since this node's slots last changed.
+#[derive(Default)]
+struct Fill {
+    slot_changes: u64,
+    began: Option<Instant>,
+    progressed_at: Option<Instant>,
+    /// The peers that were copied from or passed over.
+    done: BTreeSet<ActorId>,
+    failures: u32,
+}
+
+impl LogRounds {
+    fn new(round_end: u64, shortest: Option<Duration>, now: Instant) -> Self {
+        Self { round_began: now, round_end, level_at: now, shortest, steady_rounds: 0 }
+    }
+
+    fn end_round(&mut self, undelivered: &Range<u64>, now: Instant) {
+        let took = now - self.round_began;
+        if took <= BACKLOG_LAG || undelivered.is_empty() {
+            *self = Self::new(undelivered.end, None, now);
+            return;
+        }
+        if self.shortest.is_none_or(|shortest| took < shortest.saturating_sub(shortest / 20)) {
+            self.shortest = Some(took);
+            self.steady_rounds = 0;
+        } else {
+            self.steady_rounds += 1;
+        }
+        self.round_began = now;
+        self.round_end = undelivered.end;
+    }
+}
+
+impl SessionGate {
+    /// Takes the offsets that a linked peer lacks. Returns the age of the backlog, if sessions should wait for one.
+    pub(super) fn sample_log(
+        &mut self,
+        peer: ActorId,
+        undelivered: &Range<u64>,
+        now: Instant,
+    ) -> Option<Duration> {
+        // The records that a new link finds may have any age.
+        let log = self.logs.entry(peer).or_insert(LogRounds::new(undelivered.end, Some(Duration::MAX), now));
+        if undelivered.start >= log.round_end {
+            log.end_round(undelivered, now);
+        }
+        let is_behind = log.shortest.is_some() || now - log.round_began > BACKLOG_LAG;
+        let age = now - log.level_at;
+        (is_behind && log.steady_rounds < STEADY_ROUNDS && age < BACKLOG_PATIENCE).then_some(age)
+    }
+
+    pub(super) fn retain_peers(&mut self, connected: &BTreeSet<ActorId>) {
+        self.logs.retain(|peer, _| connected.contains(peer));
+        self.notices.retain(|peer, _| connected.contains(peer));
+    }
+
+    pub(super) fn handle_notice(&mut self, writer: ActorId, has_backlog: bool, now: Instant) {
+        if has_backlog {
+            self.notices.insert(writer, now);
+        } else {
+            self.notices.remove(&writer);
+        }
+    }
+
+    /// Returns whether any writer is delivering a backlog to this node.
+    pub(super) fn receives_backlog(&self, now: Instant) -> bool {
+        self.notices.values().any(|at| now - *at < NOTICE_LIFETIME)
+    }
+
+    /// Begins a new fill if this node's slots have changed. Returns the age of the fill.
+    pub(super) fn follow_fill(&mut self, slot_changes: u64, now: Instant) -> Duration {
+        if self.fill.slot_changes != slot_changes {
+            self.fill = Fill { slot_changes, ..Fill::default() };
+        }
+        now - *self.fill.began.get_or_insert(now)
+    }
+
+    /// Returns whether the fill has yet to copy from a peer, and is not stalled.
+    pub(super) fn expects_copy_from(&self, peer: ActorId, now: Instant) -> bool {
+        let active_at = self.fill.progressed_at.or(self.fill.began);
+        !self.fill.done.contains(&peer) && active_at.is_some_and(|at| now - at < SOURCE_STALL)
+    }
+
+    /// Returns whether a session with a peer would bring keys that the fill brings too.
+    pub(super) fn overlaps_fill(&self, peer: ActorId, now: Instant) -> bool {
+        self.expects_copy_from(peer, now) || self.live_copies(now).any(|copy| copy.is_first)
+    }
+
+    fn live_copies(&self, now: Instant) -> impl Iterator<Item = &RunningCopy> {
+        self.copies.values().filter(move |copy| now - copy.answered_at < SOURCE_STALL)
+    }
+
+    /// Begins a copy, unless another is running or one of the `nearer` peers comes first.
+    pub(super) fn try_begin_copy(&mut self, source: ActorId, nearer: &[ActorId], now: Instant) -> bool {
+        if self.live_copies(now).next().is_some()
+            || nearer.iter().any(|peer| self.expects_copy_from(*peer, now))
+        {
+            return false;
+        }
+        self.fill.done.extend(nearer);
+        self.begin_copy(source, now);
+        true
+    }
+
+    pub(super) fn begin_copy(&mut self, source: ActorId, now: Instant) {
+        let is_first = !self.fill.done.contains(&source);
+        self.copies.insert(source, RunningCopy { is_first, began: now, answered_at: now });
+    }
+
+    /// Records that a peer has too little data to be waited for.
+    pub(super) fn pass_over(&mut self, peer: ActorId) {
+        self.fill.done.insert(peer);
+    }
+
+    /// Records that a source still answers. The copy itself fails if its bytes stop moving.
+    pub(super) fn handle_answer(&mut self, source: ActorId, now: Instant) {
+        let Some(copy) = self.copies.get_mut(&source) else { return };
+        copy.answered_at = now;
+        if copy.is_first {
+            self.fill.progressed_at = Some(now);
+        }
+    }
+
+    pub(super) fn end_copy(&mut self, source: ActorId, is_complete: bool, now: Instant) {
+        let Some(copy) = self.copies.remove(&source).filter(|copy| copy.is_first) else { return };
+        if is_complete {
+            self.fill.done.insert(source);
+            self.fill.progressed_at = Some(now);
+        } else if copy.answered_at > copy.began {
+            self.fill.failures += 1;
+            if self.fill.failures >= FAILURES_LIMIT {
+                self.fill.done.insert(source);
+            }
+        }
+    }
+
+    /// Returns whether the fill makes progress.
+    pub(super) fn is_copying(&self, now: Instant) -> bool {
+        self.fill.progressed_at.is_some_and(|at| now - at < FILL_STALL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns for how many seconds sessions wait for a link that delivers 100 bytes a second.
+    fn wait_s(backlog: u64, written_per_s: u64) -> u64 {
+        let mut gate = SessionGate::default();
+        let start = Instant::now();
+        let is_open = |second: &u64| {
+            let end = backlog + written_per_s * second;
+            let undelivered = end.min(100 * second)..end;
+            gate.sample_log(ActorId::new(1), &undelivered, start + Duration::from_secs(*second)).is_none()
+        };
+        (0..1_000).find(is_open).expect("every wait ends")
+    }
+
+    #[test]
+    fn backlog_delays_sessions_only_while_it_shrinks() {
+        assert_eq!(wait_s(0, 60), 0);
+        assert!((27..=30).contains(&wait_s(1_200, 60)));
+        assert!((65..=80).contains(&wait_s(1_600, 80)));
+        assert_eq!(wait_s(300, 100), 12);
+        assert_eq!(wait_s(1_000_000, 0), BACKLOG_PATIENCE.as_secs());
+    }
+
+    #[test]
+    fn notice_lasts_until_it_is_withdrawn_or_expires() {
+        let mut gate = SessionGate::default();
+        let now = Instant::now();
+        gate.handle_notice(ActorId::new(1), true, now);
+        assert!(gate.receives_backlog(now + SECOND));
+        assert!(!gate.receives_backlog(now + NOTICE_LIFETIME));
+        gate.handle_notice(ActorId::new(1), false, now);
+        assert!(!gate.receives_backlog(now));
+    }
+
+    #[test]
+    fn near_source_comes_first_and_is_replaced_if_it_stalls() {
+        let mut gate = SessionGate::default();
+        let [near, far] = [1, 2].map(ActorId::new);
+        let mut now = Instant::now();
+        gate.follow_fill(1, now);
+        assert!(!gate.try_begin_copy(far, &[near], now));
+        assert!(gate.try_begin_copy(near, &[], now));
+
+        now += 600 * SECOND;
+        gate.handle_answer(near, now);
+        assert!(gate.overlaps_fill(far, now));
+        assert!(!gate.try_begin_copy(far, &[], now));
+
+        now += SOURCE_STALL;
+        assert!(gate.is_copying(now));
+        assert!(gate.try_begin_copy(far, &[near], now));
+        gate.end_copy(far, true, now);
+        assert!(!gate.overlaps_fill(far, now));
+    }
+
+    #[test]
+    fn copies_that_keep_failing_are_no_progress() {
+        let mut gate = SessionGate::default();
+        let source = ActorId::new(1);
+        let mut now = Instant::now();
+        for attempt in 0..=FAILURES_LIMIT {
+            gate.begin_copy(source, now);
+            now += FILL_STALL;
+            gate.handle_answer(source, now);
+            gate.end_copy(source, false, now);
+            assert_eq!(gate.is_copying(now), attempt < FAILURES_LIMIT);
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! Makes sessions wait for the [gates](super::gate) of both nodes. Sessions with version 4 peers never wait.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rumour_crdt::ActorId;
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::gate::SessionGate;
+use super::sending::STEP_TIMEOUT;
+use super::{SyncService, Thoroughness};
+use crate::base::counters::Counter;
+use crate::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, unavailable};
+
+/// The reason why a session ends that should have waited.
+pub(super) const DEFERRED: &str = "a log or a copy is delivering the differences";
+/// Less data than this is cheaper to receive twice than to wait for.
+const LARGE_BYTES: u64 = 256 * 1024;
+/// The round-trip time from which a peer counts as being in another region.
+const FAR: Duration = Duration::from_millis(30);
+/// How long a fill waits for a member of its own zone to connect.
+const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+/// The bounds of the pause between two queries, which grows with the wait.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// A backlog that ends sooner than this is not announced.
+const NOTICE_DELAY: Duration = Duration::from_millis(100);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks a peer what a session with it would have to wait for.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TurnQuery {
+    is_large: bool,
+    /// Whether the sender is being filled, by any peer.
+    is_copying: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TurnReply {
+    is_large: bool,
+    has_backlog: bool,
+    overlaps_fill: bool,
+    /// The offset that the log for the asker has delivered, if it is linked.
+    delivered: Option<u64>,
+    /// The offset at which the asker has the large keys of its sessions.
+    handed_until: u64,
+}
+
+impl Rpc for TurnQuery {
+    const KIND: u8 = 155;
+    const SINCE: u16 = VERSION_5;
+    const NEEDS_DATA: bool = true;
+    type Reply = TurnReply;
+}
+
+/// Says whether the sender's log has a backlog for the receiver, which no other peer should send too.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BacklogNotice(bool);
+
+impl Rpc for BacklogNotice {
+    const KIND: u8 = 156;
+    const SINCE: u16 = VERSION_5;
+    type Reply = ();
+}
+
+/// The gate and the sessions that use it. No other lock is taken under its locks.
+#[derive(Default)]
+pub(super) struct Turns {
+    gate: Mutex<SessionGate>,
+    /// The peers with which a session waits for its turn or has it.
+    requested: Mutex<BTreeSet<ActorId>>,
+    ended: Notify,
+    peer_copy_reports: Counter,
+}
+
+/// Marks a session as requested, and ends its copy when it is dropped.
+struct TurnGuard<'a> {
+    turns: &'a Turns,
+    peer: ActorId,
+    is_complete: bool,
+}
+
+impl Drop for TurnGuard<'_> {
+    fn drop(&mut self) {
+        self.turns.gate.lock().end_copy(self.peer, self.is_complete, Instant::now());
+        self.turns.requested.lock().remove(&self.peer);
+        self.turns.ended.notify_waiters();
+    }
+}
+
+enum Turn {
+    Copy,
+    Comparison,
+}
+
+fn pause_since(began: Instant) -> Duration {
+    (began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+impl SyncService {
+    /// Like [`sync_with`](Self::sync_with), but lets logs and copies deliver first.
+    pub(crate) async fn sync_in_turn(self: &Arc<Self>, peer: &NodeId, care: Thoroughness) -> bool {
+        let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else {
+            return self.sync_with(peer, care).await;
+        };
+        let actor = actor_of(&link);
+        let is_repair = self.replica.store.has_evicted_keys() && self.replica.progress().needs_repair(actor);
+        if care == Thoroughness::Settled && !is_repair {
+            // A periodic session asks only if it finds differences, and the next one makes up for it.
+            return self.try_session(peer, care, Some(Duration::ZERO)).await.is_ok();
+        }
+        if !self.peers.is_met(peer) || self.is_syncing(peer) || !self.turns.requested.lock().insert(actor) {
+            return false;
+        }
+        let mut guard = TurnGuard { turns: &self.turns, peer: actor, is_complete: false };
+        guard.is_complete = self.run_in_turn(&link, care).await.is_ok();
+        guard.is_complete
+    }
+
+    async fn run_in_turn(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
+        let mut recheck = Some(PAUSE_MAX);
+        loop {
+            if matches!(self.await_turn(link).await?, Turn::Copy) {
+                return self.copy_from(link, care).await;
+            }
+            // A session gives way only once, because its own traffic can cause a backlog.
+            match self.try_session(link.node(), care, recheck.take()).await {
+                Err(PeerError::Protocol(DEFERRED)) => {}
+                ended => return ended.map(drop),
+            }
+        }
+    }
+
+    async fn await_turn(&self, link: &Peer) -> Result<Turn, PeerError> {
+        let began = Instant::now();
+        let mut known = None;
+        // In a full cluster, a late repair costs keys. That is worse than traffic within a region.
+        while !self.replica.store.has_evicted_keys() || link.rtt() >= FAR {
+            let reply = match known {
+                Some(reply) => reply,
+                None => self.query(link).await?,
+            };
+            let ended = self.turns.ended.notified();
+            if let Some(turn) = self.try_turn(link, &reply) {
+                return Ok(turn);
+            }
+            known = timeout(pause_since(began), ended).await.is_ok().then_some(reply);
+        }
+        if self.fill_age().is_none() {
+            return Ok(Turn::Comparison);
+        }
+        self.turns.gate.lock().begin_copy(actor_of(link), Instant::now());
+        Ok(Turn::Copy)
+    }
+
+    fn try_turn(&self, link: &Peer, reply: &TurnReply) -> Option<Turn> {
+        if self.is_syncing(link.node()) {
+            return None;
+        }
+        if let Some(age) = self.fill_age() {
+            if reply.is_large {
+                // A copy ignores the peer's own fill, or two nodes would wait for each other.
+                let nearer = self.nearer_than(link, age < CONNECT_PATIENCE);
+                self.request_copy(&nearer);
+                let has_begun =
+                    self.turns.gate.lock().try_begin_copy(actor_of(link), &nearer, Instant::now());
+                return has_begun.then_some(Turn::Copy);
+            }
+            self.turns.gate.lock().pass_over(actor_of(link));
+        }
+        (!self.must_wait(link, reply)).then_some(Turn::Comparison)
+    }
+
+    /// Fails if a running session should give way.
+    pub(super) async fn check_turn(&self, link: &Peer) -> Result<(), PeerError> {
+        let reply = self.query(link).await?;
+        if self.must_wait(link, &reply) { Err(PeerError::Protocol(DEFERRED)) } else { Ok(()) }
+    }
+
+    fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
+        // Quorums and stops wait for a move, so one slow link must not delay it.
+        let is_moving = {
+            let cluster = self.replica.cluster.lock();
+            !cluster.has_caught_up() || cluster.is_handing_over()
+        };
+        let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
+        overlaps_fill || !is_moving && (reply.has_backlog || self.has_backlog(link))
+    }
+
+    async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
+        let copy = async {
+            let report = self.try_session(link.node(), care, None).await?;
+            self.await_arrival(link, report.handed).await
+        };
+        let watch = async {
+            while link.is_open() {
+                sleep(PAUSE_MAX).await;
+                if self.query(link).await.is_ok() {
+                    self.turns.gate.lock().handle_answer(actor_of(link), Instant::now());
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = copy => ended,
+            () = watch => Err(PeerError::Disconnected),
+        }
+    }
+
+    /// Waits until the peer's log has delivered the large keys of a session, if that has `handed` over any. The link
+    /// ends if it makes no progress.
+    pub(super) async fn await_arrival(&self, link: &Peer, handed: u64) -> Result<(), PeerError> {
+        if handed == 0 || !TurnQuery::is_supported_by(link) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        let TurnReply { mut delivered, handed_until, .. } = self.query(link).await?;
+        while delivered.ok_or(PeerError::Disconnected)? < handed_until {
+            sleep(pause_since(began)).await;
+            delivered = self.query(link).await?.delivered;
+        }
+        Ok(())
+    }
+
+    async fn query(&self, link: &Peer) -> Result<TurnReply, PeerError> {
+        let query = TurnQuery { is_large: self.is_large(), is_copying: self.is_copying() };
+        query.send(link, STEP_TIMEOUT).await
+    }
+
+    /// Returns whether this node's fill makes progress.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.turns.gate.lock().is_copying(Instant::now())
+    }
+
+    /// Returns a number that rises while peers are being filled, also by other nodes.
+    pub(crate) fn peer_copy_reports(&self) -> u64 {
+        self.turns.peer_copy_reports.get()
+    }
+
+    fn is_large(&self) -> bool {
+        self.replica.store.memory_use().used_bytes >= LARGE_BYTES
+    }
+
+    /// Returns `None` unless this node is being filled.
+    fn fill_age(&self) -> Option<Duration> {
+        let slot_changes = self.replica.slot_changes();
+        self.replica.is_filling().then(|| self.turns.gate.lock().follow_fill(slot_changes, Instant::now()))
+    }
+
+    fn overlaps_fill(&self, link: &Peer) -> bool {
+        if self.fill_age().is_none() {
+            return false;
+        }
+        self.request_copy(&[actor_of(link)]);
+        self.turns.gate.lock().overlaps_fill(actor_of(link), Instant::now())
+    }
+
+    /// Requests sessions with those `sources` that the fill still expects.
+    fn request_copy(&self, sources: &[ActorId]) {
+        for source in sources {
+            let is_expected = self.turns.gate.lock().expects_copy_from(*source, Instant::now());
+            let is_due = is_expected && !self.turns.requested.lock().contains(source);
+            if is_due && let Some(link) = self.peers.by_incarnation(source.get()) {
+                self.request_sync(link.node());
+            }
+        }
+    }
+
+    /// Returns the members that are better sources than `link`: by their zone first, then by their round trip.
+    fn nearer_than(&self, link: &Peer, includes_unconnected: bool) -> Vec<ActorId> {
+        let peers = self.peers.connected();
+        let me = &self.peers.me.node;
+        let cluster = self.replica.cluster.lock();
+        let Some(configuration) = cluster.configuration() else { return Vec::new() };
+        let zone_of = |node| cluster.share(node).map(|share| &share.zone);
+        let distance = (zone_of(link.node()) != zone_of(me), link.rtt() >= FAR);
+        let others = configuration.members().iter().filter(|it| it.node != *me && it.node != *link.node());
+        let nearer = others.filter(|member| {
+            let peer = peers.iter().find(|peer| peer.info().incarnation == member.incarnation);
+            let is_far = peer.is_some_and(|peer| peer.rtt() >= FAR);
+            peer.map_or(includes_unconnected, TurnQuery::is_supported_by)
+                && (Some(&member.zone) != zone_of(me), is_far) < distance
+        });
+        nearer.map(|member| ActorId::new(member.incarnation)).collect()
+    }
+
+    /// Returns whether a backlog is on its way from this node to the peer, or from any writer to this node.
+    fn has_backlog(&self, link: &Peer) -> bool {
+        self.backlog_age(link).is_some() || self.turns.gate.lock().receives_backlog(Instant::now())
+    }
+
+    fn backlog_age(&self, link: &Peer) -> Option<Duration> {
+        let undelivered = self.replica.fanout.undelivered(link.node())?;
+        self.turns.gate.lock().sample_log(actor_of(link), &undelivered, Instant::now())
+    }
+
+    /// Notifies the peers for which this node has a backlog, or had one when they were `notified`. Returns the former.
+    /// Must be called twice a second.
+    pub(crate) fn announce_backlogs(&self, notified: &BTreeSet<ActorId>) -> BTreeSet<ActorId> {
+        let peers = self.peers.met();
+        self.turns.gate.lock().retain_peers(&peers.iter().map(actor_of).collect());
+        let mut behind = BTreeSet::new();
+        for peer in peers.into_iter().filter(BacklogNotice::is_supported_by) {
+            let has_backlog = self.backlog_age(&peer) >= Some(NOTICE_DELAY);
+            if has_backlog {
+                behind.insert(actor_of(&peer));
+            }
+            if has_backlog || notified.contains(&actor_of(&peer)) {
+                self.peers.spawn(async move {
+                    let _ = BacklogNotice(has_backlog).send(&peer, NOTICE_TIMEOUT).await;
+                });
+            }
+        }
+        behind
+    }
+}
+
+impl Serve<TurnQuery> for SyncService {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, query: TurnQuery) -> Result<TurnReply, RequestRefused> {
+        let link = self.peers.sender(from).map_err(unavailable)?;
+        self.turns.peer_copy_reports.add(query.is_copying.into());
+        let fanout = &self.replica.fanout;
+        Ok(TurnReply {
+            is_large: self.is_large(),
+            has_backlog: self.has_backlog(&link),
+            overlaps_fill: query.is_large && self.overlaps_fill(&link),
+            delivered: fanout.undelivered(&from.node).map(|offsets| offsets.start),
+            handed_until: fanout.handed_until(&from.node),
+        })
+    }
+}
+
+impl Serve<BacklogNotice> for SyncService {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, notice: BacklogNotice) -> Result<(), RequestRefused> {
+        self.turns.gate.lock().handle_notice(ActorId::new(from.incarnation), notice.0, Instant::now());
+        Ok(())
+    }
+}
