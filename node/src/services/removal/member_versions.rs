@@ -2,12 +2,12 @@
 //!
 //! A node learns a member's version by connecting to it. For a member that it has never reached, it asks the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rumour_crdt::ActorId;
-use rumour_transport::{PeerInfo, RequestRefused};
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -67,9 +67,20 @@ impl RemovalService {
         let connected = peers.iter().map(|peer| (actor_of(peer), peer.protocol_version()));
         versions.track(members.as_deref().unwrap_or_default(), connected);
         self.replica.store.set_may_drop_shares(members.is_some() && versions.are_current());
+        self.replica.limits.set_old_members(self.old_members(&versions, &peers));
         if !versions.are_known() {
             self.jobs.spawn(&self.peers, RemovalJob::AskVersions, Arc::clone(self).ask_for_versions());
         }
+    }
+
+    /// Returns the names of the members and peers that may have wire version 4.
+    fn old_members(&self, versions: &MemberVersions, peers: &[Peer]) -> BTreeSet<NodeId> {
+        let is_old = |actor| versions.0.get(&actor).is_some_and(|version| *version < Some(VERSION_5));
+        let cluster = self.replica.cluster.lock();
+        let members = cluster.configuration().map_or(&[][..], |configuration| configuration.members());
+        let members = members.iter().map(|member| (ActorId::new(member.incarnation), &member.node));
+        let peers = peers.iter().map(|peer| (actor_of(peer), peer.node()));
+        members.chain(peers).filter(|(actor, _)| is_old(*actor)).map(|(_, node)| node.clone()).collect()
     }
 
     async fn ask_for_versions(self: Arc<Self>) {
