@@ -60,10 +60,10 @@ pub use counter::{Amount, Counter, Sum};
 pub use deferred_drop::Unfreed;
 pub use dots::DotSet;
 pub use entry::{
-    Body, BrokenInvariant, Conflict, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry, ExpiryPolicy,
-    Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT, Scratch, Side,
-    SoleElement, SoleShare, SoleWriter, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef,
-    WriteRecord, Written,
+    Body, BrokenInvariant, Conflict, Difference, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry,
+    ExpiryPolicy, Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT,
+    Reconstruction, Scratch, Side, Sketch, SoleElement, SoleShare, SoleWriter, TAGS_LIMIT, Tags,
+    UNCOMPRESSED_BYTES, UNPATCHED_BYTES, UnknownExpiryPolicy, ValueEdits, ValueRef, WriteRecord, Written,
 };
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{

@@ -5,12 +5,14 @@
 //! Either the save finds the marker and deletes the session again, or the logout's delete follows the save. If a
 //! save is interrupted between its two steps, the marker hides the session from loads.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::try_join;
 use ring::digest;
+use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{Error, Result, SessionStore};
@@ -48,8 +50,17 @@ const MARKER_MARGIN: Duration = Duration::from_secs(300);
 pub struct CacheStore {
     prefix: String,
     /// Both handles take whole keys, and have the store's consistency level.
-    sessions: TypedCache<Record>,
+    sessions: TypedCache<SortedRecord>,
     cache: Cache,
+}
+
+/// A [`Record`] with its data in a fixed order. A renewal then changes only the end of the stored value, and only that
+/// is replicated.
+#[derive(Serialize, Deserialize)]
+struct SortedRecord {
+    id: Id,
+    data: BTreeMap<String, serde_json::Value>,
+    expiry_date: OffsetDateTime,
 }
 
 impl CacheStore {
@@ -89,7 +100,11 @@ impl CacheStore {
     }
 
     fn write(&self, record: &Record, ttl: Duration) -> Result<SetRequest<'_>> {
-        let anonymous = Record { id: Id(0), ..record.clone() };
+        let anonymous = SortedRecord {
+            id: Id(0),
+            data: BTreeMap::from_iter(record.data.clone()),
+            expiry_date: record.expiry_date,
+        };
         Ok(self.sessions.set(self.key(&record.id), &anonymous).map_err(failure)?.ttl(ttl))
     }
 
@@ -146,7 +161,11 @@ impl SessionStore for CacheStore {
         match try_join(record, self.has_marker(id)).await? {
             // A save has overwritten the logout, and may have been interrupted.
             (Some(_), true) => self.remove(id).await.map(|()| None),
-            (record, _) => Ok(record.map(|record| Record { id: *id, ..record })),
+            (record, _) => Ok(record.map(|record| Record {
+                id: *id,
+                data: record.data.into_iter().collect(),
+                expiry_date: record.expiry_date,
+            })),
         }
     }
 

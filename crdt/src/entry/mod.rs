@@ -6,6 +6,7 @@
 mod compression;
 mod conflict;
 mod contribute;
+mod difference;
 mod draft;
 mod epochs;
 mod excerpt;
@@ -15,7 +16,9 @@ mod lives;
 mod merge;
 mod packed;
 mod parts;
+mod patch;
 mod read;
+mod sketch;
 mod sole;
 mod tags;
 #[cfg(test)]
@@ -30,6 +33,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{Contents, Stamp, VersionVector};
 pub use compression::UNCOMPRESSED_BYTES;
 pub use conflict::{Conflict, Merged, Side, Written};
+pub use difference::{Difference, Reconstruction, Sketch};
 pub use draft::{Draft, Scratch};
 pub use excerpt::Excerpt;
 use expiry::ExpiryRegister;
@@ -37,6 +41,7 @@ pub use expiry::{ExpiryPolicy, UnknownExpiryPolicy};
 pub use header::Header;
 pub use merge::BrokenInvariant;
 pub use packed::PackedEntry;
+pub use patch::{UNPATCHED_BYTES, ValueEdits};
 pub use sole::{SoleElement, SoleShare, SoleWriter};
 pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
@@ -104,11 +109,12 @@ pub struct Entry {
 struct Marks {
     tags: Tags,
     is_compressed: bool,
+    is_patch: bool,
 }
 
 impl Marks {
     fn of(tags: Tags, is_compressed: bool) -> Option<Box<Self>> {
-        (!tags.is_empty() || is_compressed).then(|| Box::new(Self { tags, is_compressed }))
+        (!tags.is_empty() || is_compressed).then(|| Box::new(Self { tags, is_compressed, is_patch: false }))
     }
 }
 
@@ -297,7 +303,9 @@ impl Entry {
     /// are none. A large collection takes less [memory](Self::heap_bytes) than this.
     pub fn payload_bytes(&self) -> usize {
         let value = match &self.body {
-            Body::Value(value) if self.is_compressed() => compression::expanded_len(value).unwrap_or(0),
+            Body::Value(value) if self.is_compressed() && !self.is_patch() => {
+                compression::expanded_len(value).unwrap_or(0)
+            }
             _ => self.value_bytes(),
         };
         value + self.contents().map_or(0, Contents::payload_bytes)

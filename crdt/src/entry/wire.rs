@@ -38,9 +38,11 @@ pub(super) enum AnyBody<V, B> {
     Expired,
     Tagged(Tags, B),
     Compressed(Tags, B),
+    /// The tags, whether the value is compressed, and the edits of a [patch](super::patch). It is never stored.
+    Patch(Tags, bool, V),
 }
 
-/// Serializes a body with marks as one of the last two variants of [`AnyBody`].
+/// Serializes a body with marks as one of the last three variants of [`AnyBody`].
 struct MarkedView<'a> {
     marks: &'a Marks,
     body: &'a Body,
@@ -48,6 +50,15 @@ struct MarkedView<'a> {
 
 impl Serialize for MarkedView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.marks.is_patch
+            && let Body::Value(edits) = self.body
+        {
+            let mut patch = serializer.serialize_tuple_variant("AnyBody", 5, "Patch", 3)?;
+            patch.serialize_field(&self.marks.tags)?;
+            patch.serialize_field(&self.marks.is_compressed)?;
+            patch.serialize_field(edits)?;
+            return patch.end();
+        }
         let (index, name) = if self.marks.is_compressed { (4, "Compressed") } else { (3, "Tagged") };
         let mut tagged = serializer.serialize_tuple_variant("AnyBody", index, name, 2)?;
         tagged.serialize_field(&self.marks.tags)?;
@@ -189,9 +200,17 @@ impl TryFrom<EntryRef<'_>> for Entry {
             AnyBody::Expired => AnyBody::Expired,
             AnyBody::Tagged(tags, body) => AnyBody::Tagged(tags, body.to_body()),
             AnyBody::Compressed(tags, body) => AnyBody::Compressed(tags, body.to_body()),
+            AnyBody::Patch(tags, is_compressed, edits) => {
+                AnyBody::Patch(tags, is_compressed, Bytes::copy_from_slice(edits))
+            }
         };
         Self::try_from(WireEntry { stamp, others, body, expires_at_ms, expiry_register, contents })
     }
+}
+
+fn checked(tags: Tags) -> Result<Tags, MalformedEntry> {
+    let checked = Tags::new(tags.hashes, tags.parents).ok_or(MalformedEntry::TagsMisplaced)?;
+    Ok(checked.stale_for(tags.stale_ms))
 }
 
 impl TryFrom<WireEntry> for Entry {
@@ -211,9 +230,13 @@ impl TryFrom<WireEntry> for Entry {
                 return Err(MalformedEntry::TooLong);
             }
             AnyBody::Tagged(tags, body) | AnyBody::Compressed(tags, body) => {
-                let marks = Tags::new(tags.hashes, tags.parents)
-                    .and_then(|checked| Marks::of(checked.stale_for(tags.stale_ms), is_compressed));
+                let marks = Marks::of(checked(tags)?, is_compressed);
                 (Some(marks.ok_or(MalformedEntry::TagsMisplaced)?), body)
+            }
+            AnyBody::Patch(..) if wire.contents.is_some() => return Err(MalformedEntry::TwoTypes),
+            AnyBody::Patch(tags, is_compressed, edits) => {
+                let marks = Marks { tags: checked(tags)?, is_compressed, is_patch: true };
+                (Some(Box::new(marks)), Body::Value(edits))
             }
         };
         let expires_at_ms = wire.expires_at_ms.unwrap_or(NEVER);

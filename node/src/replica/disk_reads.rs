@@ -52,6 +52,7 @@ impl Replica {
         // pinned.
         let meets = |(key, entry): &(Bytes, Entry)| match journal::subject_of(key) {
             Some(subject) => Some(self.store.position(subject)),
+            None if entry.is_patch() => Some(self.store.position(key)),
             None => (self.store.epoch_of(key) >= Some(entry.stamp().time)).then(|| self.store.position(key)),
         };
         let positions: Vec<Position> = entries.iter().filter_map(meets).collect();

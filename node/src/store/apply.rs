@@ -135,6 +135,10 @@ impl Store {
         brought: Delivery,
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
+        // Only a faulty peer sends a patch outside replication. Its edits must not be stored as a value.
+        if incoming.is_patch() {
+            return Applied::NeedsWhole;
+        }
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
         let index = slot % SLOTS_PER_SHARD;

@@ -1,4 +1,4 @@
-//! Remembers which of this node's writes edited a string, as `APPEND` and `SETBIT` do. An edit replicates as a
+//! Remembers which of this node's writes edited a string, as `APPEND` and `SETBIT` do. Peers merge an edit as a
 //! whole value, so only its writer can distinguish it from a `SET`.
 
 use std::sync::OnceLock;

@@ -15,7 +15,7 @@ pub(super) mod writer;
 use bytes::Bytes;
 use rumour_crdt::{Entry, UNCOMPRESSED_BYTES};
 
-use super::{Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Writer, check_value};
+use super::{Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Writer};
 use crate::error::CacheError;
 use crate::replica::outbox::Replaced;
 pub(super) use finish::WriteEffect;
@@ -112,8 +112,7 @@ impl Engine {
         let changing = self.inner.store.changing(key);
         let has_peers = self.inner.fanout.has_peers();
         let (change, stays_absent, lacks) = self.inner.store.modify(key, now_ms, |state, lacks| {
-            let mut writer =
-                Writer::new(key, state, &self.inner.clock, &self.inner.store, rules, now_ms, lacks);
+            let mut writer = Writer::new(key, state, &self.inner, rules, now_ms, lacks);
             if !has_peers {
                 writer.omit_delta();
             }
@@ -137,7 +136,7 @@ impl Engine {
     /// # Errors
     /// See [`CacheError`]. On error, nothing is written.
     pub fn set(&self, key: &[u8], value: Bytes, options: SetOptions) -> Result<bool, CacheError> {
-        check_value(value.len())?;
+        self.limits().check_value(value.len())?;
         self.check_memory()?;
         let expires_at_ms = match options.expiry {
             SetExpiry::Clear => Some(None),
@@ -150,7 +149,7 @@ impl Engine {
         self.write_if(key, options.condition, |key| {
             let written = options.condition.holds(key.kind().is_some());
             if written {
-                key.set(value, options.expiry);
+                key.update(value, options.expiry);
             }
             written
         })
@@ -164,7 +163,7 @@ impl Engine {
         value: &[u8],
         expires_at_ms: Option<u64>,
     ) -> Result<(), CacheError> {
-        check_value(value.len())?;
+        self.limits().check_value(value.len())?;
         self.check_memory()?;
         self.put(key, value, expires_at_ms, || Bytes::copy_from_slice(value))
     }

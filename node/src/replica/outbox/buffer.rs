@@ -14,6 +14,8 @@ use super::record::{DELTA, FOREIGN, LogRecord, PayloadForm, UNSTORED};
 
 /// The maximum size of an entry that is copied into the logs.
 pub(crate) const INLINE_BYTES_LIMIT: usize = 4096;
+/// The approximate memory of a shared entry besides its [heap](Entry::heap_bytes). That is most of a patch.
+const SHARED_OVERHEAD_BYTES: usize = 256;
 /// The capacity above which an empty buffer is freed.
 const IDLE_BYTES: usize = 256 * 1024;
 
@@ -22,12 +24,12 @@ const IDLE_BYTES: usize = 256 * 1024;
 pub(crate) enum OutboundChange {
     /// The whole entry, which is read from the store.
     Whole,
-    /// The key's header with only some contributions to its counter or collection.
+    /// The key's header with only some contributions to its counter or collection, or a [patch](Entry::to_patch).
     Delta(Arc<Entry>),
 }
 
 impl OutboundChange {
-    /// Creates a change from the contributions of one operation.
+    /// Creates a change from the contributions or the patch of one operation.
     pub(crate) fn contributed(entry: Entry) -> Self {
         Self::Delta(Arc::new(entry))
     }
@@ -165,7 +167,8 @@ impl Buffer {
     fn encode_entry(&mut self, key: &[u8], flags: u8, entry: &Arc<Entry>, writer: ActorId) -> Encoded {
         let heap_bytes = entry.heap_bytes();
         let mut payload = std::mem::take(&mut self.scratch);
-        let inline = if heap_bytes <= INLINE_BYTES_LIMIT {
+        // Links join the patches of a key, so an encoded one would never be sent.
+        let inline = if heap_bytes <= INLINE_BYTES_LIMIT && !entry.is_patch() {
             LogRecord::of_entry(key, entry, writer, &mut payload)
         } else {
             None
@@ -173,6 +176,7 @@ impl Buffer {
         let record = inline.unwrap_or(LogRecord { tag: PayloadForm::Shared as u8, key, payload: &[] });
         let mut encoded = self.encode(LogRecord { tag: record.tag | flags, ..record }, entry.newest().time);
         if inline.is_none() {
+            let heap_bytes = heap_bytes + SHARED_OVERHEAD_BYTES;
             self.shared_bytes += heap_bytes;
             encoded.shared = Some(Shared { entry: entry.clone(), heap_bytes });
         }

@@ -25,7 +25,7 @@ pub(crate) enum PayloadForm {
     Entry = 1,
     /// No payload: the whole key is read from the store when it is sent.
     Key = 2,
-    /// No payload: the entry is large, and the log keeps a reference to it.
+    /// No payload: the entry is large or a patch, and the log keeps a reference to it.
     Shared = 3,
 }
 

@@ -87,7 +87,7 @@ impl Received<'_> {
 
     fn outline(&self) -> Outline<'_> {
         match &self.write {
-            Write::Record(record) => (self.key, record.is_delta().then(|| record.epoch())),
+            Write::Record(record) => (self.key, record.is_delta().then(|| Partial::Delta(record.epoch()))),
             Write::Entry(entry) => outline(self.key, entry),
         }
     }
@@ -100,11 +100,21 @@ impl Received<'_> {
     }
 }
 
-/// The key of a change, and its epoch if it is a delta.
-type Outline<'a> = (&'a [u8], Option<Stamp>);
+/// The key of a change, and its form unless it is the whole key.
+type Outline<'a> = (&'a [u8], Option<Partial<'a>>);
 
-fn outline<'a>(key: &'a [u8], entry: &Entry) -> Outline<'a> {
-    (key, entry.is_delta().then(|| entry.stamp()))
+/// A change that needs an earlier state of its key.
+enum Partial<'a> {
+    /// Contributions to this epoch.
+    Delta(Stamp),
+    Patch(&'a Entry),
+}
+
+fn outline<'a>(key: &'a [u8], entry: &'a Entry) -> Outline<'a> {
+    if entry.is_patch() {
+        return (key, Some(Partial::Patch(entry)));
+    }
+    (key, entry.is_delta().then(|| Partial::Delta(entry.stamp())))
 }
 
 /// The facts that all entries of a frame share, and the answer that they add up to.
@@ -231,9 +241,16 @@ impl<'a> Merger<'a> {
             let due_ms = replica.clock.due_ms();
             for side_by_side in deltas.chunks(PREFETCH_LIMIT) {
                 store.prefetch(side_by_side.iter().map(|(_, key, _)| *key));
-                let lacking = side_by_side.iter().filter(|(at, key, epoch)| {
-                    store.may_lack_life_of(key, *epoch, due_ms)
-                        && expires_at_ms(*at).is_none_or(|at_ms| at_ms > due_ms)
+                let lacking = side_by_side.iter().filter(|(at, key, partial)| {
+                    let lacks_base = match partial {
+                        Partial::Delta(epoch) => store.may_lack_life_of(key, *epoch, due_ms),
+                        Partial::Patch(patch) => {
+                            let suffices =
+                                |held: &Entry| held.stamp() > patch.stamp() || held.is_base_of(patch);
+                            store.serves(key) && store.peek(key, due_ms, suffices) != Some(true)
+                        }
+                    };
+                    lacks_base && expires_at_ms(*at).is_none_or(|at_ms| at_ms > due_ms)
                 });
                 self.wanted.extend(lacking.map(|(_, key, _)| Bytes::copy_from_slice(key)));
             }
@@ -295,6 +312,31 @@ impl<'a> Merger<'a> {
     }
 
     fn merge_entry(&mut self, key: &[u8], entry: Entry, due_ms: u64) {
+        if entry.is_patch() {
+            self.merge_patch(key, &entry, due_ms);
+        } else {
+            self.merge_as_of(key, entry, self.sender.read, due_ms);
+        }
+    }
+
+    /// Rebuilds and merges the writer's entry, or asks for the key. The value is copied outside the shard's lock.
+    fn merge_patch(&mut self, key: &[u8], patch: &Entry, due_ms: u64) {
+        let newest = patch.newest();
+        let held = self.replica.store.copy(key, due_ms, Bytes::copy_from_slice);
+        if held.as_ref().is_some_and(|held| held.supersedes(patch)) {
+            self.note_write(newest);
+            self.note_overtaken(key, newest);
+            self.applied += 1;
+        } else if let Some(entry) = held.and_then(|held| held.patched(patch)) {
+            // A patch may have waited in the log, so it shows the sender's state only at the time of its write.
+            self.merge_as_of(key, entry, self.sender.read.min(newest.time), due_ms);
+        } else {
+            self.wanted.insert(Bytes::copy_from_slice(key));
+        }
+    }
+
+    /// Merges an entry that the sender has read or written no earlier than `read`.
+    fn merge_as_of(&mut self, key: &[u8], entry: Entry, read: Hlc, due_ms: u64) {
         let replica = self.replica;
         let from = self.sender.actor;
         let newest = entry.newest();
@@ -314,7 +356,8 @@ impl<'a> Merger<'a> {
         let started = is_start.then(|| entry.version());
         let is_copy = evicts && whole && entry.contents().is_some() && replica.store.is_foreign(key);
         let foreign = is_copy.then(|| entry.version());
-        let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(self.sender));
+        let sender = EntrySender { actor: from, read };
+        let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(sender));
         if applied == Applied::NeedsWhole {
             self.wanted.insert(Bytes::copy_from_slice(key));
             return;
@@ -331,8 +374,9 @@ impl<'a> Merger<'a> {
             Applied::Collected(dead) => self.gone.extend(Replica::gone(Bytes::copy_from_slice(key), &dead)),
             _ => self.applied += 1,
         }
-        if whole {
-            replica.record_arrival(key, from, self.sender.read);
+        // An older state does not stand for a key that the sender has handed over.
+        if whole && read == self.sender.read {
+            replica.record_arrival(key, from, read);
         }
         if let Some(version) = foreign {
             replica.release_replicated(key, version, from.get());

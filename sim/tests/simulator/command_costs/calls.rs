@@ -80,6 +80,10 @@ pub(super) fn keys() -> Vec<Sample> {
         call!("Cache::persist", Nothing, "EXPIRE @hash 90000 => @hash", |cache, key, _| {
             cache.persist(key).await
         }),
+        call!("Cache::expire", Nothing, "@string", |cache, key, _| cache.expire(key, DAY).await),
+        call!("Cache::persist", Nothing, "EXPIRE @string 90000 => @string", |cache, key, _| {
+            cache.persist(key).await
+        }),
         call!("Cache::ttl", Nothing, "@hash", |cache, key, _| cache.ttl(key).await),
         call!("SetRequest", Nothing, "@victim", |cache, key, _| cache.set(key, "v").await),
         call!("SetRequest if_absent", Nothing, "@string", |cache, key, _| {

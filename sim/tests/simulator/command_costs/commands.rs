@@ -24,6 +24,7 @@ pub(super) fn samples() -> Vec<Sample> {
     let constant = [
         KEYS,
         STRINGS,
+        STRING_EDITS,
         COUNTERS,
         HASHES,
         SETS,
@@ -38,7 +39,6 @@ pub(super) fn samples() -> Vec<Sample> {
         with_growth(&constant.concat(), Growth::Nothing),
         with_growth(SCANS, Growth::Reply),
         with_growth(WHOLE_REPLIES, Growth::Reply),
-        with_growth(STRING_EDITS, Growth::Change),
         with_growth(WHOLE_CHANGES, Growth::Change),
     ]
     .concat()
@@ -302,13 +302,15 @@ const WHOLE_REPLIES: &[&str] = &[
     "ZUNION 2 @zset @absent",
 ];
 
-/// The change is small, but the owners replicate a string only as a whole.
 const STRING_EDITS: &[&str] = &[
     "APPEND @string v",
     "SETRANGE @string 9 #",
     "SETBIT @victim 0 1",
     "BITFIELD @string INCRBY u8 8 1",
     "EXPIRE @string 90000",
+    "PEXPIREAT @string 9000000000000",
+    "EXPIRE @string 90000 => PERSIST @string",
+    "MULTI; APPEND @string v; SETRANGE @string 9 #; EXPIRE @string 90000; EXEC",
 ];
 
 /// The change is a whole key.

@@ -10,7 +10,7 @@ mod streams;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use rumour_crdt::{Dot, ExpiryPolicy, Kind, PayloadRef, Stamp, ValueType, WriteRecord};
+use rumour_crdt::{Dot, ExpiryPolicy, Kind, PayloadRef, Stamp, UNPATCHED_BYTES, ValueType, WriteRecord};
 
 use super::WriteEffect;
 use super::editor::Editor;
@@ -147,7 +147,7 @@ impl Engine {
                     && (!store.may_drop_shares() || draft.drop_own_shares(minted))
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
                 if is_covered {
-                    change(&mut Editor::Draft { draft, clock, now_ms });
+                    change(&mut Editor::Draft { draft, clock, limits: self.limits(), now_ms });
                 }
                 is_covered
             });
@@ -194,7 +194,10 @@ impl Engine {
             && at_ms.is_none_or(|at_ms| at_ms > now_ms)
         {
             let rewritten = self.rewrite(key, &[], false, now_ms, None, &mut |draft, _| {
-                if draft.header().is_pruned_by_expiry(self.inner.store.actor()) {
+                // A draft's record would repeat the value.
+                let needs_patch = draft.header().value().is_some_and(|value| value.len() > UNPATCHED_BYTES)
+                    && self.inner.fanout.has_peers();
+                if needs_patch || draft.header().is_pruned_by_expiry(self.inner.store.actor()) {
                     return false;
                 }
                 let present_ms = draft.header().expires_at_ms();

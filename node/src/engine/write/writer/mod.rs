@@ -2,17 +2,22 @@
 
 mod counters;
 
+#[cfg(feature = "redis")]
+use std::ops::Range;
+
 use bytes::Bytes;
 #[cfg(feature = "redis")]
 use bytes::BytesMut;
-use rumour_crdt::{ActorId, Contents, Entry, Kind, Stamp, Tags, ValueType};
+use rumour_crdt::{ActorId, Body, Contents, Entry, Kind, Stamp, Tags, ValueEdits, ValueType};
 
 use super::elements::{ChangeRecord, Elements, Projection};
 use crate::base::database::database_of;
 use crate::caching::namespace::KeyRules;
-use crate::engine::{PAYLOAD_BYTES_LIMIT, SetExpiry, View};
+use crate::engine::{SetExpiry, View};
 use crate::error::CacheError;
+use crate::replica::Replica;
 use crate::replica::clock::NodeClock;
+use crate::replica::limits::WriteLimits;
 use crate::replica::outbox::OutboundChange;
 use crate::store::{Held, ReplacedDots, Store};
 pub(in crate::engine) use counters::{float_amount, integer_total};
@@ -27,6 +32,7 @@ pub struct Writer<'a> {
     now_ms: u64,
     key: &'a [u8],
     store: &'a Store,
+    limits: &'a WriteLimits,
     /// The rules of the key's namespace, such as its default expiry.
     rules: KeyRules,
     /// Whether the namespace's default expiry must be applied if the key ends up with a value. It is set if
@@ -40,14 +46,15 @@ pub struct Writer<'a> {
     omits_delta: bool,
     /// The contributions made.
     delta: Option<Contents>,
+    /// The changed ranges of the value, or `None` if no patch can stand for the whole state.
+    edits: Option<ValueEdits>,
 }
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(
         key: &'a [u8],
         state: &'a mut Option<Entry>,
-        clock: &'a NodeClock,
-        store: &'a Store,
+        replica: &'a Replica,
         rules: KeyRules,
         now_ms: u64,
         lacks: bool,
@@ -61,13 +68,30 @@ impl<'a> Writer<'a> {
         let omits_delta = state.as_ref().is_none_or(|entry| !entry.is_visible());
         let whole = false;
         let delta = None;
-        Self { key, state, clock, store, rules, needs_end, now_ms, lacks, whole, omits_delta, delta }
+        let edits = (!omits_delta).then(ValueEdits::default);
+        let Replica { clock, store, limits, .. } = replica;
+        Self {
+            key,
+            state,
+            clock,
+            store,
+            limits,
+            rules,
+            needs_end,
+            now_ms,
+            lacks,
+            whole,
+            omits_delta,
+            delta,
+            edits,
+        }
     }
 
     /// Makes [`finish`](Self::finish) report the whole key instead of a delta. A node without peers calls
     /// this, because nobody would receive the delta. So does a change whose delta would exceed the key.
     pub(in crate::engine) fn omit_delta(&mut self) {
         self.omits_delta = true;
+        self.edits = None;
     }
 
     /// Returns the change to send to peers, or `None` if nothing changed.
@@ -80,7 +104,10 @@ impl<'a> Writer<'a> {
         }
         let entry = self.state.as_ref()?;
         match self.delta {
-            _ if self.whole => Some(OutboundChange::Whole),
+            _ if self.whole => {
+                let patch = self.edits.and_then(|edits| entry.to_patch(edits));
+                Some(patch.map_or(OutboundChange::Whole, OutboundChange::contributed))
+            }
             Some(_) if self.omits_delta => Some(OutboundChange::Whole),
             Some(contents) => Some(OutboundChange::contributed(entry.with_contents(contents))),
             None => None,
@@ -151,6 +178,21 @@ impl<'a> Writer<'a> {
         self.replace_by(self.rules.stored(Entry::value(value, expires_at_ms, stamp, self.state.as_ref())));
     }
 
+    /// Like [`set`](Self::set), for a value that may differ from the present one only at its end, as a renewed session
+    /// does. Peers then receive only that end.
+    pub(in crate::engine) fn update(&mut self, value: Bytes, expiry: SetExpiry) {
+        const END_BYTES: usize = 128;
+        let end = value.len().saturating_sub(END_BYTES)..value.len();
+        let edits = self.edits.take().filter(|_| !self.rules.compresses).and_then(|edits| {
+            let base = self.state.as_ref().filter(|base| !base.is_compressed())?;
+            let is_similar =
+                matches!(base.body(), Body::Value(held) if held.starts_with(&value[..end.start]));
+            is_similar.then(|| edits.with_write(base.stamp(), &value, &[end]))?
+        });
+        self.set(value, expiry);
+        self.edits = edits;
+    }
+
     /// Attaches tags to the value that was just [set](Self::set).
     pub(crate) fn tag(&mut self, tags: Tags) {
         let Some(entry) = self.state.take_if(|_| !tags.is_empty()) else { return };
@@ -167,13 +209,20 @@ impl<'a> Writer<'a> {
 
     /// Modifies the value with `change`, keeping its expiry and tags. A missing value starts empty. `adding`
     /// is the maximum growth in bytes. Spare capacity is reserved, so a growing value is copied only
-    /// occasionally.
+    /// occasionally. Peers may receive only the `written` ranges; see [`ValueEdits::with_write`].
     #[cfg(feature = "redis")]
-    pub(crate) fn change_value(&mut self, adding: usize, change: impl FnOnce(&mut BytesMut)) {
+    pub(crate) fn change_value(
+        &mut self,
+        adding: usize,
+        written: &[Range<usize>],
+        change: impl FnOnce(&mut BytesMut),
+    ) {
         let is_shown = self.kind().is_some();
+        let base =
+            self.state.as_ref().filter(|entry| is_shown && entry.contents().is_none()).map(Entry::stamp);
         // The buffer can be modified in place if there is no other reference to it.
-        let written = self.state.as_mut().filter(|_| is_shown).and_then(Entry::take_value);
-        let present = written.or_else(|| self.view()?.text()).unwrap_or_default();
+        let taken = self.state.as_mut().filter(|_| is_shown).and_then(Entry::take_value);
+        let present = taken.or_else(|| self.view()?.text()).unwrap_or_default();
         let copy = |present: &[u8]| {
             let mut copy = BytesMut::with_capacity(present.len() + adding + present.len() / 8);
             copy.extend_from_slice(present);
@@ -185,10 +234,12 @@ impl<'a> Writer<'a> {
             Err(shared) => copy(&shared),
         };
         change(&mut value);
+        let edits = self.edits.take().and_then(|edits| edits.with_write(base?, &value, written));
         let tags = self.state.as_ref().map(Entry::tags).filter(|_| is_shown).cloned();
         // With compression, each append would take time proportional to the whole value.
         self.rules.compresses = false;
         self.set(value.freeze(), SetExpiry::Keep);
+        self.edits = edits;
         self.mark_as_edit();
         self.tag(tags.unwrap_or_default());
     }
@@ -241,6 +292,7 @@ impl<'a> Writer<'a> {
     fn replace_by(&mut self, entry: Entry) {
         self.store.replace_entry(self.key, self.state, entry);
         self.whole = true;
+        self.edits = None;
         self.delta = None;
     }
 
@@ -364,7 +416,11 @@ impl<'a> Writer<'a> {
     /// [`CacheError::KeyFull`].
     pub fn check_room(&self, adding: usize) -> Result<(), CacheError> {
         let held = self.state.as_ref().map_or(0, Entry::payload_bytes);
-        check_payload(held.saturating_add(adding))
+        self.limits.check_payload(held.saturating_add(adding))
+    }
+
+    pub(crate) fn limits(&self) -> &WriteLimits {
+        self.limits
     }
 
     fn ground(&mut self, kind: Kind) {
@@ -411,15 +467,4 @@ impl<'a> Writer<'a> {
     fn mint(&self) -> Stamp {
         self.clock.mint_at(self.now_ms, self.state.as_ref().map(Entry::newest))
     }
-}
-
-/// Fails if a key's data would exceed `PAYLOAD_BYTES_LIMIT`.
-///
-/// # Errors
-/// [`CacheError::KeyFull`].
-pub(crate) fn check_payload(bytes: usize) -> Result<(), CacheError> {
-    if bytes > PAYLOAD_BYTES_LIMIT {
-        return Err(CacheError::KeyFull { bytes, limit: PAYLOAD_BYTES_LIMIT });
-    }
-    Ok(())
 }

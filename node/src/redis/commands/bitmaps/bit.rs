@@ -22,9 +22,11 @@ pub(crate) fn setbit(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let previous = session.engine.write(args.at(1), |key| {
         let (len, previous) =
             string(key.view())?.map_or((0, false), |value| (value.len(), bits::get(&value, offset)));
-        // A write that changes nothing would still send the whole value to every replica.
+        // A write that changes nothing would still be replicated, and could replace a concurrent one.
         if previous != bit || bits::byte_of(offset) >= len {
-            bits::edit(key, len, offset, |value| bits::set(value, offset, bit))?;
+            bits::edit(key, len, offset, &[bits::bytes_of(offset..offset + 1)], |value| {
+                bits::set(value, offset, bit)
+            })?;
         }
         Ok::<_, CommandError>(previous)
     })??;

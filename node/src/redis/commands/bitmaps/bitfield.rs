@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::bits;
 use crate::redis::commands::arguments::{integer, string};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
@@ -10,12 +12,14 @@ use crate::redis::session::Session;
 pub(crate) fn bitfield(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let operations = parse(args)?;
     let written = operations.iter().filter(|operation| operation.change.is_some());
-    let Some(last) = written.map(|operation| operation.field.offsets().end - 1).max() else {
+    let Some(last) = written.clone().map(|operation| operation.field.offsets().end - 1).max() else {
         return read(session, args.at(1), &operations, reply);
     };
+    let written: SmallVec<[_; 4]> =
+        written.map(|operation| bits::bytes_of(operation.field.offsets())).collect();
     session.engine.write(args.at(1), |key| {
         let len = string(key.view())?.map_or(0, |value| value.len());
-        bits::edit(key, len, last, |value| {
+        bits::edit(key, len, last, &written, |value| {
             reply.array(operations.len());
             for operation in &operations {
                 match operation.apply(value) {

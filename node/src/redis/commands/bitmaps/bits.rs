@@ -1,9 +1,11 @@
 //! Bit offsets, and access to the bits of a string.
 
+use std::ops::Range;
+
 use bytes::BytesMut;
 
 use crate::base::worker;
-use crate::engine::{VALUE_BYTES_LIMIT, Writer};
+use crate::engine::Writer;
 use crate::redis::protocol::{CommandError, CommandResult, parse_i64};
 
 /// The length above which one pass over a string may take a millisecond or more.
@@ -19,6 +21,11 @@ pub(super) fn parse_offset(argument: &[u8], unit: u32) -> Result<u64, CommandErr
 /// Returns the index of the byte that holds a bit.
 pub(super) fn byte_of(offset: u64) -> usize {
     usize::try_from(offset / 8).unwrap_or(usize::MAX)
+}
+
+/// Returns the indices of the bytes that hold a run of bits.
+pub(super) fn bytes_of(offsets: Range<u64>) -> Range<usize> {
+    byte_of(offsets.start)..byte_of(offsets.end + 7)
 }
 
 fn mask(offset: u64) -> u8 {
@@ -37,20 +44,24 @@ pub(super) fn set(value: &mut [u8], offset: u64, bit: bool) {
 }
 
 /// Changes a string of `len` bytes and keeps its expiry. The string is first padded to include the bit `last`.
+/// Only the `written` bytes may change.
 pub(super) fn edit(
     key: &mut Writer<'_>,
     len: usize,
     last: u64,
+    written: &[Range<usize>],
     change: impl FnOnce(&mut [u8]),
 ) -> CommandResult {
-    if byte_of(last) >= VALUE_BYTES_LIMIT {
+    let limit = key.limits().configured.value_bytes;
+    if byte_of(last) >= limit {
         return Err(CommandError::Other(format!(
             "bit offset is out of range: a string holds at most {} bits; split the bitmap over several keys",
-            VALUE_BYTES_LIMIT * 8
+            limit as u64 * 8
         )));
     }
+    key.limits().check_value(byte_of(last) + 1)?;
     let padded = len.max(byte_of(last) + 1);
-    key.change_value(padded - len, |value: &mut BytesMut| {
+    key.change_value(padded - len, written, |value: &mut BytesMut| {
         value.resize(padded, 0);
         change(&mut value[..]);
     });

@@ -2,20 +2,21 @@
 //!
 //! Each change replaces the whole value, so the later of two concurrent changes wins.
 
-use bytes::BytesMut;
-
-use crate::engine::VALUE_BYTES_LIMIT;
 use crate::redis::commands::arguments::{integer, string};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
+use crate::replica::limits::WriteLimits;
 
 pub(crate) fn strlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(session.engine.read(args.at(1), string)?.map_or(0, |value| value.len()));
     Ok(())
 }
 
-fn check_length(bytes: usize) -> CommandResult {
-    if bytes > VALUE_BYTES_LIMIT { Err(CommandError::StringTooLong) } else { Ok(()) }
+fn check_length(limits: &WriteLimits, bytes: usize) -> CommandResult {
+    if bytes > limits.configured.value_bytes {
+        return Err(CommandError::StringTooLong);
+    }
+    Ok(limits.check_value(bytes)?)
 }
 
 /// Returns the positions from `start` to `end`, inclusive, in a value of length `len`. Negative positions
@@ -42,20 +43,25 @@ pub(crate) fn getrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<
     Ok(())
 }
 
-/// Changes a string, keeps its expiry, and replies with its length. `resized` maps the current length to the
-/// new length, or to `None` if nothing changes.
+/// Writes `part` into a string, keeps its expiry, and replies with its length. `offset` maps the current length to the
+/// start of the part, or to `None` if nothing changes.
 fn edit(
     session: &Session,
     key: &[u8],
     reply: &mut Reply<'_>,
-    resized: impl FnOnce(usize) -> Result<Option<usize>, CommandError>,
-    change: impl FnOnce(&mut BytesMut),
+    part: &[u8],
+    offset: impl FnOnce(usize) -> Option<usize>,
 ) -> CommandResult {
     let len = session.engine.write(key, |key| {
         let present = string(key.view())?.map_or(0, |present| present.len());
-        let Some(len) = resized(present)? else { return Ok(present) };
-        check_length(len)?;
-        key.change_value(len - present, change);
+        let Some(start) = offset(present) else { return Ok(present) };
+        let written = start..start.saturating_add(part.len());
+        let len = present.max(written.end);
+        check_length(key.limits(), len)?;
+        key.change_value(len - present, std::slice::from_ref(&written), |value| {
+            value.resize(len, 0);
+            value[written.clone()].copy_from_slice(part);
+        });
         Ok::<_, CommandError>(len)
     })??;
     reply.count(len);
@@ -63,19 +69,12 @@ fn edit(
 }
 
 pub(crate) fn append(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let part = args.at(2);
-    let resized = |present| Ok(Some(present + part.len()));
-    edit(session, args.at(1), reply, resized, |value| value.extend_from_slice(part))
+    edit(session, args.at(1), reply, args.at(2), Some)
 }
 
 pub(crate) fn setrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let offset = integer(args.at(2))?;
     let part = args.at(3);
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetRange)?;
-    let end = offset.saturating_add(part.len());
-    let resized = |present: usize| Ok((!part.is_empty()).then_some(present.max(end)));
-    edit(session, args.at(1), reply, resized, |value| {
-        value.resize(value.len().max(end), 0);
-        value[offset..end].copy_from_slice(part);
-    })
+    edit(session, args.at(1), reply, part, |_| (!part.is_empty()).then_some(offset))
 }

@@ -3,11 +3,15 @@
 //! A *fresh* record was written moments ago, while this link was connected. It is sent as it is, in a frame that is as
 //! old as its write, so the peer cannot tell it from a message that the network has delayed. Any other record may
 //! have outlived its key, and is checked against the store.
+//!
+//! The [patches](Entry::to_patch) of a key are joined, so that the peer copies its value once for each frame. They come
+//! last, because another entry of the frame may be their base.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
 use crate::base::fault_points::Limit;
@@ -40,14 +44,15 @@ pub(super) struct Frame {
     pub(super) due: Option<Hlc>,
 }
 
-/// Builds a frame if there is something to send.
+/// Builds a frame if there is something to send. A peer of wire version 4 takes no patches.
 pub(super) async fn next_frame(
     replica: &Replica,
     queue: &PeerQueue,
     link: u64,
     peer: ActorId,
+    takes_patches: bool,
 ) -> Option<Frame> {
-    let mut builder = Builder::begin(replica, queue, link, peer)?;
+    let mut builder = Builder::begin(replica, queue, link, peer, takes_patches)?;
     // A key that was read, or a flush, may belong to a unit that another thread is still executing.
     while builder.has_read() {
         replica.await_logged_if(&|| builder.may_show_unlogged()).await;
@@ -62,12 +67,14 @@ struct Builder<'a> {
     queue: &'a PeerQueue,
     link: u64,
     peer: ActorId,
+    takes_patches: bool,
     began: Hlc,
     now_ms: u64,
     bytes_limit: usize,
     /// The clock before any of the items was read or written.
     clock: Hlc,
     items: Vec<Item>,
+    patches: BTreeMap<Bytes, Vec<Arc<Entry>>>,
     bytes: usize,
     /// The flush watermark, and whether it is new to the peer.
     flushed: Stamp,
@@ -116,7 +123,13 @@ impl Stale {
 }
 
 impl<'a> Builder<'a> {
-    fn begin(replica: &'a Replica, queue: &'a PeerQueue, link: u64, peer: ActorId) -> Option<Self> {
+    fn begin(
+        replica: &'a Replica,
+        queue: &'a PeerQueue,
+        link: u64,
+        peer: ActorId,
+        takes_patches: bool,
+    ) -> Option<Self> {
         // In this order, all writes through the time lie before the end of the log.
         let logged_until = replica.logged_until();
         let FrameStart { log_end, is_requested, is_retry, flushed, taken } =
@@ -129,11 +142,13 @@ impl<'a> Builder<'a> {
             queue,
             link,
             peer,
+            takes_patches,
             began,
             now_ms: replica.clock.due_ms(),
             bytes_limit: replica.store.fault_points().limit(Limit::BatchBytes, FRAME_BYTES_LIMIT),
             clock: began,
             items: Vec::new(),
+            patches: BTreeMap::new(),
             bytes: 0,
             flushed,
             has_flush: false,
@@ -175,7 +190,11 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn finish(self) -> Option<Frame> {
+    fn finish(mut self) -> Option<Frame> {
+        for (key, patches) in std::mem::take(&mut self.patches) {
+            let joined = Entry::join_patches(patches.iter().map(Arc::as_ref));
+            self.items.extend(joined.map(|patch| Item::Entry(key, Arc::new(patch))));
+        }
         let Self { replica, queue, link, clock, items, bytes, flushed, logged_until, log_end, due, .. } =
             self;
         let mut outbox = queue.outbox.lock();
@@ -231,8 +250,14 @@ impl<'a> Builder<'a> {
             let before = std::mem::replace(&mut plain, records.offset()..records.offset());
             self.items.extend((!before.is_empty()).then(|| Item::Logged(segment.slice(before))));
             match segment.shared(offset) {
-                Some(shared) if is_fresh => self.push(Item::Entry(segment.share(record.key), shared.clone())),
-                _ if is_fresh => self.read_whole(segment, record.key),
+                Some(patch) if self.is_usable_patch(record.key, patch, is_fresh) => {
+                    self.add_patch(segment.share(record.key), patch)
+                }
+                Some(shared) if is_fresh && !shared.is_patch() => {
+                    self.push(Item::Entry(segment.share(record.key), shared.clone()))
+                }
+                // For any other peer, one read also replaces the key's patches.
+                None if is_fresh && self.takes_patches => self.read_whole(segment, record.key),
                 shared => {
                     let unread = Stale { delta: None, since: Hlc::MAX, records: 0, is_read: false };
                     let joined = stale.entry(record.key).or_insert(unread);
@@ -264,6 +289,23 @@ impl<'a> Builder<'a> {
         self.items.push(item);
     }
 
+    /// Returns whether a logged entry is a patch that may be sent, because its key cannot have ended since.
+    fn is_usable_patch(&self, key: &[u8], entry: &Entry, is_fresh: bool) -> bool {
+        let is_alive = || {
+            !entry.is_due(self.now_ms)
+                && entry.newest().time > self.collected()
+                && self.replica.store.peek(key, self.now_ms, Entry::is_visible) == Some(true)
+        };
+        self.takes_patches && entry.is_patch() && (is_fresh || is_alive())
+    }
+
+    fn add_patch(&mut self, key: Bytes, patch: &Arc<Entry>) {
+        let patches = self.patches.entry(key.clone()).or_default();
+        self.bytes +=
+            if patches.is_empty() { Item::Entry(key, patch.clone()).bytes() } else { patch.payload_bytes() };
+        patches.push(patch.clone());
+    }
+
     fn add_stale(
         &mut self,
         segment: &Segment,
@@ -273,7 +315,7 @@ impl<'a> Builder<'a> {
     ) {
         let writer = ActorId::new(self.replica.incarnation);
         let logged = || match record.form() {
-            PayloadForm::Shared => shared.cloned(),
+            PayloadForm::Shared => shared.filter(|entry| !entry.is_patch()).cloned(),
             PayloadForm::Key => None,
             _ => record.to_entry(writer).ok().map(Arc::new),
         };
