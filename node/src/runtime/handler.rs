@@ -27,6 +27,7 @@ const GOSSIP_BYTES_LIMIT: usize = 45_000;
 #[derive(Default)]
 pub(super) struct Inbox {
     runtime: OnceLock<Weak<Runtime>>,
+    arrivals: Arc<replication::Arrivals>,
 }
 
 impl Inbox {
@@ -104,11 +105,9 @@ impl Handler for Inbox {
         if let Some(runtime) = self.runtime().filter(|runtime| runtime.peers.is_met(&from.node)) {
             let replica = runtime.replica.clone();
             let lock = runtime.services.execution_lock.clone();
-            let source = ActorId::new(from.incarnation);
+            let arrivals = self.arrivals.clone();
             runtime.peers.spawn(async move {
-                if let Err(error) = replication::receive(&replica, &lock, &from.node, source, tx, rx).await {
-                    tracing::debug!(peer = %from.node, %error, "replication from a peer ended");
-                }
+                replication::receive(&replica, &lock, &arrivals, &from, tx, rx).await;
             });
         }
     }

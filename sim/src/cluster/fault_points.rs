@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     /// Delays the next `count` times that any node reaches `point`. It replaces an earlier call.
-    pub(crate) fn delay_next(&self, count: u32, point: FaultPoint, delay: Duration) {
+    pub fn delay_next(&self, count: u32, point: FaultPoint, delay: Duration) {
         self.shared.injector.0.lock().directed = Some((point, count, delay));
     }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use rumour::Tuning;
-use rumour::internals::Writer;
+use rumour::internals::{FaultPoint, Writer};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use rumour_sim::net::LinkFaults;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::output_of;
 
@@ -21,6 +21,8 @@ const NAME_BYTES: usize = 2_500;
 const WHOLE_ENTRY_BYTES: usize = 20_000;
 /// Minimum number of parts that the set is split into.
 const PARTS_MIN: u64 = 100;
+/// The number of parts of a value that is large enough to be resumed.
+const VALUE_PARTS: u64 = 120;
 
 /// Returns a simulation of two nodes whose messages are far too small for the set.
 fn simulation(seed: u64) -> Simulation {
@@ -59,30 +61,46 @@ async fn midway(cluster: &Cluster, node: usize, before: u64) {
     assert_eq!(members(cluster, node), 0, "parts show nothing");
 }
 
-async fn arrives(cluster: &Cluster, node: usize) {
-    let there = async {
-        while members(cluster, node) < MEMBERS {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), there).await.unwrap();
+/// Writes a value at node 0 that takes this many parts, and a last piece.
+async fn write_value(cluster: &Cluster, parts: u64) {
+    let value = vec![b'.'; parts as usize * WHOLE_ENTRY_BYTES];
+    cluster.cache(0).unwrap().set("value", value).await.unwrap();
+}
+
+/// Returns the number of parts that node 1 has received once it has the value.
+async fn parts_of_value(cluster: &Cluster) -> u64 {
+    sleep(Duration::from_secs(50)).await;
+    assert!(cluster.engine(1).unwrap().exists(b"value"));
+    parts(cluster, 1)
 }
 
 #[test]
-fn interrupted_transfer_restarts_from_the_first_part() {
-    let outcome = simulation(5).run(|cluster| async move {
-        fill(&cluster, 0);
+fn interrupted_transfer_resumes_unless_the_break_is_long() {
+    for (cut_s, resumes) in [(20, true), (90, false)] {
+        let outcome = simulation(5).run(move |cluster| async move {
+            write_value(&cluster, VALUE_PARTS).await;
+            midway(&cluster, 1, 0).await;
+            cluster.cut(Cut::BothWays, &[0], &[1]);
+            sleep(Duration::from_secs(cut_s)).await;
+            assert!(parts(&cluster, 1) < VALUE_PARTS);
+            cluster.join_sides();
+            parts_of_value(&cluster).await
+        });
+        let parts = output_of(outcome);
+        assert_eq!(parts == VALUE_PARTS, resumes, "{parts} parts after a cut of {cut_s} s");
+    }
+}
+
+#[test]
+fn receiver_that_is_slower_than_the_message_age_limit_gets_one_copy() {
+    let outcome = simulation(8).run(|cluster| async move {
+        write_value(&cluster, VALUE_PARTS).await;
         midway(&cluster, 1, 0).await;
-        cluster.cut(Cut::BothWays, &[0], &[1]);
-        // Wait until both nodes have dropped the connection.
-        sleep(Duration::from_secs(30)).await;
-        let before = parts(&cluster, 1);
-        assert!(before < PARTS_MIN);
-        cluster.join_sides();
-        arrives(&cluster, 1).await;
-        parts(&cluster, 1) - before
+        // The other node may receive a frame first.
+        cluster.delay_next(2, FaultPoint::Batch, Duration::from_secs(40));
+        parts_of_value(&cluster).await
     });
-    assert!(output_of(outcome) >= PARTS_MIN, "from the first part on");
+    assert_eq!(output_of(outcome), VALUE_PARTS);
 }
 
 #[test]
@@ -122,4 +140,26 @@ fn joining_node_waits_for_entries_passed_to_replication() {
     let (members, handed) = output_of(outcome);
     assert_eq!(members, MEMBERS);
     assert!(handed > 0, "it came otherwise");
+}
+
+#[test]
+fn restarted_node_gets_one_copy_of_a_set_that_two_peers_write() {
+    let outcome = simulation(9).nodes(3).run(|cluster| async move {
+        fill(&cluster, 0);
+        sleep(Duration::from_secs(5)).await;
+        cluster.crash(2);
+        cluster.world().network().set_faults(LinkFaults { latency_ms: 50, ..LinkFaults::NONE });
+        cluster.start(2).await.unwrap();
+        for turn in 0..40 {
+            let name = format!("{turn}");
+            let put = |key: &mut Writer<'_>| key.members().map(|mut set| set.put(name.as_bytes(), (), None));
+            cluster.engine(turn % 2).unwrap().write(KEY, put).unwrap().unwrap();
+            sleep(Duration::from_millis(100)).await;
+        }
+        sleep(Duration::from_secs(40)).await;
+        assert_eq!(members(&cluster, 2), MEMBERS + 40);
+        parts(&cluster, 2)
+    });
+    let parts = output_of(outcome);
+    assert!(parts < 2 * PARTS_MIN, "{parts} parts");
 }

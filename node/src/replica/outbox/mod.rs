@@ -23,6 +23,7 @@ pub(crate) use buffer::{Buffer, ChangePayload, INLINE_BYTES_LIMIT, KeyWrite, Out
 pub(crate) use fanout::{Fanout, HolderReach, PeerQueue};
 pub(crate) use log::Segment;
 pub(crate) use peer::{
-    Behind, FrameAnswer, FrameEnd, FrameStart, HandoffStatus, LinkStep, Priority, SendWindow, Taken,
+    BatchId, Behind, FrameAnswer, FrameEnd, FrameStart, HandoffStatus, LargeBatch, LinkStep, Priority,
+    SendWindow, Taken,
 };
 pub(crate) use record::{LogRecord, PayloadForm, Records};

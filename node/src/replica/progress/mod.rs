@@ -263,6 +263,11 @@ impl Replica {
         }
     }
 
+    /// Returns whether this node has removed tombstones that a peer may have lacked at its time `clock`.
+    pub(crate) fn has_removed_since(&self, clock: Hlc) -> bool {
+        clock.millis() < self.removals.stale_before_ms.load(Relaxed)
+    }
+
     /// Returns whether a message is so old that its entries may since have been deleted and their tombstones
     /// removed.
     pub(crate) fn is_stale(&self, clock: Hlc) -> bool {

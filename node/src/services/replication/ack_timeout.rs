@@ -1,17 +1,28 @@
 //! The timeout for a peer that does not acknowledge frames.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use crate::base::timeouts::ACK_TIMEOUT;
 
+/// The timeout since version 5, which only ends a channel whose receiver hangs. The connection's idle timeout detects a
+/// peer or a link that has stopped.
+pub(super) const HUNG_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// Tracks the frames that were sent and not yet answered.
 #[derive(Debug, Default)]
 pub(super) struct AckTimeout {
+    is_patient: bool,
     unanswered: usize,
     since: Option<Instant>,
 }
 
 impl AckTimeout {
+    pub(super) fn new(is_patient: bool) -> Self {
+        Self { is_patient, ..Self::default() }
+    }
+
     /// Records that a frame is being sent.
     pub(super) fn sent(&mut self, now: Instant) {
         if self.unanswered == 0 {
@@ -28,14 +39,13 @@ impl AckTimeout {
 
     /// Returns the deadline for the next response, or `None` if no response is outstanding.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.since.map(|since| since + ACK_TIMEOUT)
+        let timeout = if self.is_patient { HUNG_TIMEOUT } else { ACK_TIMEOUT };
+        self.since.map(|since| since + timeout)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]

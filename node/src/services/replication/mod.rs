@@ -1,10 +1,11 @@
 //! Replication: the changes in a peer's [outbox](crate::replica::outbox) are sent in frames and merged by the peer.
 //!
 //! `link` sends the frames, `fragmentation` encodes and splits them, `reassembly` decodes them, and `receiver` passes
-//! them to `merge`. Most frames carry the bytes of the log. Large entries, and everything for a peer of wire version
-//! 3, travel in *batches* of entries instead.
+//! them to `merge`. Most frames carry the bytes of the log. Large entries travel in *batches* of entries instead,
+//! and `arrivals` keeps an unfinished one for the sender's next channel.
 
 mod ack_timeout;
+mod arrivals;
 mod fragmentation;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -15,6 +16,7 @@ mod messages;
 mod reassembly;
 mod receiver;
 
+pub(crate) use arrivals::Arrivals;
 pub(crate) use link::send;
 #[cfg(test)]
 pub(crate) use link::testing;

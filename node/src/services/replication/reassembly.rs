@@ -14,7 +14,7 @@ use super::messages::Batch;
 use crate::replica::outbox::Records;
 
 /// The maximum number of pieces per batch, because even a short piece uses some memory.
-pub(super) const PIECES_LIMIT: usize = TRANSFER_BYTES_LIMIT / 4096;
+pub(super) const PIECES_LIMIT: usize = TRANSFER_BYTES_LIMIT / (16 * 1024);
 
 /// An error from reassembling a batch. Nothing was applied, except for the entries before a malformed one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +30,7 @@ pub(crate) enum JoinError {
     Codec(#[from] CodecError),
 }
 
-/// The reassembly buffer for an incoming batch. Each link has its own, which is dropped with the link.
+/// The reassembly buffer for an incoming batch.
 #[derive(Default)]
 pub(crate) struct Reassembler {
     pieces: VecDeque<Bytes>,

@@ -1,5 +1,6 @@
 //! The backlog of a peer: the keys in its log, and the writes that were left to sync.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,6 +177,16 @@ impl Outbox {
     pub(crate) fn record_handoff(&mut self, is_queued: bool) {
         self.handed_until = self.log.end();
         self.has_dropped_handed |= !is_queued;
+    }
+
+    /// Returns the offsets of the changes that the peer lacks.
+    pub(crate) fn undelivered(&self) -> Range<u64> {
+        self.delivered()..self.log.end()
+    }
+
+    /// Returns the offset at which the peer has every key that sync handed to this log.
+    pub(crate) fn handed_until(&self) -> u64 {
+        self.handed_until
     }
 
     /// Returns the delivery status of the keys handed over by sync. A failure is reported once.

@@ -4,6 +4,7 @@
 //! in between, without the outbox's lock.
 
 use std::collections::BTreeSet;
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,8 +12,8 @@ use rumour_crdt::Stamp;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::Outbox;
 use super::units::REJECTIONS_LIMIT;
+use super::{LargeBatch, Outbox};
 use crate::cluster::configuration::ConfigProgress;
 use crate::replica::outbox::awaited::Waiter;
 use crate::replica::outbox::log::Segment;
@@ -24,13 +25,14 @@ const BUSY_FRAME_RECORDS: usize = 4;
 /// A frame that is being built or was not yet acknowledged.
 pub(super) struct Flight {
     start: u64,
-    end: u64,
+    pub(super) end: u64,
     /// The offset that the frame must reach, so that it has all of the units that it shows a part of.
     reach: u64,
     /// The number of its records whose keys were logged again.
     repeated: usize,
     /// Its flush watermark, if that is new to the peer.
     flushed: Stamp,
+    pub(super) batch: Weak<LargeBatch>,
 }
 
 /// The change of the log that must wake the link.
@@ -180,7 +182,14 @@ impl Outbox {
             return None;
         }
         let start = self.log.sent();
-        self.frames.push_back(Flight { start, end: start, reach: start, repeated: 0, flushed: Stamp::ZERO });
+        self.frames.push_back(Flight {
+            start,
+            end: start,
+            reach: start,
+            repeated: 0,
+            flushed: Stamp::ZERO,
+            batch: Weak::new(),
+        });
         let taken = self.take_segment();
         self.announce = false;
         self.is_busy =
@@ -202,7 +211,7 @@ impl Outbox {
         Some(Taken { is_linked, has_units: self.units.end > segment.start, segment })
     }
 
-    fn latest_frame(&mut self, link: u64) -> Option<&mut Flight> {
+    pub(super) fn latest_frame(&mut self, link: u64) -> Option<&mut Flight> {
         self.frames.back_mut().filter(|_| link == self.link)
     }
 

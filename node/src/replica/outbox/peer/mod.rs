@@ -6,6 +6,7 @@
 
 mod backlog;
 mod frames;
+mod large;
 mod units;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,6 +28,7 @@ use crate::config::HANDED_KEYS_LIMIT;
 use crate::progress::LogProgress;
 use frames::{Flight, WakeOn};
 pub(crate) use frames::{FrameAnswer, FrameEnd, FrameStart, LinkStep, SendWindow, Taken};
+pub(crate) use large::{BatchId, LargeBatch};
 use units::OutboxUnits;
 
 /// The maximum size of a log. Beyond it, as beyond the limit of keys, changes are left to sync.
@@ -294,7 +296,7 @@ impl Outbox {
 
     /// Registers a new link to `incarnation`, replacing any earlier link. Returns the link's number.
     pub(crate) fn connected(&mut self, incarnation: u64) -> u64 {
-        self.rewind();
+        self.interrupt();
         self.link += 1;
         self.linked = Some(incarnation);
         self.linked_at = self.log.end();
@@ -313,7 +315,7 @@ impl Outbox {
     pub(crate) fn disconnected(&mut self, link: u64) {
         if link == self.link {
             self.linked = None;
-            self.rewind();
+            self.interrupt();
         }
     }
 

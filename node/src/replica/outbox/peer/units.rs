@@ -95,6 +95,7 @@ impl Outbox {
     /// Handles the rejection of the oldest frame of `link`, whose units the peer can merge only together with these
     /// whole keys. Returns the number of the link that must send all records again, unless another has taken over.
     pub(crate) fn reject(&mut self, link: u64, wanted: &BTreeSet<Bytes>) -> Option<u64> {
+        self.abandon_frame(link);
         let link = self.linked.filter(|_| link == self.link).map(|peer| self.connected(peer))?;
         for key in wanted {
             if self.holds(key) {

@@ -15,7 +15,7 @@ use rumour_transport::codec::{CodecError, Pieces};
 
 use super::log_frame::{Flags, LogHeader};
 use crate::base::worker;
-use crate::replica::limits::PAYLOAD_BYTES_LIMIT;
+use crate::replica::limits::PAYLOAD_BYTES_MAX;
 use crate::replica::outbox::{LogRecord, PayloadForm, Records};
 
 /// The maximum size of a piece in bytes. It is about one ordinary batch, so that responses on a slow link are
@@ -23,7 +23,11 @@ use crate::replica::outbox::{LogRecord, PayloadForm, Records};
 const PIECE_BYTES_LIMIT: usize = 256 * 1024;
 /// The maximum size of a transferred batch in bytes. Each side of a partition may grow a key to its size
 /// limit, and a merge is never refused, so there must be room for several times that limit.
-pub(super) const TRANSFER_BYTES_LIMIT: usize = 4 * PAYLOAD_BYTES_LIMIT;
+pub(super) const TRANSFER_BYTES_LIMIT: usize = PAYLOAD_BYTES_MAX.saturating_mul(4);
+/// The maximum size of a batch for a peer of wire version 4.
+pub(super) const VERSION_4_BYTES_LIMIT: usize = 1 << 30;
+/// The size above which a batch is large.
+pub(super) const LARGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// The maximum size of a frame's header in bytes.
 const HEAD_BYTES: usize = 11 * 9;
@@ -31,7 +35,6 @@ const HEAD_BYTES: usize = 11 * 9;
 /// Encodes, decodes or merges a batch of `bytes`. A large one takes so long that the thread's other tasks, such as
 /// failure detection, must move to another thread.
 pub(super) fn process<R>(bytes: usize, work: impl FnOnce() -> R) -> R {
-    const LARGE_BYTES: usize = 2 * 1024 * 1024;
     if bytes > LARGE_BYTES { worker::occupy(work) } else { work() }
 }
 
@@ -124,10 +127,10 @@ impl Outgoing {
 
 /// An outgoing batch, split into pieces.
 pub(super) struct Cut {
-    pieces: VecDeque<Vec<u8>>,
+    pub(super) pieces: VecDeque<Bytes>,
     in_parts: bool,
     /// The total size of all pieces.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// The next piece of a batch to send.
@@ -168,8 +171,15 @@ impl Cut {
                 }
             }
         }
-        let pieces = pieces.finish();
-        Ok(Self { in_parts: pieces.len() > 1, bytes: pieces.iter().map(Vec::len).sum(), pieces })
+        Ok(Self::resumed(pieces.finish().into_iter().map(Bytes::from).collect(), 0))
+    }
+
+    /// Continues a batch of which the peer has `received` parts. The last piece is always sent.
+    pub(super) fn resumed(mut pieces: VecDeque<Bytes>, received: usize) -> Self {
+        let parts = pieces.len().saturating_sub(1);
+        let bytes = pieces.iter().map(Bytes::len).sum();
+        pieces.drain(..received.min(parts));
+        Self { pieces, in_parts: parts > 0, bytes }
     }
 
     /// Returns whether the batch needs more than one frame.
@@ -180,10 +190,11 @@ impl Cut {
     /// Returns the next piece, or `None` after the last. `clock` supplies the current time for the trailer,
     /// if there is one.
     pub(super) fn next(&mut self, clock: impl FnOnce() -> Hlc) -> Option<Piece> {
-        let mut piece = self.pieces.pop_front()?;
+        let piece = self.pieces.pop_front()?;
         if !self.pieces.is_empty() {
-            return Some(Piece::Part(piece.into()));
+            return Some(Piece::Part(piece));
         }
+        let mut piece = Vec::from(piece);
         if self.in_parts {
             piece.extend_from_slice(&clock().bits().to_le_bytes());
             piece.extend_from_slice(&(self.bytes as u64).to_le_bytes());

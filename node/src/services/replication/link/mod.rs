@@ -3,6 +3,10 @@
 mod acknowledgement;
 mod frame;
 mod gathering;
+mod large;
+mod pace;
+#[cfg(test)]
+mod patch_tests;
 #[cfg(test)]
 mod promise_tests;
 #[cfg(test)]
@@ -10,8 +14,9 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod unit_tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,17 +25,21 @@ use rumour_transport::codec::CodecError;
 use rumour_transport::{FrameReceiver, FrameSender, Peer, codec};
 use tokio::time::{Instant, sleep_until};
 
-use super::ack_timeout::AckTimeout;
-use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT, process};
+use super::ack_timeout::{AckTimeout, HUNG_TIMEOUT};
+use super::fragmentation::{
+    Cut, Item, LARGE_BYTES, Outgoing, Piece, TRANSFER_BYTES_LIMIT, VERSION_4_BYTES_LIMIT, process,
+};
 use super::log_frame::Flags;
 use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
+use crate::peers::VERSION_5;
 use crate::replica::Replica;
-use crate::replica::outbox::{LinkStep, PeerQueue, SendWindow};
+use crate::replica::outbox::{BatchId, LargeBatch, LinkStep, PeerQueue, SendWindow};
 use acknowledgement::acknowledge;
 use frame::{FRAME_BYTES_LIMIT, FRESH_AGE_MAX, Frame, next_frame};
 use gathering::{GATHERING_MIN, Gathering};
+use pace::{FLIGHT_TARGET, Pace};
 
 /// The maximum number of unacknowledged frames. At the limit, changes accumulate in the log.
 const FRAMES_IN_FLIGHT: usize = 8;
@@ -46,6 +55,8 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
     let mut channel = peer.open_channel().await?;
     let incarnation = peer.info().incarnation;
     let mut link = replica.link_queue(&queue, incarnation);
+    let is_version_5 = peer.protocol_version() >= VERSION_5;
+    let mut large = None;
     let ended = loop {
         let (tx, rx) = channel;
         let answers = Answers {
@@ -54,14 +65,34 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
             link,
             peer: ActorId::new(incarnation),
             rx,
-            ack_timeout: AckTimeout::default(),
+            ack_timeout: AckTimeout::new(is_version_5),
+            pace: Pace::default(),
+            reply: None,
             spans: VecDeque::new(),
             wanted: BTreeSet::new(),
             due: None,
         };
-        let ended = SendLoop { peer, tx, gathering: Gathering::default(), answers }.run().await;
-        let Err(ChannelError::Rejected(wanted)) = &ended else { break ended };
-        let Some(next) = queue.outbox.lock().reject(link, wanted) else { break Err(ChannelError::Replaced) };
+        let mut sender = SendLoop { peer, is_version_5, tx, gathering: Gathering::default(), answers, large };
+        let ended = sender.run().await;
+        let may_be_too_old = sender
+            .answers
+            .pace
+            .oldest()
+            .is_some_and(|sent| (FLIGHT_TARGET..HUNG_TIMEOUT).contains(&sent.elapsed()));
+        large = sender.large.take();
+        drop(sender);
+        let next = match &ended {
+            Err(ChannelError::Rejected(wanted)) => queue.outbox.lock().reject(link, wanted),
+            // The peer ends the channel at a frame that is too old. Closing the connection would also end its sync sessions.
+            Err(ChannelError::Stalled | ChannelError::Stream(_))
+                if is_version_5 && may_be_too_old && peer.is_open() =>
+            {
+                let mut outbox = queue.outbox.lock();
+                outbox.is_latest(link).then(|| outbox.connected(incarnation))
+            }
+            _ => break ended,
+        };
+        let Some(next) = next else { break Err(ChannelError::Replaced) };
         link = next;
         channel = match peer.open_channel().await {
             Ok(channel) => channel,
@@ -72,15 +103,21 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
     queue.sample(Instant::now());
     // Wake any newer link, which may have found nothing to send while this link had the records in flight.
     queue.wake.notify_one();
+    if let Some(batch) = large {
+        large::keep_for_next_link(peer, &queue, link, batch).await;
+    }
     ended
 }
 
 /// The send loop of one link.
 struct SendLoop<'a> {
     peer: &'a Peer,
+    is_version_5: bool,
     tx: FrameSender,
     gathering: Gathering,
     answers: Answers<'a>,
+    /// The resumable batch in flight.
+    large: Option<Arc<LargeBatch>>,
 }
 
 /// The response side of a link.
@@ -93,6 +130,9 @@ struct Answers<'a> {
     peer: ActorId,
     rx: FrameReceiver,
     ack_timeout: AckTimeout,
+    pace: Pace,
+    /// A frame from the peer that the send loop has yet to handle.
+    reply: Option<rumour_transport::Frame>,
     /// The tracing spans of each frame in flight, if this node records spans.
     spans: VecDeque<MessageSpans>,
     /// The keys that the peer wants whole, of the frame that it acknowledges next.
@@ -108,8 +148,9 @@ enum Encoded {
 }
 
 impl SendLoop<'_> {
-    async fn run(mut self) -> Result<(), ChannelError> {
+    async fn run(&mut self) -> Result<(), ChannelError> {
         let Answers { replica, queue, link, peer, .. } = self.answers;
+        self.resume().await?;
         loop {
             // Take the time before the frame's entries are read.
             let began = Instant::now();
@@ -118,7 +159,7 @@ impl SendLoop<'_> {
             let next = queue.poll(link, window);
             let wakes_at = match next {
                 LinkStep::Frame => {
-                    if let Some(frame) = next_frame(replica, queue, link, peer).await {
+                    if let Some(frame) = next_frame(replica, queue, link, peer, self.is_version_5).await {
                         self.gathering.sent(
                             began,
                             frame.batch.bytes,
@@ -154,33 +195,41 @@ impl SendLoop<'_> {
     fn window(&self, may_gather: bool) -> SendWindow {
         let faults = self.answers.replica.store.fault_points();
         let rtt = self.peer.rtt();
-        let full_frames = faults.limit(Limit::BatchesInFlight, FRAMES_IN_FLIGHT);
+        let has_room = self.answers.pace.has_room();
+        let full_frames = if has_room { faults.limit(Limit::BatchesInFlight, FRAMES_IN_FLIGHT) } else { 0 };
         let frames = if rtt < NEAR { full_frames.min(FRAMES_IN_FLIGHT_NEAR) } else { full_frames };
         SendWindow { frames, full_frames, may_gather, rtt }
     }
 
     async fn send_frame(
         &mut self,
-        Frame { batch, logged_until, due }: Frame,
+        Frame { mut batch, logged_until, due }: Frame,
         began: Instant,
     ) -> Result<(), ChannelError> {
         let replica = self.answers.replica;
-        let contexts = self.trace(&batch)?;
-        let stamps = batch.items.iter().filter_map(|item| match item {
-            Item::Entry(_, entry) => Some(entry.newest()),
-            Item::Logged(_) => None,
-        });
-        let delay_ms = replica.clock.timeouts.notice_delay.as_millis() as u64;
-        let mut after = replica.units.shown_by(stamps, batch.header.clock.millis().saturating_sub(delay_ms));
-        after.remove(&self.answers.peer);
-        let (units, encoded) = process(batch.bytes, || encode(replica, batch, TRANSFER_BYTES_LIMIT))?;
         // Allow for the maximum skew, because stamps can be ahead of real time and then stand still
         // while it catches up.
-        let oldest = began.checked_sub(FRESH_AGE_MAX + replica.clock.max_skew()).unwrap_or(began);
-        let is_fragmented = matches!(&encoded, Encoded::Batch(cut) if cut.is_fragmented());
-        let _transfer = is_fragmented.then(|| replica.progress().begin_transfer(oldest));
+        let keep_tombstones = || {
+            let oldest = began.checked_sub(FRESH_AGE_MAX + replica.clock.max_skew());
+            replica.progress().begin_transfer(oldest.unwrap_or(began))
+        };
+        let is_large = self.is_version_5 && batch.bytes > LARGE_BYTES;
+        let is_renewable = is_large || self.is_version_5 && self.answers.pace.is_slow_for(batch.bytes);
+        let mut tombstones = is_renewable.then(keep_tombstones);
+        let has_omitted = is_large && self.offer(&mut batch).await?;
+
+        let contexts = self.trace(&batch)?;
+        let after = self.logs_shown_by(&batch);
+        let id = BatchId { link: self.answers.link, end: batch.header.end, read: batch.header.clock };
+        let keys = (is_large && !has_omitted).then(|| batch.keys());
+        let bytes_limit = if self.is_version_5 { TRANSFER_BYTES_LIMIT } else { VERSION_4_BYTES_LIMIT };
+        let (units, encoded) = process(batch.bytes, || encode(replica, batch, bytes_limit))?;
+        if matches!(&encoded, Encoded::Batch(cut) if cut.is_fragmented()) {
+            tombstones.get_or_insert_with(keep_tombstones);
+        }
         let is_stated = |due: &Hlc| matches!(encoded, Encoded::Log(_)) && *due <= logged_until;
         self.answers.due = self.answers.due.max(due).filter(|due| !is_stated(due));
+
         if let Some(contexts) = contexts {
             self.send(kind::TRACE, contexts).await?;
         }
@@ -190,13 +239,39 @@ impl SendLoop<'_> {
         for body in units {
             self.send(kind::UNITS, body).await?;
         }
+        if is_renewable {
+            self.send(kind::RENEWABLE, Bytes::new()).await?;
+        }
         match encoded {
             Encoded::Log(body) => {
                 self.answers.ack_timeout.sent(began);
-                self.send(kind::LOG, body).await
+                self.answers.pace.sent(began, body.len());
+                self.send(kind::LOG, body).await?;
             }
-            Encoded::Batch(cut) => self.deliver(cut).await,
+            Encoded::Batch(cut) => {
+                if let Some(keys) = keys {
+                    let pieces = cut.pieces.clone();
+                    self.make_resumable(LargeBatch { id, keys, pieces, _tombstones: tombstones.take() })
+                        .await?;
+                }
+                self.answers.pace.sent(began, cut.bytes);
+                self.deliver(cut).await?;
+            }
         }
+        if is_renewable { self.await_merge().await } else { Ok(()) }
+    }
+
+    /// Returns the times that other writers' logs should reach at the peer before it merges the frame.
+    fn logs_shown_by(&self, batch: &Outgoing) -> BTreeMap<ActorId, Hlc> {
+        let replica = self.answers.replica;
+        let stamps = batch.items.iter().filter_map(|item| match item {
+            Item::Entry(_, entry) => Some(entry.newest()),
+            Item::Logged(_) => None,
+        });
+        let delay_ms = replica.clock.timeouts.notice_delay.as_millis() as u64;
+        let mut after = replica.units.shown_by(stamps, batch.header.clock.millis().saturating_sub(delay_ms));
+        after.remove(&self.answers.peer);
+        after
     }
 
     /// Sends a batch piece by piece, handling the peer's responses meanwhile.
@@ -256,8 +331,11 @@ impl Answers<'_> {
             kind::SEND_WHOLE => self.wanted = codec::decode(&frame.body)?,
             kind::REJECT => return Err(ChannelError::Rejected(std::mem::take(&mut self.wanted))),
             kind::PART_ACK => self.ack_timeout.answered(Instant::now()),
+            kind::RENEW | kind::RESUME | kind::OFFER => self.reply = Some(frame),
             kind::ACK => {
-                self.ack_timeout.answered(Instant::now());
+                let now = Instant::now();
+                self.ack_timeout.answered(now);
+                self.pace.acknowledged(now);
                 self.spans.pop_front().unwrap_or_default().end(None);
                 let wanted = std::mem::take(&mut self.wanted);
                 if !wanted.is_empty() {

@@ -444,3 +444,40 @@ async fn refused_write_never_counts_as_delivered() {
     assert!(outbox.holds(b"a") && !outbox.is_all_queued());
     assert_eq!(outbox.confirmed(WRITTEN), Some((PEER, Hlc::ZERO)));
 }
+
+#[test]
+fn resumable_frame_stays_in_flight_and_later_writes_follow_it() {
+    for is_resumed in [true, false] {
+        let mut outbox = holding(10, &[]);
+        outbox.push_key(b"a", Priority::Normal);
+        let (end, _) = outbox.send();
+        let id = BatchId { link: outbox.link, end, read: WRITTEN };
+        let batch = Arc::new(LargeBatch { id, keys: Vec::new(), pieces: VecDeque::new(), _tombstones: None });
+        outbox.mark_resumable(id.link, &batch);
+        outbox.disconnected(id.link);
+        assert!(outbox.write_delta("a") && outbox.is_sent_whole(b"a"));
+        let link = outbox.connected(PEER);
+        assert!(outbox.resumable(link).is_some() && outbox.resumable(id.link).is_none());
+        if is_resumed {
+            assert!(outbox.answer(end));
+        } else {
+            outbox.abandon_frame(link);
+            assert_eq!(outbox.deliver(), ["A"]);
+        }
+        assert_eq!(outbox.deliver(), ["a"]);
+        assert!(outbox.is_empty());
+    }
+}
+
+#[test]
+fn omitted_copy_is_left_to_sync_unless_a_client_waits() {
+    let mut outbox = holding(10, &[]);
+    let _tracker = outbox.write_awaited("a");
+    assert!(!outbox.omit_copy(outbox.link));
+    outbox.deliver();
+    outbox.push_key(b"a", Priority::Awaited);
+    outbox.record_handoff(true);
+    outbox.send();
+    assert!(outbox.omit_copy(outbox.link) && outbox.overflowed());
+    assert_eq!(outbox.take_handoff_status(), HandoffStatus::Failed);
+}
