@@ -5,7 +5,7 @@ use std::num::{NonZeroU16, NonZeroUsize};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rumour_transport::{ClusterKey, ClusterName, NodeId};
+use rumour_transport::{ClusterKey, ClusterName, Congestion, NetworkOptions, NodeId};
 
 use crate::base::env::Environment;
 use crate::base::keyspace_events::KeyspaceEvents;
@@ -21,6 +21,7 @@ use crate::cluster::placement::{Replicas, ZONE_BYTES_LIMIT};
 use crate::config::{Config, Credentials, Tuning, WHOLE_ENTRY_BYTES_MAX};
 use crate::error::NodeError;
 use crate::node::Node;
+use crate::replica::limits::{PAYLOAD_BYTES_MAX, SETTING_BYTES_MIN, SizeLimits, VALUE_BYTES_MAX};
 use crate::snapshot::SnapshotSettings;
 use crate::source::{AttachedSource, Source};
 use crate::store::disk::DiskSettings;
@@ -65,6 +66,7 @@ pub struct NodeBuilder {
     generates_key: bool,
     listen: Option<String>,
     advertise: Option<String>,
+    network: NetworkOptions,
     seeds: Vec<String>,
     bootstrap_expect: Option<NonZeroUsize>,
     replicas: Option<Replicas>,
@@ -81,6 +83,7 @@ pub struct NodeBuilder {
     tuning: Tuning,
     max_memory: Option<u64>,
     near_bytes: u64,
+    sizes: SizeLimits,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
     loads_by_default: bool,
@@ -144,6 +147,20 @@ impl NodeBuilder {
     /// to the first seed.
     pub fn advertise(mut self, addr: impl Into<String>) -> Self {
         self.advertise = Some(addr.into());
+        self
+    }
+
+    /// Sets the congestion controller for the data that this node sends to its peers. Try [`Congestion::Bbr`] on
+    /// long links that lose packets. Default [`Congestion::Cubic`].
+    pub fn congestion_control(mut self, controller: Congestion) -> Self {
+        self.network = self.network.congestion(controller);
+        self
+    }
+
+    /// Sets whether the kernel may split large sends into UDP packets, which saves CPU time. Turn it off if
+    /// connections stall behind a tunnel or NAT. On by default.
+    pub fn segmentation_offload(mut self, is_on: bool) -> Self {
+        self.network = self.network.segmentation_offload(is_on);
         self
     }
 
@@ -275,6 +292,22 @@ impl NodeBuilder {
     /// third more.
     pub fn max_memory(mut self, bytes: u64) -> Self {
         self.max_memory = (bytes > 0).then_some(bytes);
+        self
+    }
+
+    /// Sets the length of the longest string or element that clients may write, from 1 MiB to 512 MiB. Use the same
+    /// value on all nodes. More than the default of 8 MiB applies once every member has version 0.5.0. Published
+    /// messages and the values of loaders and sources always have a limit of 8 MiB.
+    pub fn max_value_size(mut self, bytes: u64) -> Self {
+        self.sizes.value_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        self
+    }
+
+    /// Sets the size to which clients may grow a collection, from 1 MiB to 4 GiB. Use the same value on all nodes.
+    /// More than the default of 256 MiB applies once every member has version 0.5.0. Merges and snapshots can
+    /// exceed the limit.
+    pub fn max_collection_size(mut self, bytes: u64) -> Self {
+        self.sizes.collection_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self
     }
 
@@ -450,6 +483,7 @@ impl NodeBuilder {
             credentials,
             listen,
             advertise,
+            network: self.network,
             seeds: self.seeds,
             bootstrap_expect: self.bootstrap_expect,
             replicas: self.replicas.unwrap_or_default(),
@@ -465,6 +499,12 @@ impl NodeBuilder {
             memory,
             namespaces: self.namespaces,
             near_bytes: self.near_bytes,
+            value_bytes: checked_size("max_value_size", self.sizes.value_bytes, VALUE_BYTES_MAX)?,
+            collection_bytes: checked_size(
+                "max_collection_size",
+                self.sizes.collection_bytes,
+                PAYLOAD_BYTES_MAX,
+            )?,
             sources,
             disk: self.disk,
             snapshots: self.snapshots,
@@ -472,6 +512,13 @@ impl NodeBuilder {
         };
         Ok((config, self.environment))
     }
+}
+
+fn checked_size(setting: &str, bytes: usize, max: usize) -> Result<usize, NodeError> {
+    if (SETTING_BYTES_MIN..=max).contains(&bytes) {
+        return Ok(bytes);
+    }
+    Err(NodeError::Config(format!("{setting} must be from 1mib to {}mib", max >> 20)))
 }
 
 fn attach(

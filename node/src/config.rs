@@ -7,7 +7,7 @@ use std::time::Duration;
 
 #[doc(inline)]
 pub use rumour_crdt::ExpiryPolicy;
-use rumour_transport::{ClusterKey, ClusterName, NodeId};
+use rumour_transport::{ClusterKey, ClusterName, NetworkOptions, NodeId};
 
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::partition::Partition;
@@ -140,6 +140,7 @@ pub(crate) struct Config {
     pub(crate) credentials: Credentials,
     pub(crate) listen: SocketAddr,
     pub(crate) advertise: Option<SocketAddr>,
+    pub(crate) network: NetworkOptions,
     pub(crate) seeds: Vec<String>,
     pub(crate) bootstrap_expect: Option<NonZeroUsize>,
     pub(crate) replicas: Replicas,
@@ -155,6 +156,8 @@ pub(crate) struct Config {
     pub(crate) memory: MemoryLimit,
     pub(crate) namespaces: Vec<NamespaceSettings>,
     pub(crate) near_bytes: u64,
+    pub(crate) value_bytes: usize,
+    pub(crate) collection_bytes: usize,
     pub(crate) sources: Vec<Arc<AttachedSource>>,
     pub(crate) disk: Option<DiskSettings>,
     pub(crate) snapshots: Option<SnapshotSettings>,

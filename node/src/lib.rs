@@ -120,7 +120,7 @@ pub use report::events;
 #[doc(inline)]
 pub use report::status;
 #[doc(inline)]
-pub use rumour_transport::{ClusterKey, ClusterName, NodeId};
+pub use rumour_transport::{ClusterKey, ClusterName, Congestion, NodeId};
 #[doc(inline)]
 pub use status::Status;
 #[doc(inline)]

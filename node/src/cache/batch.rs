@@ -14,7 +14,7 @@ use super::Cache;
 use super::access::expiry_ms;
 use super::call::{Call, Reply, SetValue, Update};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Engine, Intent, Levels, SetExpiry, SetOptions, check_value, tags_of};
+use crate::engine::{Access, Engine, Intent, Levels, SetExpiry, SetOptions, tags_of};
 use crate::error::CacheError;
 
 /// The keys that are deleted between two waits for room.
@@ -245,7 +245,7 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
             let unconditional = Call::Update(Update::Set(SetValue::default()));
             for (key, value) in self.entries {
                 if sent.contains_key(&key) || cache.may_send(&key, &unconditional) {
-                    check_value(value.len())?;
+                    cache.engine.limits().check_value(value.len())?;
                     sent.insert(key, value);
                 } else {
                     groups.entry(engine.level(&key, Access::Write)).or_default().push((key, value));

@@ -14,8 +14,8 @@ use crate::error::CacheError;
 /// A sequence of elements under one key, which can serve as a queue. Redis clients see the same list, with its
 /// front on the left.
 ///
-/// An element has at most [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) bytes (8 MiB), and the whole list
-/// at most [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory (256 MiB). Removing the last
+/// An element has at most [`max_value_size`](crate::NodeBuilder::max_value_size) bytes (8 MiB by default), and the whole list
+/// at most [`max_collection_size`](crate::NodeBuilder::max_collection_size) of memory (256 MiB by default). Removing the last
 /// element deletes the key.
 ///
 /// **Concurrent use:** one node, the key's *primary*, makes all changes, and replies once the other owners have

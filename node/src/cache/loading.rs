@@ -12,7 +12,7 @@ use super::Cache;
 use super::access::basis;
 use crate::caching::loads::{Keep, Lifetime, LoadOutcome};
 use crate::caching::namespace::Counted;
-use crate::engine::{Engine, LoadAttempt, LoadTurn, check_value, tags_of};
+use crate::engine::{Engine, LoadAttempt, LoadTurn, check_message_value, tags_of};
 use crate::error::{CacheError, LoadError};
 
 /// The result of a load: a value, or the absence of one. Convert either into it: `"v".into()`,
@@ -300,7 +300,7 @@ impl Load<'_> {
     /// Caches the result and sends it to the waiting callers. Returns the value for this caller.
     pub(super) async fn finish(self, loaded: Result<Loaded, String>) -> Result<Option<Bytes>, CacheError> {
         if let Ok(Loaded { value: Some(value), .. }) = &loaded
-            && let Err(problem) = check_value(value.len())
+            && let Err(problem) = check_message_value(value.len())
         {
             self.discard(&problem);
             return Ok(Some(value.clone()));

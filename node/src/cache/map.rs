@@ -8,14 +8,14 @@ use rumour_crdt::Kind;
 use super::Cache;
 use super::access::ttl_of;
 use super::call::{Query, Update};
-use crate::engine::{Ttl, check_name, check_value};
+use crate::engine::{Ttl, check_name};
 use crate::error::CacheError;
 
 /// A map from field names to values, under one key.
 ///
 /// A name has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), a value at most
-/// [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) (8 MiB), and the whole map at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
+/// [`max_value_size`](crate::NodeBuilder::max_value_size) (8 MiB by default), and the whole map at most
+/// [`max_collection_size`](crate::NodeBuilder::max_collection_size) (256 MiB by default).
 ///
 /// **Concurrent use:** changes to different fields never conflict. Of two concurrent [`put`](Self::put)s of
 /// one field the later wins, a `put` wins over a concurrent [`remove`](Self::remove), and every
@@ -59,7 +59,7 @@ impl<'a> Map<'a> {
         let field = field.as_ref();
         let value = value.into();
         check_name(field.len())?;
-        check_value(value.len())?;
+        self.cache.engine.limits().check_value(value.len())?;
         self.cache.update(&self.key, Update::PutField(field, value)).await
     }
 

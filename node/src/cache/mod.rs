@@ -62,7 +62,7 @@ pub use warm::{WarmRequest, Warmed};
 /// A clone is cheap and uses the same cache, so each task may have its own.
 ///
 /// A key has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB) and a value at most
-/// [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) (8 MiB). One key holds one type of value. [`set`](Self::set) and
+/// [`max_value_size`](crate::NodeBuilder::max_value_size) (8 MiB by default). One key holds one type of value. [`set`](Self::set) and
 /// [`delete`](Self::delete) take a key of any type; a collection's methods fail with [`CacheError::WrongType`] on a key of another type.
 ///
 /// Methods that keep their key take it by value. [`key`](Self::key) offers them for a borrowed key.

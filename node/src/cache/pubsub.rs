@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Cache;
 use crate::caching::tracked_keys::Inbox;
-use crate::engine::{Engine, check_name, check_value};
+use crate::engine::{Engine, check_message_value, check_name};
 use crate::error::CacheError;
 use crate::services::pubsub::{self, Audience, Loss, Subscriber, SubscriberDelivery, Topic};
 
@@ -71,7 +71,7 @@ impl Cache {
         let payload = payload.into();
         let service = self.engine.pubsub();
         check_name(channel.len())?;
-        check_value(payload.len())?;
+        check_message_value(payload.len())?;
         self.engine.check_serving()?;
         let receipt =
             service.submit(pubsub::PublishedMessage { audience: Audience::Channel, channel, payload });

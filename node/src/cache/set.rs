@@ -11,7 +11,7 @@ use crate::error::CacheError;
 /// A set of distinct members, under one key.
 ///
 /// A member has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), and the whole set at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
+/// [`max_collection_size`](crate::NodeBuilder::max_collection_size) (256 MiB by default).
 ///
 /// **Concurrent use:** the set contains the members inserted on any node, and an [`insert`](Self::insert)
 /// wins over a concurrent [`remove`](Self::remove) of the same member. Removing the last member deletes the

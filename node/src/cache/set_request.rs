@@ -11,7 +11,7 @@ use super::Cache;
 use super::access::{basis, expiry_ms};
 use super::call::{SetValue, Update};
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Levels, check_value, tags_of};
+use crate::engine::{Access, Levels, tags_of};
 use crate::error::CacheError;
 
 /// A write prepared by [`Cache::set`]. Add options, then await it. Nothing is written until it is awaited.
@@ -138,7 +138,7 @@ impl<'a> IntoFuture for SetRequest<'a> {
                 own.write_to_sources(vec![(self.key, Some(self.value))], ends_at_ms).await?;
                 return Ok(true);
             }
-            check_value(self.value.len())?;
+            cache.engine.limits().check_value(self.value.len())?;
             let set = SetValue { value: self.value, ends_at_ms, if_exists: self.if_exists, basis };
             cache.update(&self.key, Update::Set(set)).await
         })

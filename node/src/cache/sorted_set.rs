@@ -13,7 +13,7 @@ use crate::error::CacheError;
 /// A set of members ordered by score, stored under one key. Members with equal scores are ordered by name.
 ///
 /// A member has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), and the whole set at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
+/// [`max_collection_size`](crate::NodeBuilder::max_collection_size) (256 MiB by default).
 ///
 /// **Concurrent use:** changes to different members never conflict. Of two concurrent [`put`](Self::put)s of
 /// one member the later wins, a `put` wins over a concurrent [`remove`](Self::remove), and every

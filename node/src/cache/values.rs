@@ -4,12 +4,11 @@ use bytes::Bytes;
 
 use super::Cache;
 use super::call::{Query, Update};
-use crate::engine::check_value;
 use crate::error::CacheError;
 
 /// A multi-value register: one value, or several if nodes have set it at the same time. Use it to merge concurrent writes by your own rules.
 ///
-/// A value has at most [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) bytes (8 MiB).
+/// A value has at most [`max_value_size`](crate::NodeBuilder::max_value_size) bytes (8 MiB by default).
 ///
 /// **Concurrent use:** no write is lost. [`get`](Self::get) returns all values that were set concurrently,
 /// and the next [`put`](Self::put) replaces the values that the writing node has seen.
@@ -46,7 +45,7 @@ impl<'a> Values<'a> {
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn put(&self, value: impl Into<Bytes>) -> Result<(), CacheError> {
         let value = value.into();
-        check_value(value.len())?;
+        self.cache.engine.limits().check_value(value.len())?;
         self.cache.update::<bool>(&self.key, Update::PutValue(value)).await.map(drop)
     }
 

@@ -159,6 +159,11 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
     }
     outln!("")?;
     print_members(&status.members)?;
+    for (peer, link) in status.members.iter().filter_map(|member| Some((&member.node, member.link?))) {
+        let round_trip_ms = link.round_trip_us as f64 / 1e3;
+        let loss = 100.0 * link.lost_packets as f64 / link.sent_packets.max(1) as f64;
+        outln!("link to {peer}: round trip {round_trip_ms:.1} ms, loss {loss:.1} %, lag {} ms", link.lag_ms)?;
+    }
     overview.map_or(Ok(()), print_problems)?;
     for seed in status.seeds.iter().filter(|seed| !seed.reached) {
         match &seed.error {

@@ -11,6 +11,7 @@ use super::Engine;
 use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
 use crate::cluster::placement::Configuration;
 use crate::error::{CacheError, ForgetError, NotReady};
+use crate::replica::limits::WriteLimits;
 use crate::report::events::{Events, RememberedEvent};
 use crate::report::status::{MemoryStatus, Status};
 use crate::store::EvictionStatus;
@@ -81,6 +82,10 @@ impl Engine {
     /// [`CacheError::OutOfMemory`].
     pub fn check_memory(&self) -> Result<(), CacheError> {
         if self.inner.store.admits_writes() { Ok(()) } else { Err(CacheError::OutOfMemory) }
+    }
+
+    pub(crate) fn limits(&self) -> &WriteLimits {
+        &self.inner.limits
     }
 
     /// Returns the latest cluster configuration that this node knows, if any.

@@ -42,7 +42,7 @@ use crate::services::Services;
 use crate::services::rate_limits::RateLimitService;
 
 pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
-pub(crate) use crate::replica::limits::{check_name, check_value};
+pub(crate) use crate::replica::limits::{check_message_value, check_name};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
 pub use crate::services::reads::Access;
 pub(crate) use crate::services::reads::Intent;
@@ -87,8 +87,6 @@ pub(crate) use write::editor::Editor;
 pub use write::elements::{Elements, element_bytes};
 pub(crate) use write::in_place::Edit;
 pub use write::writer::Writer;
-#[cfg(feature = "redis")]
-pub(crate) use write::writer::check_payload;
 
 /// What an engine calls besides its replica. One allocation keeps clones of the engine cheap.
 struct Links {

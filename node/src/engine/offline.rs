@@ -26,6 +26,7 @@ use crate::config::Tuning;
 use crate::consensus::StrongPrefixes;
 use crate::peers::Peers;
 use crate::replica::clock::NodeClock;
+use crate::replica::limits::WriteLimits;
 use crate::replica::outbox::Fanout;
 use crate::replica::progress::Removals;
 use crate::replica::{Phase, Replica, StatusSource};
@@ -104,6 +105,7 @@ pub(super) fn offline_replica(
         conflicts,
         namespaces,
         strong: StrongPrefixes::default(),
+        limits: WriteLimits::default(),
         node: name,
         incarnation: actor,
         clock: NodeClock::new(wall, ActorId::new(actor), 500, store.standstill().clone()),

@@ -56,7 +56,7 @@ pub enum CacheError {
         /// The limit.
         limit: usize,
     },
-    /// The value is longer than [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT).
+    /// The value is longer than [`max_value_size`](crate::NodeBuilder::max_value_size).
     #[error("the value has {bytes} bytes, and {limit} is the limit; split it over several keys")]
     ValueTooLarge {
         /// Length of the value that was refused.
@@ -64,7 +64,7 @@ pub enum CacheError {
         /// The limit.
         limit: usize,
     },
-    /// The collection under the key would take more than [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory. Removing
+    /// The collection under the key would take more than [`max_collection_size`](crate::NodeBuilder::max_collection_size) of memory. Removing
     /// elements is still possible.
     #[error(
         "the key would take {bytes} bytes after this write, and {limit} is the limit; remove some elements \
@@ -257,6 +257,19 @@ pub enum CacheError {
         "the key belongs to a strong namespace: use `Cache::register`, or string commands on the Redis port"
     )]
     Strong,
+    /// The write needs a size limit above the default, which applies only once every member has version 0.5.0.
+    #[error(
+        "the write needs {bytes} bytes, and {limit} is the limit until every member has 0.5.0: upgrade {}",
+        .nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+    )]
+    LimitNeedsUpgrade {
+        /// The size of the value, the collection or the request.
+        bytes: usize,
+        /// The default limit.
+        limit: usize,
+        /// The members that run an older release, or whose release is not known yet.
+        nodes: Box<[NodeId]>,
+    },
 }
 
 impl CacheError {

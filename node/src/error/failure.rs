@@ -31,6 +31,10 @@ pub(crate) enum Failure {
     NotANumber,
     Overflow,
     NotFinite,
+    ValueTooLarge {
+        bytes: usize,
+        limit: usize,
+    },
 }
 
 impl From<CacheError> for Failure {
@@ -43,6 +47,7 @@ impl From<CacheError> for Failure {
             CacheError::NotANumber => Self::NotANumber,
             CacheError::Overflow => Self::Overflow,
             CacheError::NotFinite => Self::NotFinite,
+            CacheError::ValueTooLarge { bytes, limit } => Self::ValueTooLarge { bytes, limit },
             error => Self::of_list(error),
         }
     }
@@ -54,7 +59,12 @@ impl Failure {
         let counts = |Tally { answered, needed, owners }| [answered, needed, owners];
         match error {
             CacheError::WrongValueType { .. } => Self::NotAList,
-            CacheError::KeyFull { bytes, limit } => Self::KeyFull { bytes, limit },
+            CacheError::KeyFull { bytes, limit } | CacheError::ValueTooLarge { bytes, limit } => {
+                Self::KeyFull { bytes, limit }
+            }
+            CacheError::LimitNeedsUpgrade { nodes, .. } => {
+                nodes.first().cloned().map_or(Self::Unknown, Self::Outdated)
+            }
             CacheError::OutOfMemory => Self::OutOfMemory,
             CacheError::Evicted => Self::Evicted,
             CacheError::Outdated { node } => Self::Outdated(node),
@@ -85,6 +95,7 @@ impl Failure {
             Self::NotANumber => CacheError::NotANumber,
             Self::Overflow => CacheError::Overflow,
             Self::NotFinite => CacheError::NotFinite,
+            Self::ValueTooLarge { bytes, limit } => CacheError::ValueTooLarge { bytes, limit },
         }
     }
 }

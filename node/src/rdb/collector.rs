@@ -4,8 +4,8 @@ use std::io::BufRead;
 
 use super::input::Input;
 use super::packed::{Items, Packing, with_items};
-use super::{Element, Error, Kind, Unsupported, Value};
-use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT, positioned_bytes};
+use super::{Element, Error, Kind, SizeLimits, Unsupported, Value};
+use crate::engine::{KEY_BYTES_LIMIT, positioned_bytes};
 
 /// The latest expiry that `HPEXPIREAT` accepts, in the year 4199. Valkey allows later ones.
 const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
@@ -14,20 +14,19 @@ const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 pub(super) struct Collector<T> {
     elements: Result<Vec<T>, Unsupported>,
     bytes: usize,
-}
-
-impl<T> Default for Collector<T> {
-    fn default() -> Self {
-        Self { elements: Ok(Vec::new()), bytes: 0 }
-    }
+    pub(super) limits: SizeLimits,
 }
 
 impl<T> Collector<T> {
+    pub(super) fn new(limits: SizeLimits) -> Self {
+        Self { elements: Ok(Vec::new()), bytes: 0, limits }
+    }
+
     /// Adds an element that takes `bytes` of memory.
     pub(super) fn keep(&mut self, element: T, bytes: usize) {
         let Ok(elements) = &mut self.elements else { return };
         self.bytes += bytes;
-        if self.bytes > PAYLOAD_BYTES_LIMIT {
+        if self.bytes > self.limits.collection_bytes {
             self.discard(Unsupported::CollectionTooLarge);
         } else {
             elements.push(element);
@@ -82,7 +81,7 @@ impl Collector<Element> {
         let bytes = element.bytes();
         if element.name.len() > KEY_BYTES_LIMIT {
             self.discard(Unsupported::NameTooLong);
-        } else if element.value.len() > VALUE_BYTES_LIMIT {
+        } else if element.value.len() > self.limits.value_bytes {
             self.discard(Unsupported::ValueTooLarge);
         }
         self.keep(element, bytes);
@@ -97,7 +96,7 @@ impl Collector<Vec<u8>> {
     /// Adds an element of a list.
     pub(super) fn push(&mut self, element: Vec<u8>) {
         let bytes = positioned_bytes(&element);
-        if element.len() > VALUE_BYTES_LIMIT {
+        if element.len() > self.limits.value_bytes {
             self.discard(Unsupported::ValueTooLarge);
         }
         self.keep(element, bytes);
@@ -107,9 +106,10 @@ impl Collector<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::VALUE_BYTES_LIMIT;
 
     fn refusal(elements: usize, name_bytes: usize, value_bytes: usize) -> Option<Unsupported> {
-        let mut hash = Collector::default();
+        let mut hash = Collector::new(SizeLimits::default());
         for _ in 0..elements {
             hash.add(Element { name: vec![0; name_bytes], value: vec![0; value_bytes], expires_at_ms: None });
         }

@@ -96,6 +96,11 @@ impl<R: BufRead> Reader<R> {
         Ok(Self { input, dialect, database: 0, templates: Templates::default(), about, library_bytes: 0 })
     }
 
+    /// Replaces the default limits, above which a value is skipped.
+    pub fn set_limits(&mut self, limits: super::SizeLimits) {
+        self.input.limits = limits;
+    }
+
     /// Returns the next key. The checksum is verified only at the end, so earlier keys are known to be intact
     /// only once this returns `None`.
     pub fn next_record(&mut self) -> Result<Option<Record>, Error> {

@@ -11,7 +11,7 @@ use rumour_crdt::StreamId;
 use super::input::Input;
 use super::output::Output;
 use super::{Error, Unsupported};
-use crate::engine::{GROUP_ITEM_BYTES, KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT};
+use crate::engine::{GROUP_ITEM_BYTES, KEY_BYTES_LIMIT};
 
 /// A node stores a group's name behind a prefix.
 const NAME_BYTES_LIMIT: usize = KEY_BYTES_LIMIT - 2;
@@ -79,7 +79,8 @@ pub(super) fn read(
     input: &mut Input<impl BufRead>,
     version: u8,
 ) -> Result<Result<Vec<StreamGroup>, Unsupported>, Error> {
-    let mut reader = Reader { input, version, room: Ok(PAYLOAD_BYTES_LIMIT) };
+    let room = Ok(input.limits.collection_bytes);
+    let mut reader = Reader { input, version, room };
     let mut groups = Vec::<StreamGroup>::new();
     for _ in 0..reader.input.length()? {
         let group = reader.group()?;

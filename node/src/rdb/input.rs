@@ -5,7 +5,7 @@ use std::io::{BufRead, Read};
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
-use super::Error;
+use super::{Error, SizeLimits};
 
 pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
@@ -13,6 +13,7 @@ const BAD_LZF: Error = Error::Damaged("a compressed string cannot be decompresse
 
 /// An RDB byte stream with a running checksum.
 pub(super) struct Input<R> {
+    pub(super) limits: SizeLimits,
     source: R,
     offset: u64,
     digest: Digest<'static, u64, Table<16>>,
@@ -27,7 +28,7 @@ enum Stored {
 
 impl<R: BufRead> Input<R> {
     pub(super) fn new(source: R) -> Self {
-        Self { source, offset: 0, digest: CRC.digest() }
+        Self { limits: SizeLimits::default(), source, offset: 0, digest: CRC.digest() }
     }
 
     pub(super) fn offset(&self) -> u64 {

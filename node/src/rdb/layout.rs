@@ -6,8 +6,8 @@ use std::io::BufRead;
 use super::collector::Collector;
 use super::input::Input;
 use super::packed::{Items, Packing, number, with_items};
-use super::{Element, Error, Kind, Unsupported, Value, skip, stream};
-use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT, element_bytes};
+use super::{Element, Error, Kind, SizeLimits, Unsupported, Value, skip, stream};
+use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, element_bytes};
 
 /// The type codes that are also written.
 pub(super) const STRING: u8 = 0;
@@ -99,6 +99,7 @@ impl Layout {
     }
 
     pub(super) fn read(self, input: &mut Input<impl BufRead>, templates: &Templates) -> Read {
+        let limits = input.limits;
         match self {
             Self::String => string(input),
             Self::Set => counted(input, Kind::Set, |input| Ok(lasting(name(input)?, Vec::new()))),
@@ -114,7 +115,9 @@ impl Layout {
                 let field = field(input)?;
                 Ok(Element { expires_at_ms: input.time_ms()?, ..field })
             }),
-            Self::TemplateHash => templates.hash(input.length()?, || input.string(VALUE_BYTES_LIMIT)),
+            Self::TemplateHash => {
+                templates.hash(limits, input.length()?, || input.string(input.limits.value_bytes))
+            }
             Self::Packed(kind, packing) => packed(input, kind, packing, |items| match kind {
                 Kind::Hash => Ok(lasting(items.item()?, items.item()?)),
                 Kind::Set => Ok(lasting(items.item()?, Vec::new())),
@@ -123,14 +126,16 @@ impl Layout {
             Self::PackedExpiringHash => packed_expiring_hash(input),
             Self::PackedTemplateHash => {
                 let hash = with_items(input, Packing::Listpack, |items| {
-                    templates.hash(items.number()?, || items.item())
+                    templates.hash(limits, items.number()?, || items.item())
                 })?;
                 Ok(hash.unwrap_or(Err(Unsupported::CollectionTooLarge)))
             }
-            Self::List => list(input.length()?, |list| plain_part(input, list)),
-            Self::PackedList => list(1, |list| packed_part(input, Packing::Ziplist, list)),
-            Self::ListOfZiplists => list(input.length()?, |list| packed_part(input, Packing::Ziplist, list)),
-            Self::ListOfParts => list(input.length()?, |list| match input.length()? {
+            Self::List => list(limits, input.length()?, |list| plain_part(input, list)),
+            Self::PackedList => list(limits, 1, |list| packed_part(input, Packing::Ziplist, list)),
+            Self::ListOfZiplists => {
+                list(limits, input.length()?, |list| packed_part(input, Packing::Ziplist, list))
+            }
+            Self::ListOfParts => list(limits, input.length()?, |list| match input.length()? {
                 1 => plain_part(input, list),
                 2 => packed_part(input, Packing::Listpack, list),
                 _ => Err(Error::Damaged("a list has a part of an unknown kind")),
@@ -158,8 +163,8 @@ impl Templates {
         Ok(())
     }
 
-    fn hash(&self, id: u64, mut value: impl FnMut() -> Result<Vec<u8>, Error>) -> Read {
-        let mut hash = Collector::default();
+    fn hash(&self, limits: SizeLimits, id: u64, mut value: impl FnMut() -> Result<Vec<u8>, Error>) -> Read {
+        let mut hash = Collector::new(limits);
         for name in self.by_id.get(&id).ok_or(Error::Damaged("the template of a hash is missing"))? {
             hash.add(lasting(name.clone(), value()?));
         }
@@ -168,8 +173,8 @@ impl Templates {
 }
 
 fn string(input: &mut Input<impl BufRead>) -> Read {
-    let bytes = input.string(VALUE_BYTES_LIMIT)?;
-    Ok(if bytes.len() > VALUE_BYTES_LIMIT {
+    let bytes = input.string(input.limits.value_bytes)?;
+    Ok(if bytes.len() > input.limits.value_bytes {
         Err(Unsupported::ValueTooLarge)
     } else {
         Ok(Value::String(bytes))
@@ -201,7 +206,7 @@ fn counted<R: BufRead>(
     kind: Kind,
     element: impl Fn(&mut Input<R>) -> Result<Element, Error>,
 ) -> Read {
-    let mut collection = Collector::default();
+    let mut collection = Collector::new(input.limits);
     for _ in 0..input.length()? {
         collection.add(element(input)?);
     }
@@ -215,21 +220,25 @@ fn packed(
     packing: Packing,
     element: impl Fn(&mut Items<'_>) -> Result<Element, Error>,
 ) -> Read {
-    let mut collection = Collector::default();
+    let mut collection = Collector::new(input.limits);
     collection
         .read_packed(input, packing, |items, collection| element(items).map(|it| collection.add(it)))?;
     Ok(collection.into_collection(kind))
 }
 
 /// Reads a list that is stored in `count` parts.
-fn list(count: u64, mut part: impl FnMut(&mut Collector<Vec<u8>>) -> Result<(), Error>) -> Read {
-    let mut list = Collector::default();
+fn list(
+    limits: SizeLimits,
+    count: u64,
+    mut part: impl FnMut(&mut Collector<Vec<u8>>) -> Result<(), Error>,
+) -> Read {
+    let mut list = Collector::new(limits);
     (0..count).try_for_each(|_| part(&mut list))?;
     Ok(list.finish().map(Value::List))
 }
 
 fn plain_part(input: &mut Input<impl BufRead>, list: &mut Collector<Vec<u8>>) -> Result<(), Error> {
-    input.string(VALUE_BYTES_LIMIT).map(|element| list.push(element))
+    input.string(input.limits.value_bytes).map(|element| list.push(element))
 }
 
 fn packed_part(
@@ -245,7 +254,7 @@ fn name(input: &mut Input<impl BufRead>) -> Result<Vec<u8>, Error> {
 }
 
 fn field(input: &mut Input<impl BufRead>) -> Result<Element, Error> {
-    Ok(lasting(name(input)?, input.string(VALUE_BYTES_LIMIT)?))
+    Ok(lasting(name(input)?, input.string(input.limits.value_bytes)?))
 }
 
 fn text_score(input: &mut Input<impl BufRead>) -> Result<f64, Error> {

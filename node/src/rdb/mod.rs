@@ -26,6 +26,7 @@ mod value;
 #[cfg(feature = "cli")]
 mod writer;
 
+pub use crate::replica::limits::SizeLimits;
 pub use error::Error;
 pub use file::{About, Key, Reader, Record};
 pub use groups::{PendingEntry, StreamConsumer, StreamGroup};

@@ -4,7 +4,6 @@ use std::io::BufRead;
 
 use super::Error;
 use super::input::Input;
-use crate::engine::PAYLOAD_BYTES_LIMIT;
 
 const BROKEN: Error = Error::Damaged("a packed collection is malformed");
 pub(super) const END: u8 = 0xFF;
@@ -161,8 +160,8 @@ pub(super) fn with_items<T>(
     packing: Packing,
     read: impl FnOnce(&mut Items<'_>) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
-    let bytes = input.string(PAYLOAD_BYTES_LIMIT)?;
-    if bytes.len() > PAYLOAD_BYTES_LIMIT {
+    let bytes = input.string(input.limits.collection_bytes)?;
+    if bytes.len() > input.limits.collection_bytes {
         return Ok(None);
     }
     let mut items = Items::new(packing, &bytes)?;

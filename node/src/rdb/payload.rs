@@ -8,7 +8,7 @@ use rumour_crdt::StreamId;
 use super::input::{CRC, Input};
 use super::layout::{self, Dialect, Layout, Templates};
 use super::output::Output;
-use super::{Error, StreamGroup, StreamHistory, Unsupported, Value, skip};
+use super::{Error, SizeLimits, StreamGroup, StreamHistory, Unsupported, Value, skip};
 
 /// The RDB versions of Redis 5, 7.0, 7.2 and 7.4.
 pub(super) const BASIC_VERSION: u16 = 9;
@@ -30,10 +30,11 @@ pub(crate) enum PayloadError {
 }
 
 /// Decodes a payload. Collections other than streams are never empty, and have no name twice.
-pub(crate) fn decode(payload: &[u8]) -> Result<Value, PayloadError> {
+pub(crate) fn decode(payload: &[u8], limits: SizeLimits) -> Result<Value, PayloadError> {
     let (body, dialect) = open(payload)?;
-    let value =
-        read(body, dialect).map_err(|_| PayloadError::Malformed)?.map_err(PayloadError::Unsupported)?;
+    let value = read(body, dialect, limits)
+        .map_err(|_| PayloadError::Malformed)?
+        .map_err(PayloadError::Unsupported)?;
     let is_valid = match &value {
         Value::String(_) | Value::Stream(_) => true,
         Value::List(elements) => !elements.is_empty(),
@@ -97,8 +98,9 @@ pub(super) fn split(payload: &[u8]) -> Result<(&[u8], u16), PayloadError> {
     Ok((body, u16::from_le_bytes(*version)))
 }
 
-fn read(body: &[u8], dialect: Dialect) -> layout::Read {
+fn read(body: &[u8], dialect: Dialect, limits: SizeLimits) -> layout::Read {
     let mut input = Input::new(body);
+    input.limits = limits;
     let mut code = input.byte()?;
     if (code, dialect) == (layout::KEY_METADATA, Dialect::Redis) {
         skip::key_metadata(&mut input)?;

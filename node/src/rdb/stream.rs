@@ -20,7 +20,6 @@ use super::layout::Read;
 use super::output::{Listpack, Output};
 use super::packed::{Items, Packing};
 use super::{Error, Stream, StreamEntry, StreamHistory, Unsupported, Value, skip};
-use crate::engine::{PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 
 const DELETED: i64 = 1;
 const SHARED_NAMES: i64 = 2;
@@ -33,7 +32,7 @@ const MALFORMED: Error = Error::Damaged("a stream is malformed");
 
 /// Reads a stream. Versions 1 to 5 were introduced in Redis 5, 7.0, 7.2, 8.6 and 8.8.
 pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Read {
-    let mut entries = Collector::default();
+    let mut entries = Collector::new(input.limits);
     for _ in 0..input.length()? {
         let base = u128::from_be_bytes(input.string(ID_BYTES)?.try_into().map_err(|_| MALFORMED)?);
         let base = StreamId { ms: (base >> 64) as u64, seq: base as u64 };
@@ -64,7 +63,7 @@ pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Read {
     let stream = Stream { entries, history, groups };
     if !is_consistent {
         Err(MALFORMED)
-    } else if stream.bytes() > PAYLOAD_BYTES_LIMIT {
+    } else if stream.bytes() > input.limits.collection_bytes {
         Ok(Err(Unsupported::CollectionTooLarge))
     } else {
         Ok(Ok(Value::Stream(stream)))
@@ -103,7 +102,7 @@ fn read_block(
             for _ in 0..count {
                 entry.push(&names.as_mut().unwrap_or(items).item()?);
                 entry.push(&items.item()?);
-                if entry.bytes() > VALUE_BYTES_LIMIT {
+                if entry.bytes() > entries.limits.value_bytes {
                     entries.discard(Unsupported::ValueTooLarge);
                     return Ok(());
                 }

@@ -6,9 +6,11 @@ use super::file::{DATABASE, END, EXPIRY_MS};
 use super::input::CRC;
 use super::output::Output;
 use super::payload::{self, BASIC_VERSION, VALKEY_VERSION};
-use super::{Key, Value, layout, padding};
+use super::{Key, SizeLimits, Value, layout, padding};
 
 const BUFFER_BYTES: usize = 256 * 1024;
+/// A merge can take a key beyond every setting.
+const UNLIMITED: SizeLimits = SizeLimits { value_bytes: usize::MAX / 2, collection_bytes: usize::MAX / 2 };
 
 /// The server that will load a file. Redis and Valkey store the expiries of hash fields differently, and their
 /// versions pack some stream values differently.
@@ -62,7 +64,7 @@ impl<F: Read + Write + Seek> Writer<F> {
         let (body, version) = payload::split(dumped).map_err(damaged)?;
         let (&code, value) = body.split_first().ok_or_else(|| damaged(()))?;
         if code == layout::EXPIRING_HASH && self.target.is_valkey() {
-            let Value::Collection(_, fields) = payload::decode(dumped).map_err(damaged)? else {
+            let Value::Collection(_, fields) = payload::decode(dumped, UNLIMITED).map_err(damaged)? else {
                 return Err(damaged(()));
             };
             return self.key(key, &payload::valkey_hash(&fields));
@@ -168,7 +170,7 @@ mod tests {
         let version = writer.finish().unwrap();
         let mut reader = Reader::new(&file.get_ref()[..]).unwrap();
         for (key, dumped) in keys {
-            let value = Ok(payload::decode(&dumped).unwrap());
+            let value = Ok(payload::decode(&dumped, UNLIMITED).unwrap());
             assert_eq!(reader.next_record().unwrap(), Some(Record { key, value }));
         }
         assert_eq!(reader.next_record().unwrap(), None);

@@ -1,23 +1,126 @@
 //! Size limits for keys, element names and values.
+//!
+//! The limits restrict only what clients write. Data from peers and snapshots may exceed them.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use rumour_transport::NodeId;
 
 use crate::error::CacheError;
 
 /// The maximum length of a key, in bytes.
 pub const KEY_BYTES_LIMIT: usize = 64 * 1024;
 
-/// The maximum length of a value, in bytes.
+/// The maximum length of a value in bytes, unless [`max_value_size`](crate::NodeBuilder::max_value_size) is set.
 pub const VALUE_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 
-/// The maximum size of one key's data, in bytes. Contributions that would exceed it are refused, so that a key
-/// can always be replicated. An element of a map, set or sorted set counts as about 130 bytes besides its name
+/// The maximum size of one key's data in bytes, unless
+/// [`max_collection_size`](crate::NodeBuilder::max_collection_size) is set. Writes that would exceed it are
+/// refused. An element of a map, set or sorted set counts as about 130 bytes besides its name
 /// and value, even where it takes less memory.
 pub const PAYLOAD_BYTES_LIMIT: usize = 256 * 1024 * 1024;
 
-/// Fails if a value exceeds `VALUE_BYTES_LIMIT`.
+/// The highest setting for the length of a value.
+pub(crate) const VALUE_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// The highest setting for the size of one key's data.
+pub(crate) const PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX.saturating_mul(8);
+/// The lowest setting for either limit.
+pub(crate) const SETTING_BYTES_MIN: usize = 1024 * 1024;
+
+/// The maximum sizes of a value and of a collection.
+#[derive(Debug, Clone, Copy)]
+pub struct SizeLimits {
+    /// The length of a string or an element.
+    pub value_bytes: usize,
+    /// The size of one key's elements.
+    pub collection_bytes: usize,
+}
+
+impl Default for SizeLimits {
+    fn default() -> Self {
+        Self { value_bytes: VALUE_BYTES_LIMIT, collection_bytes: PAYLOAD_BYTES_LIMIT }
+    }
+}
+
+/// Checks the sizes of clients' writes. Limits above the defaults apply once all members have wire version 5.
+#[derive(Debug, Default)]
+pub(crate) struct WriteLimits {
+    pub(crate) configured: SizeLimits,
+    /// No other lock is taken under this one.
+    old_members: Mutex<BTreeSet<NodeId>>,
+}
+
+impl WriteLimits {
+    pub(crate) fn new(value_bytes: usize, collection_bytes: usize) -> Self {
+        Self { configured: SizeLimits { value_bytes, collection_bytes }, old_members: Mutex::default() }
+    }
+
+    pub(crate) fn set_old_members(&self, members: BTreeSet<NodeId>) {
+        *self.old_members.lock() = members;
+    }
+
+    /// Returns the limits that apply now.
+    #[cfg(feature = "redis")]
+    pub(crate) fn current(&self) -> SizeLimits {
+        if self.old_members.lock().is_empty() {
+            return self.configured;
+        }
+        SizeLimits {
+            value_bytes: self.configured.value_bytes.min(VALUE_BYTES_LIMIT),
+            collection_bytes: self.configured.collection_bytes.min(PAYLOAD_BYTES_LIMIT),
+        }
+    }
+
+    /// Fails if a string or an element is too long.
+    #[inline]
+    pub(crate) fn check_value(&self, bytes: usize) -> Result<(), CacheError> {
+        let limit = self.configured.value_bytes;
+        if bytes > limit {
+            return Err(CacheError::ValueTooLarge { bytes, limit });
+        }
+        if bytes > VALUE_BYTES_LIMIT { self.check_members(bytes, VALUE_BYTES_LIMIT) } else { Ok(()) }
+    }
+
+    /// Fails if a key's data would be too large.
+    #[inline]
+    pub(crate) fn check_payload(&self, bytes: usize) -> Result<(), CacheError> {
+        let limit = self.configured.collection_bytes;
+        if bytes > limit {
+            return Err(CacheError::KeyFull { bytes, limit });
+        }
+        if bytes > PAYLOAD_BYTES_LIMIT { self.check_members(bytes, PAYLOAD_BYTES_LIMIT) } else { Ok(()) }
+    }
+
+    /// Fails if a size exceeds a `limit` of wire version 4, and a member may have that version.
+    #[cold]
+    pub(crate) fn check_members(&self, bytes: usize, limit: usize) -> Result<(), CacheError> {
+        let members = self.old_members.lock();
+        if bytes <= limit || members.is_empty() {
+            return Ok(());
+        }
+        Err(CacheError::LimitNeedsUpgrade { bytes, limit, nodes: members.iter().cloned().collect() })
+    }
+}
+
+/// Accepts a write that has failed [`WriteLimits::check_payload`] by at most `reserve_bytes`.
+pub(crate) fn allow_reserve(checked: Result<(), CacheError>, reserve_bytes: usize) -> Result<(), CacheError> {
+    match checked {
+        Err(CacheError::KeyFull { bytes, limit } | CacheError::LimitNeedsUpgrade { bytes, limit, .. })
+            if bytes - limit <= reserve_bytes =>
+        {
+            Ok(())
+        }
+        checked => checked,
+    }
+}
+
+/// Fails if a published or loaded value exceeds `VALUE_BYTES_LIMIT`. No setting applies, because it must fit
+/// into one message between nodes.
 ///
 /// # Errors
 /// [`CacheError::ValueTooLarge`].
-pub(crate) fn check_value(bytes: usize) -> Result<(), CacheError> {
+pub(crate) fn check_message_value(bytes: usize) -> Result<(), CacheError> {
     if bytes > VALUE_BYTES_LIMIT {
         return Err(CacheError::ValueTooLarge { bytes, limit: VALUE_BYTES_LIMIT });
     }
@@ -33,4 +136,25 @@ pub(crate) fn check_name(bytes: usize) -> Result<(), CacheError> {
         return Err(CacheError::NameTooLarge { bytes, limit: KEY_BYTES_LIMIT });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn higher_limits_wait_for_old_members() {
+        let limits = WriteLimits::new(VALUE_BYTES_MAX, PAYLOAD_BYTES_MAX);
+        limits.set_old_members(["b", "a"].map(|name| name.parse().expect("a name")).into());
+        assert_eq!(limits.check_value(VALUE_BYTES_LIMIT), Ok(()));
+        let refused = limits.check_value(VALUE_BYTES_LIMIT + 1).expect_err("members are old");
+        assert!(refused.to_string().ends_with("upgrade a, b"), "{refused}");
+        assert!(allow_reserve(limits.check_payload(PAYLOAD_BYTES_LIMIT + 2), 1).is_err());
+        assert_eq!(allow_reserve(limits.check_payload(PAYLOAD_BYTES_LIMIT + 2), 2), Ok(()));
+
+        limits.set_old_members(BTreeSet::new());
+        assert_eq!(limits.check_value(VALUE_BYTES_MAX), Ok(()));
+        assert_eq!(limits.check_payload(PAYLOAD_BYTES_MAX), Ok(()));
+        assert!(matches!(limits.check_value(VALUE_BYTES_MAX + 1), Err(CacheError::ValueTooLarge { .. })));
+    }
 }

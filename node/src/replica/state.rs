@@ -31,6 +31,7 @@ use crate::consensus::StrongPrefixes;
 use crate::progress::Transfer;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
+use crate::replica::limits::WriteLimits;
 use crate::replica::outbox::{Fanout, OutboundChange, Priority};
 use crate::replica::progress::Removals;
 use crate::report::conflicts::ConflictLog;
@@ -50,6 +51,7 @@ pub(crate) struct Replica {
     pub(crate) conflicts: ConflictLog,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) strong: StrongPrefixes,
+    pub(crate) limits: WriteLimits,
     /// The route of keys whose namespace has none.
     pub(crate) route: Route,
     pub(crate) partition: Partition,

@@ -35,6 +35,7 @@ use crate::error::NodeError;
 use crate::peers::{Jobs, Peers};
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
+use crate::replica::limits::WriteLimits;
 use crate::replica::outbox::Fanout;
 use crate::replica::progress::Removals;
 use crate::replica::{Near, Phase, Replica, StatusSource};
@@ -73,7 +74,7 @@ impl Runtime {
             None => None,
         };
         let inbox = Arc::new(Inbox::default());
-        let transport = Transport::open(transport_config, inbox.clone())
+        let transport = Transport::open_with(transport_config, config.network, inbox.clone())
             .map_err(|error| NodeError::Transport(error.to_string()))?;
 
         let me = transport.info().clone();
@@ -201,6 +202,7 @@ fn replica(
         conflicts,
         namespaces,
         strong: StrongPrefixes::new(&config.locks.declared.strong),
+        limits: WriteLimits::new(config.value_bytes, config.collection_bytes),
         node: config.name.clone(),
         incarnation,
         clock,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
+use rumour_transport::Congestion;
 
 use super::preset::Preset;
 use super::sources::SourceTable;
@@ -41,6 +42,13 @@ pub struct RunArgs {
     /// Address at which peers reach this node, if it differs from the listen address
     #[arg(long, env = "RUMOUR_ADVERTISE", value_name = "ADDR")]
     pub advertise: Option<String>,
+    /// Congestion controller for traffic to peers; try bbr on long links that lose packets [default: cubic]
+    #[arg(long, env = "RUMOUR_CONGESTION_CONTROL", value_name = "cubic|bbr")]
+    pub congestion_control: Option<Congestion>,
+    /// Whether the kernel may split large sends into UDP packets; turn it off if connections to peers stall behind a
+    /// tunnel or NAT [default: true]
+    #[arg(long, env = "RUMOUR_SEGMENTATION_OFFLOAD", value_name = "true|false", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    pub segmentation_offload: Option<bool>,
     /// Address of a peer to contact at startup; may be repeated
     #[arg(long = "seed", env = "RUMOUR_SEEDS", value_name = "ADDR", value_delimiter = ',')]
     pub seeds: Vec<String>,
@@ -167,6 +175,13 @@ pub struct RunArgs {
     /// connections and queues use additional memory [default: no limit]
     #[arg(long, env = "RUMOUR_MAX_MEMORY", value_name = "SIZE", value_parser = size_or_share)]
     pub max_memory: Option<ByteSize>,
+    /// The longest string or element that clients may write, from 1mib to 512mib; above 128mib, it raises the defaults
+    /// of the client buffers [default: 8mib]
+    #[arg(long, env = "RUMOUR_MAX_VALUE_SIZE", value_name = "SIZE", value_parser = size)]
+    pub max_value_size: Option<ByteSize>,
+    /// The size to which clients may grow a collection, from 1mib to 4gib [default: 256mib]
+    #[arg(long, env = "RUMOUR_MAX_COLLECTION_SIZE", value_name = "SIZE", value_parser = size)]
+    pub max_collection_size: Option<ByteSize>,
     /// Eviction policy at the memory limit: noeviction, allkeys-lru, allkeys-lfu or volatile-ttl [default:
     /// allkeys-lfu]
     #[arg(long, env = "RUMOUR_EVICTION", value_name = "POLICY")]

@@ -57,6 +57,12 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
     if let Some(cluster) = &args.cluster {
         node = node.cluster(cluster);
     }
+    if let Some(controller) = args.congestion_control {
+        node = node.congestion_control(controller);
+    }
+    if let Some(is_on) = args.segmentation_offload {
+        node = node.segmentation_offload(is_on);
+    }
     if let Some(time) = args.handover_timeout {
         node = node.handover_timeout(time.into());
     }
@@ -89,6 +95,12 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
     }
     if let Some(limit) = args.max_memory {
         node = node.max_memory(limit.as_u64());
+    }
+    if let Some(size) = args.max_value_size {
+        node = node.max_value_size(size.as_u64());
+    }
+    if let Some(size) = args.max_collection_size {
+        node = node.max_collection_size(size.as_u64());
     }
     if let Some(policy) = args.eviction {
         node = node.eviction(policy);

@@ -168,7 +168,10 @@ pub fn script_limits(args: &RunArgs) -> ScriptLimits {
 }
 
 pub fn buffer_limits(args: &RunArgs) -> BufferLimits {
-    let default = BufferLimits::default();
+    let value_bytes = args.max_value_size.map_or(0, bytes_of);
+    let mut default = BufferLimits::default();
+    default.total_bytes = default.total_bytes.max(value_bytes.saturating_mul(4));
+    default.query_bytes = default.query_bytes.max(value_bytes.saturating_mul(2));
     BufferLimits {
         total_bytes: args.maxmemory_clients.map_or(default.total_bytes, bytes_of),
         query_bytes: args.client_query_buffer_limit.map_or(default.query_bytes, bytes_of),

@@ -18,8 +18,10 @@ const VERSION: u8 = 1;
 const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
 const SALT_BYTES: usize = 32;
-/// Maximum size of a file's contents: twice the largest entry that nodes can exchange.
-pub(super) const CONTENTS_BYTES_LIMIT: usize = 1 << 31;
+/// Maximum size of a file's contents: twice the largest entry that nodes can exchange, which is 16 GiB.
+pub(super) const CONTENTS_BYTES_LIMIT: usize = (1_usize << 30).saturating_mul(32);
+/// The stated length of contents that have at least this many bytes. The zstd frame has their real length.
+const LONG_CONTENTS: u32 = u32::MAX;
 const ZSTD_LEVEL: i32 = 1;
 /// The highest compression ratio of zstd: a block of 128 KiB takes at least four bytes.
 const ZSTD_RATIO_MAX: usize = 32 * 1024;
@@ -51,7 +53,8 @@ pub(super) fn seal(contents: &impl Serialize, key: Option<&ClusterKey>) -> Resul
     let encoded = pieces.finish().pop_front().unwrap_or_default();
     let mut body = zstd::bulk::compress(&encoded, ZSTD_LEVEL).map_err(|error| error.to_string())?;
     let cipher = if key.is_some() { ENCRYPTED } else { PLAIN };
-    let mut file = [&MAGIC[..], &[VERSION, cipher], &(encoded.len() as u32).to_le_bytes()].concat();
+    let length = u32::try_from(encoded.len()).unwrap_or(LONG_CONTENTS);
+    let mut file = [&MAGIC[..], &[VERSION, cipher], &length.to_le_bytes()].concat();
     drop(encoded);
     if let Some(key) = key {
         let mut salt = [0; SALT_BYTES];
@@ -84,24 +87,33 @@ pub(crate) fn open<T: DeserializeOwned>(file: &[u8], key: Option<&ClusterKey>) -
     let (head, body) =
         checked.and_then(|(checked, _)| checked.split_first_chunk::<14>()).ok_or(Unreadable::Damaged)?;
     let [.., cipher, a, b, c, d] = *head;
-    let bytes = (u32::from_le_bytes([a, b, c, d]) as usize).min(CONTENTS_BYTES_LIMIT);
-    // Decompression allocates the stated length before it reads anything.
-    if bytes / ZSTD_RATIO_MAX > body.len() {
-        return Err(Unreadable::Damaged);
-    }
+    let length = u32::from_le_bytes([a, b, c, d]);
     let encoded = match cipher {
-        PLAIN => zstd::bulk::decompress(body, bytes),
+        PLAIN => decompress(body, length),
         ENCRYPTED => {
             let (salt, sealed) = body.split_first_chunk().ok_or(Unreadable::Damaged)?;
             let mut sealed = sealed.to_vec();
             let body = file_key(key.ok_or(Unreadable::NoKey)?, salt)
                 .and_then(|(key, nonce)| key.open_in_place(nonce, Aad::from(head), &mut sealed));
-            zstd::bulk::decompress(body.map_err(|_| Unreadable::WrongKey)?, bytes)
+            decompress(body.map_err(|_| Unreadable::WrongKey)?, length)
         }
         _ => return Err(Unreadable::Damaged),
     };
-    let encoded = VecDeque::from([Bytes::from(encoded.map_err(|_| Unreadable::Damaged)?)]);
-    decode_pieces::<T, { u32::MAX as usize }>(encoded).map_err(|_| Unreadable::Damaged)
+    let encoded = VecDeque::from([Bytes::from(encoded.ok_or(Unreadable::Damaged)?)]);
+    decode_pieces::<T, { CONTENTS_BYTES_LIMIT.saturating_mul(2) }>(encoded).map_err(|_| Unreadable::Damaged)
+}
+
+fn decompress(body: &[u8], stated_length: u32) -> Option<Vec<u8>> {
+    let bytes = if stated_length == LONG_CONTENTS {
+        usize::try_from(zstd::zstd_safe::get_frame_content_size(body).ok()??).ok()?
+    } else {
+        stated_length as usize
+    };
+    // Decompression allocates the stated length before it reads anything.
+    if bytes > CONTENTS_BYTES_LIMIT || bytes / ZSTD_RATIO_MAX > body.len() {
+        return None;
+    }
+    zstd::bulk::decompress(body, bytes).ok()
 }
 
 /// Derives a file's key from its salt. Each file has its own key, so a constant nonce is safe.
@@ -112,4 +124,16 @@ fn file_key(
     let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(key.to_string().as_bytes());
     let derived = secret.expand(&[b"rumour snapshot"], &AES_256_GCM)?;
     Ok((LessSafeKey::new(derived.into()), Nonce::assume_unique_for_key([0; 12])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_contents_take_their_length_from_the_frame() {
+        let body = zstd::bulk::compress(&[7; 1000], ZSTD_LEVEL).expect("it compresses");
+        assert_eq!(decompress(&body, LONG_CONTENTS), Some(vec![7; 1000]));
+        assert_eq!(decompress(&body, LONG_CONTENTS - 1), None);
+    }
 }

@@ -37,7 +37,7 @@ fn stated_length_must_be_possible_for_the_size_of_the_file() {
     let mut file = seal(&uniform, None).unwrap().to_vec();
     assert!(open(&file, None) == Ok(uniform));
     file.truncate(file.len() - size_of::<u64>());
-    file[10..14].copy_from_slice(&u32::MAX.to_le_bytes());
+    file[10..14].copy_from_slice(&(u32::MAX - 1).to_le_bytes());
     file.extend(xxh3_64(&file).to_le_bytes());
     assert_eq!(open::<String>(&file, None).err(), Some(Unreadable::Damaged));
 }

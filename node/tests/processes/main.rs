@@ -38,6 +38,7 @@ mod security;
 mod seeds;
 #[path = "../support/mod.rs"]
 mod shared;
+mod size_limits;
 mod slots;
 mod snapshots;
 mod sources;

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::shared::effort;
 use crate::support::{
-    Contents, Node, PATIENCE, Reply, TempDir, cluster, wait_all_hold, wait_for, write_keys, written,
+    Contents, Node, PATIENCE, Reply, TempDir, cluster, cluster_with, wait_all_hold, wait_for, write_keys,
+    written,
 };
 
 #[test]
@@ -138,4 +139,14 @@ fn transaction_aborts_if_another_node_changes_a_watched_key() {
         here.say("SET result done");
         assert_eq!(here.say("EXEC"), expected, "{elsewhere}");
     }
+}
+
+#[test]
+fn nodes_replicate_with_bbr_and_without_segmentation_offload() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 2, |spec| {
+        spec.with("--congestion-control", "bbr").with("--segmentation-offload", "false")
+    });
+    assert_eq!(nodes[0].say("SET k v"), Reply::ok());
+    nodes[1].client().wait_reply("GET k", &Reply::bulk("v"));
 }

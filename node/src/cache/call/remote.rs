@@ -16,6 +16,9 @@ use crate::error::{CacheError, Failure};
 use crate::peers::VERSION_5;
 use crate::services::routing::{CLAIM_PATIENCE, Job, JobKind, JobResult};
 
+/// A longer call may not fit into a message for an owner, so its caller executes it.
+const FORWARDED_BYTES_LIMIT: usize = 9 * 1024 * 1024;
+
 /// The wire form of a call: its key, the level that the sender has resolved, and the call.
 type Request<'a> = (&'a [u8], Consistency, Call<'a>);
 
@@ -62,7 +65,8 @@ async fn forward(engine: &Engine, key: &[u8], call: &Call<'_>) -> Outcome {
     {
         return Ok(Some(reply));
     }
-    let Some(request) = encode_request(engine, key, call) else { return Ok(None) };
+    let request = encode_request(engine, key, call).filter(|request| request.len() <= FORWARDED_BYTES_LIMIT);
+    let Some(request) = request else { return Ok(None) };
     match engine.forward_call(&[key], access, request).await {
         Forwarded::Reply(reply) => receive_reply(engine, key, call, &reply),
         Forwarded::Declined => Ok(None),
@@ -71,7 +75,7 @@ async fn forward(engine: &Engine, key: &[u8], call: &Call<'_>) -> Outcome {
 }
 
 fn encode_request(engine: &Engine, key: &[u8], call: &Call<'_>) -> Option<Bytes> {
-    codec::encode(&(key, engine.level(key, call.access()), call)).ok()
+    codec::encode_large(&(key, engine.level(key, call.access()), call)).ok()
 }
 
 /// Returns no bytes if the reply to a query exceeds the size of a message.
@@ -99,7 +103,7 @@ pub(crate) async fn execute_forwarded(engine: Engine, call: Bytes, sent: Hlc) ->
 
 /// Executes a call that another node has routed to this one.
 pub(crate) async fn execute_routed(engine: Engine, job: Job) -> JobResult {
-    let Ok((key, level, call)) = codec::decode_next::<Request<'_>>(&mut &job.commands[..]) else {
+    let Ok((key, level, call)) = codec::decode_large::<Request<'_>>(&job.commands) else {
         return JobResult::default();
     };
     let engine = engine.at(level.into());

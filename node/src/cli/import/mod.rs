@@ -18,7 +18,7 @@ use rumour::rdb;
 
 use super::Failure;
 use super::output::{complain, outln, print_json};
-use super::redis_client::{Connection, RedisNode, first_error};
+use super::redis_client::{Connection, RedisNode, field, first_error, text};
 use super::sourced_keys::SourcedKeys;
 use entry::ImportedKey;
 use report::{Report, Tally};
@@ -49,12 +49,16 @@ struct Dump<'a> {
     path: &'a Path,
     file: File,
     bytes: u64,
+    limits: rdb::SizeLimits,
 }
 
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
-    let dump = Dump::open(&args.file)?;
+    let mut dump = Dump::open(&args.file)?;
     // Connect first, so that a wrong address or password is reported before the slow check.
-    let connection = (!args.dry_run).then(|| args.node.connect()).transpose()?;
+    let mut connection = (!args.dry_run).then(|| args.node.connect()).transpose()?;
+    if let Some(connection) = &mut connection {
+        dump.limits = size_limits(connection)?;
+    }
     let mut tally = Tally::default();
     let checked = dump.read("checked", |entry| {
         tally.count(&entry.key, entry.value.as_ref().map_err(|reason| *reason));
@@ -68,6 +72,17 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     }
     let report = Report { dry_run: args.dry_run, file, tally };
     if args.json { print_json(&report) } else { outln!("{report}") }
+}
+
+/// Returns the node's limits, or the defaults if the user may not read them.
+fn size_limits(connection: &mut Connection) -> Result<rdb::SizeLimits, Failure> {
+    let reply = connection.call(&["CONFIG", "GET", "proto-max-bulk-len", "max-collection-size"])?;
+    let setting = |name: &str| text(field(&reply, name)?)?.parse::<usize>().ok();
+    let default = rdb::SizeLimits::default();
+    Ok(rdb::SizeLimits {
+        value_bytes: setting("proto-max-bulk-len").unwrap_or(default.value_bytes),
+        collection_bytes: setting("max-collection-size").unwrap_or(default.collection_bytes),
+    })
 }
 
 fn write(dump: &Dump<'_>, connection: &mut Connection, overwrite: bool) -> Result<Tally, Failure> {
@@ -113,7 +128,7 @@ impl<'a> Dump<'a> {
             ));
         }
         let file = File::open(path).map_err(|error| unreadable(path, error))?;
-        Ok(Self { path, file, bytes: about.len() })
+        Ok(Self { path, file, bytes: about.len(), limits: rdb::SizeLimits::default() })
     }
 
     /// Passes every entry to `take`, and periodically prints the progress with the label `done`.
@@ -125,6 +140,7 @@ impl<'a> Dump<'a> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
         source.rewind().map_err(|error| unreadable(self.path, error))?;
         let mut reader = rdb::Reader::new(source).map_err(|error| unreadable(self.path, error))?;
+        reader.set_limits(self.limits);
         let mut reported_at_ms = SystemClock.now_ms();
         while let Some(record) = reader.next_record().map_err(|error| {
             Failure::failed(format!(

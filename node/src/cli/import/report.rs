@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use rumour::rdb::{About, Key, Kind, Value};
-use rumour::values::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
+use rumour::values::KEY_BYTES_LIMIT;
 use serde::Serialize;
 
 use super::entry::Reason;
@@ -107,8 +107,8 @@ impl Display for Reason {
             Self::Module => write!(out, "module type"),
             Self::NameTooLong => write!(out, "key, field or member over {} KiB", KEY_BYTES_LIMIT >> 10),
             Self::NameReserved => write!(out, "reserved key name"),
-            Self::ValueTooLarge => write!(out, "value over {} MiB", VALUE_BYTES_LIMIT >> 20),
-            Self::CollectionTooLarge => write!(out, "over {} MiB of memory", PAYLOAD_BYTES_LIMIT >> 20),
+            Self::ValueTooLarge => write!(out, "value over --max-value-size"),
+            Self::CollectionTooLarge => write!(out, "over --max-collection-size"),
             Self::Database => write!(out, "database above 15"),
             Self::Expired => write!(out, "expired"),
             Self::Evicted => write!(out, "evicted or changed while it was written"),

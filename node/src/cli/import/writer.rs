@@ -207,6 +207,7 @@ fn reason_of(error: &str) -> Option<Reason> {
     }
     let reasons = [
         ("ERR the key would take", Reason::CollectionTooLarge),
+        ("ERR an argument has", Reason::ValueTooLarge),
         ("ERR the key has", Reason::NameTooLong),
         ("ERR keys that begin with", Reason::NameReserved),
         // Another client wrote the key in the meantime.

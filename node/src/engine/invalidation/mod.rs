@@ -5,7 +5,7 @@ pub(super) mod dependants;
 
 use bytes::Bytes;
 
-use super::{Engine, KEY_BYTES_LIMIT, SetOptions, check_value};
+use super::{Engine, KEY_BYTES_LIMIT, SetOptions};
 use crate::base::consistency::Consistency;
 use crate::base::database::{RESERVED, database_prefix};
 use crate::base::{glob, worker};
@@ -151,7 +151,7 @@ impl Engine {
         if basis.tags.is_empty() {
             return self.set(key, value, options);
         }
-        check_value(value.len())?;
+        self.limits().check_value(value.len())?;
         self.check_memory()?;
         let own_end = match options.expiry {
             SetExpiry::At(at_ms) => Some(at_ms),

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::caching::loads::{Lifetime, LoadOutcome};
-use crate::engine::{Access, Engine, LoadAttempt, LoadTurn, check_value};
+use crate::engine::{Access, Engine, LoadAttempt, LoadTurn, check_message_value};
 use crate::error::CacheError;
 use crate::source::{AttachedSource, BATCH_LIMIT, SourceError, WriteMode, journal};
 
@@ -161,7 +161,7 @@ async fn ask<'a>(
     let (answer, answered) = oneshot::channel();
     questions.try_send(Question { source, key, answer }).map_err(|_| closed())?;
     let value = answered.await.map_err(|_| closed())??;
-    check_value(value.as_ref().map_or(0, Bytes::len)).map_err(SourceError::permanent)?;
+    check_message_value(value.as_ref().map_or(0, Bytes::len)).map_err(SourceError::permanent)?;
     Ok(value)
 }
 

@@ -5,7 +5,7 @@ use rumour_crdt::Stamp;
 use tokio::time::{Instant, sleep};
 
 use crate::caching::loads::{Keep, Lifetime};
-use crate::engine::{Engine, KEY_BYTES_LIMIT, check_value};
+use crate::engine::{Engine, KEY_BYTES_LIMIT, check_message_value};
 use crate::progress::Transfer;
 
 /// A running load without a lease. As with a lease, any write or invalidation since its start wins over its result.
@@ -36,7 +36,7 @@ impl SoloLoad {
             Lifetime::AsUsual => None,
             Lifetime::Millis(ms) => Some(ms),
         };
-        let fits = self.key.len() <= KEY_BYTES_LIMIT && check_value(value.len()).is_ok();
+        let fits = self.key.len() <= KEY_BYTES_LIMIT && check_message_value(value.len()).is_ok();
         if let Some((stamp, _hold)) = self.start.filter(|_| fits) {
             self.engine.inner.store_loaded(&self.key, value, keep_ms, stamp, basis);
         }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::caching::loads::Lifetime;
 use crate::engine::write::WriteEffect;
-use crate::engine::{Access, Engine, PinGuard, check_value};
+use crate::engine::{Access, Engine, PinGuard, check_message_value};
 use crate::error::CacheError;
 use crate::replica::outbox::OutboundChange;
 use crate::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
@@ -40,7 +40,7 @@ impl Engine {
             }
             for (key, value) in &changes {
                 self.check_any_key(key)?;
-                check_value(value.as_ref().map_or(0, Bytes::len))?;
+                check_message_value(value.as_ref().map_or(0, Bytes::len))?;
                 self.inner.written_source_of(key).ok_or(CacheError::NotForSource)?;
             }
             // Only the last write of each key counts.

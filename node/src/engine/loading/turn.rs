@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::caching::loads::{
     Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, RENEW_INTERVAL, WatchGuard,
 };
-use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_value};
+use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_message_value};
 use crate::error::CacheError;
 use crate::services::loading::{Asked, LoadGrant, LoadingService};
 
@@ -242,7 +242,7 @@ impl LoadTurn {
     /// oversized value becomes a failure for all callers, because it could not be sent to other nodes.
     pub(crate) async fn end(mut self, outcome: LoadOutcome, keep: Keep) -> (LoadOutcome, bool) {
         let outcome = match &outcome {
-            LoadOutcome::Value(value) => match check_value(value.len()) {
+            LoadOutcome::Value(value) => match check_message_value(value.len()) {
                 Ok(()) => outcome,
                 Err(error) => LoadOutcome::Failed(error.to_string()),
             },

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rumour_crdt::HyperLogLog;
 
+use crate::engine::Writer;
 use crate::engine::write::elements::Projection;
-use crate::engine::{Writer, check_value};
 use crate::error::CacheError;
 
 /// A key that holds a HyperLogLog or nothing, while it is being changed. A HyperLogLog exists once it has a field.
@@ -26,7 +26,7 @@ impl HyperLogLogWriter<'_, '_> {
     /// [`CacheError::ValueTooLarge`]. On error, nothing changes.
     pub fn put(&mut self, index: u8, value: Bytes) -> Result<(), CacheError> {
         debug_assert!(index < HyperLogLog::FIELDS);
-        check_value(value.len())?;
+        self.key.limits().check_value(value.len())?;
         self.key.elements_unchecked(Projection::VALUES)?.put(&HyperLogLog::name(index), value, None);
         Ok(())
     }

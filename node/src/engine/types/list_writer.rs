@@ -9,8 +9,9 @@ use rumour_crdt::{Element, Fields, List, Position, Selection, Stamp};
 use super::positioned_bytes;
 use crate::caching::waiters::Interest;
 use crate::engine::write::elements::Projection;
-use crate::engine::{Writer, check_name, check_value};
+use crate::engine::{Writer, check_name};
 use crate::error::CacheError;
+use crate::replica::limits::allow_reserve;
 
 /// How far returned elements may take a list beyond its size limit. Replication and snapshots have room for that,
 /// because a merge can exceed the limit by much more.
@@ -59,15 +60,25 @@ impl ListWriter<'_, '_> {
         end: End,
         values: impl Iterator<Item = &'v [u8]> + Clone,
     ) -> Result<usize, CacheError> {
+        values.clone().try_for_each(|value| self.key.limits().check_value(value.len()))?;
+        self.push_stored(end, values)
+    }
+
+    /// Like [`push`](Self::push), for values from other keys, which may have been written under a higher limit.
+    pub(crate) fn push_stored<'v>(
+        &mut self,
+        end: End,
+        values: impl Iterator<Item = &'v [u8]> + Clone,
+    ) -> Result<usize, CacheError> {
         self.push_with_reserve(end, values, 0)
     }
 
     /// Returns a popped element to the list, even if other pushes have taken its room. Returns the new length.
     pub(in crate::engine) fn put_back(&mut self, end: End, value: &[u8]) -> Result<usize, CacheError> {
-        self.push_with_reserve(end, once(value), RETURN_RESERVE_BYTES)
+        self.push_with_reserve(end, once(value), RETURN_RESERVE_BYTES.max(2 * value.len()))
     }
 
-    /// Like [`push`](Self::push), but the list may exceed its size limit by `reserve_bytes`.
+    /// Like [`push_stored`](Self::push_stored), but the list may exceed its size limit by `reserve_bytes`.
     fn push_with_reserve<'v>(
         &mut self,
         end: End,
@@ -77,15 +88,11 @@ impl ListWriter<'_, '_> {
         let mut len = self.get().map_or(0, List::len);
         let mut bytes = 0;
         for value in values.clone() {
-            check_value(value.len())?;
             len += 1;
             bytes += positioned_bytes(value);
         }
         if bytes > 0 {
-            match self.key.check_room(bytes) {
-                Err(CacheError::KeyFull { bytes: total, limit }) if total - limit <= reserve_bytes => {}
-                checked => checked?,
-            }
+            allow_reserve(self.key.check_room(bytes), reserve_bytes)?;
             let position = if end == End::Head { Position::head } else { Position::tail };
             let mut elements = self.key.elements_unchecked(Projection::VALUES)?;
             values.for_each(|value| elements.put_position(|_, stamp| position(stamp), value));
@@ -112,7 +119,7 @@ impl ListWriter<'_, '_> {
     /// See [`ListWriter`].
     pub fn set(&mut self, rank: usize, value: &[u8]) -> Result<bool, CacheError> {
         let Some(old) = self.get().and_then(|list| list.get(rank)) else { return Ok(false) };
-        check_value(value.len())?;
+        self.key.limits().check_value(value.len())?;
         if value.len() > old.value.len() {
             self.key.check_room(value.len() - old.value.len())?;
         }
@@ -131,7 +138,7 @@ impl ListWriter<'_, '_> {
             list.map_or(Position::tail(stamp), |list| list.position(rank, stamp))
         };
         let name_bytes = position(self.get(), Stamp::ZERO).as_ref().len();
-        check_value(value.len())?;
+        self.key.limits().check_value(value.len())?;
         check_name(name_bytes)?;
         self.key.check_room(name_bytes + positioned_bytes(value))?;
         let name = |fields: &Fields<Bytes>, stamp| position(List::of(fields), stamp);

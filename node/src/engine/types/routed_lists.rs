@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::worker;
 use crate::caching::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 use crate::cluster::slot::slot_of;
-use crate::engine::{Access, End, Engine, Levels, PinGuard, check_value};
+use crate::engine::{Access, End, Engine, Levels, PinGuard};
 use crate::error::{CacheError, Failure};
 use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
 
@@ -91,14 +91,14 @@ impl Engine {
         let job = |_: &Peer| {
             operation.check_wanted().ok()?;
             let Levels { read, write } = self.levels;
-            let commands = codec::encode(operation).ok()?;
+            let commands = codec::encode_large(operation).ok()?;
             let mut job = Job { kind: JobKind::List, read, write, commands, ..Job::default() };
             job.extension.waiter = operation.waiter;
             job.extension.is_return = operation.is_return;
             Some(job)
         };
         let decode = |reply: &[u8]| {
-            let result = codec::decode::<Result<ListReply, Failure>>(reply);
+            let result = codec::decode_large::<Result<ListReply, Failure>>(reply);
             result.unwrap_or(Err(Failure::Unknown)).map(Some).map_err(Failure::into_error)
         };
         self.run_at_primary(&keys, Access::Write, here, job, decode).await?.ok_or(CacheError::Closed)
@@ -121,7 +121,7 @@ impl Engine {
 
     /// Executes an operation that another node has routed to this one.
     pub(crate) async fn execute_list_job(self, job: Job) -> JobResult {
-        let Ok(mut operation) = codec::decode::<ListOperation>(&job.commands) else {
+        let Ok(mut operation) = codec::decode_large::<ListOperation>(&job.commands) else {
             return JobResult::default();
         };
         let engine = self.at(Levels { read: job.read, write: job.write });
@@ -133,7 +133,7 @@ impl Engine {
             if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
                 // The sender then asks for the receipt.
                 let is_void = matches!(result, Err(CacheError::PrimaryLost));
-                let replies = codec::encode(&result.map_err(Failure::of_list)).unwrap_or_default();
+                let replies = codec::encode_large(&result.map_err(Failure::of_list)).unwrap_or_default();
                 return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
             }
             if !self.routing().await_claim(slot_of(&operation.key), deadline).await {
@@ -168,7 +168,7 @@ impl Engine {
         })??;
         let Some((value, selection)) = found else { return Ok(None) };
         if approve(&value) {
-            self.write(destination, |key| key.list()?.push(to, once(&value[..])))??;
+            self.write(destination, |key| key.list()?.push_stored(to, once(&value[..])))??;
             // `Evicted` would have the move repeated, although the element has been pushed.
             self.write(source, |key| key.list()?.remove(|_| selection)).map_err(|error| match error {
                 CacheError::Evicted => CacheError::Unanswered,
@@ -189,12 +189,13 @@ impl Engine {
         operation.check_wanted()?;
         operation.keys().try_for_each(|key| self.check_key(key))?;
         match &operation.change {
+            ListChange::PushFront(_) | ListChange::PushBack(_) if operation.is_return => Ok(()),
             ListChange::PushFront(value) | ListChange::PushBack(value) => {
-                check_value(value.len())?;
-                if operation.is_return { Ok(()) } else { self.check_memory() }
+                self.limits().check_value(value.len())?;
+                self.check_memory()
             }
             ListChange::MoveTo(_) => self.check_memory(),
-            ListChange::Remove { value, .. } => check_value(value.len()),
+            ListChange::Remove { value, .. } => self.limits().check_value(value.len()),
             ListChange::PopFront | ListChange::PopBack | ListChange::Trim(_) => Ok(()),
         }
     }

@@ -26,7 +26,7 @@ impl Editor<'_, '_> {
 
     pub(in crate::engine) fn put_position(&mut self, name: &[u8], value: &[u8]) -> Result<(), CacheError> {
         match self {
-            Self::Draft { draft, clock, now_ms } => {
+            Self::Draft { draft, clock, now_ms, .. } => {
                 let stamp = clock.mint_at(*now_ms, Some(draft.newest()));
                 draft.put(name, PayloadRef::Bytes(value), stamp);
             }
@@ -41,7 +41,7 @@ impl Editor<'_, '_> {
     pub(in crate::engine) fn remove_selected(&mut self, selection: Selection) -> Result<(), CacheError> {
         match self {
             Self::Draft { .. } if selection.is_empty() => {}
-            Self::Draft { draft, clock, now_ms } => {
+            Self::Draft { draft, clock, now_ms, .. } => {
                 let stamp = clock.mint_at(*now_ms, Some(draft.newest()));
                 draft.remove_selected(&selection, stamp);
             }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use rumour_crdt::{Selection, Stream, StreamId};
 
 use super::positioned_bytes;
+use crate::engine::Writer;
 use crate::engine::write::elements::Projection;
-use crate::engine::{Writer, check_value};
 use crate::error::CacheError;
 
 /// A key that holds a stream or nothing, while it is being changed. A stream exists while it has an entry or
@@ -28,7 +28,7 @@ impl StreamWriter<'_, '_> {
     /// # Errors
     /// [`CacheError::ValueTooLarge`] and [`CacheError::KeyFull`].
     pub fn add(&mut self, id: StreamId, value: &[u8]) -> Result<(), CacheError> {
-        check_value(value.len())?;
+        self.key.limits().check_value(value.len())?;
         self.key.check_room(positioned_bytes(value))?;
         self.key.elements_unchecked(Projection::VALUES)?.put_position(|_, stamp| id.name(stamp.actor), value);
         Ok(())
@@ -40,7 +40,7 @@ impl StreamWriter<'_, '_> {
     /// # Errors
     /// [`CacheError::ValueTooLarge`].
     pub fn set_metadata(&mut self, metadata: Bytes) -> Result<(), CacheError> {
-        check_value(metadata.len())?;
+        self.key.limits().check_value(metadata.len())?;
         self.key.elements_unchecked(Projection::VALUES)?.put(Stream::METADATA, metadata, None);
         Ok(())
     }

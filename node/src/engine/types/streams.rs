@@ -9,8 +9,7 @@ use smallvec::SmallVec;
 
 use super::positioned_bytes;
 use crate::engine::write::elements::Projection;
-use crate::engine::write::writer::check_payload;
-use crate::engine::{StreamWriter, Writer, check_value};
+use crate::engine::{StreamWriter, Writer};
 use crate::error::CacheError;
 
 /// The facts about a stream that outlive its entries.
@@ -100,8 +99,8 @@ impl Writer<'_> {
         entries: &[(StreamId, Vec<u8>)],
         metadata: StreamMetadata,
     ) -> Result<(), CacheError> {
-        entries.iter().try_for_each(|(_, value)| check_value(value.len()))?;
-        check_payload(entries.iter().map(|(_, value)| positioned_bytes(value)).sum())?;
+        entries.iter().try_for_each(|(_, value)| self.limits().check_value(value.len()))?;
+        self.limits().check_payload(entries.iter().map(|(_, value)| positioned_bytes(value)).sum())?;
         self.replace();
         let mut stream = self.stream()?;
         metadata.put(&mut stream)?;

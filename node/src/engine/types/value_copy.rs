@@ -7,7 +7,6 @@ use super::positioned_bytes;
 use crate::base::database::database_of;
 use crate::engine::invalidation::database_tags::rebind;
 use crate::engine::write::elements::Projection;
-use crate::engine::write::writer::check_payload;
 use crate::engine::{End, Engine, SetExpiry, Ttl, View, Writer, element_bytes};
 use crate::error::CacheError;
 
@@ -114,7 +113,7 @@ impl ValueCopy {
             key.tag(rebind(&self.tags, self.database.unwrap_or(database), database));
             return Ok(());
         }
-        check_payload(self.shown.bytes())?;
+        key.limits().check_payload(self.shown.bytes())?;
         key.replace();
         match &self.shown {
             Shown::Text(_) => {}
@@ -148,7 +147,7 @@ impl ValueCopy {
 /// because readers combine them.
 fn put_shared(fields: &Fields<Bytes>, key: &mut Writer<'_>) -> Result<(), CacheError> {
     if let Some(list) = List::of(fields) {
-        return key.list()?.push(End::Tail, list.iter().map(|element| element.value)).map(drop);
+        return key.list()?.push_stored(End::Tail, list.iter().map(|element| element.value)).map(drop);
     }
     let mut copy = key.elements_unchecked(Projection::VALUES)?;
     if let Some(stream) = Stream::of(fields) {

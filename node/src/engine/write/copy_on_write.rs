@@ -106,7 +106,7 @@ impl Engine {
         let pending = (transfer, store.open_writes().begin_long(self.inner.clock.latest()));
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();
-        let mut writer = Writer::new(key, &mut after, &self.inner.clock, store, rules, now_ms, lacks);
+        let mut writer = Writer::new(key, &mut after, &self.inner, rules, now_ms, lacks);
         let reply = write(&mut writer);
         let change = writer.finish();
         Ok((reply, Built { before, after, change, pending }))

@@ -3,15 +3,16 @@
 use bytes::Bytes;
 use rumour_crdt::{Amount, Draft, ElementRef, Kind, PayloadRef, Score};
 
-use super::writer::{check_payload, float_amount, integer_total};
+use super::writer::{float_amount, integer_total};
 use crate::engine::{Writer, element_bytes};
 use crate::error::CacheError;
 use crate::replica::clock::NodeClock;
+use crate::replica::limits::WriteLimits;
 
 /// Exclusive access to a key during an [edit](crate::engine::Engine::edit). The key is absent or has the edit's type, and only
 /// the methods for that type may be used. As with a [`Writer`], changes cannot be rolled back.
 pub(crate) enum Editor<'e, 'a> {
-    Draft { draft: &'e mut Draft<'a>, clock: &'e NodeClock, now_ms: u64 },
+    Draft { draft: &'e mut Draft<'a>, clock: &'e NodeClock, limits: &'e WriteLimits, now_ms: u64 },
     Writer { writer: &'e mut Writer<'a>, kind: Kind },
 }
 
@@ -19,7 +20,7 @@ impl Editor<'_, '_> {
     /// See [`Writer::add`].
     pub(crate) fn add(&mut self, by: i64) -> Result<i64, CacheError> {
         match self {
-            Self::Draft { draft, clock, now_ms } => {
+            Self::Draft { draft, clock, now_ms, .. } => {
                 let total = integer_total(draft.counted_integer(), || Ok(draft.text()), by)?;
                 draft.add(Amount::Integer(by), clock.mint_at(*now_ms, Some(draft.newest())));
                 Ok(total)
@@ -31,7 +32,7 @@ impl Editor<'_, '_> {
     /// See [`Writer::add_float`].
     pub(crate) fn add_float(&mut self, by: f64) -> Result<Bytes, CacheError> {
         match self {
-            Self::Draft { draft, clock, now_ms } => {
+            Self::Draft { draft, clock, now_ms, .. } => {
                 let amount = float_amount(draft.text().as_deref(), by)?;
                 draft.add(amount, clock.mint_at(*now_ms, Some(draft.newest())));
                 Ok(draft.text().unwrap_or_default())
@@ -71,8 +72,8 @@ impl Editor<'_, '_> {
     /// See [`Writer::check_room`].
     pub(crate) fn check_room(&self, adding: usize) -> Result<(), CacheError> {
         match self {
-            Self::Draft { draft, .. } => {
-                check_payload(draft.large_bytes().unwrap_or(0).saturating_add(adding))
+            Self::Draft { draft, limits, .. } => {
+                limits.check_payload(draft.large_bytes().unwrap_or(0).saturating_add(adding))
             }
             Self::Writer { writer, .. } => writer.check_room(adding),
         }
@@ -97,7 +98,7 @@ impl Editor<'_, '_> {
 
     /// Replaces an element's value, and returns whether the element is new.
     pub(crate) fn put(&mut self, name: &[u8], value: PayloadRef<'_>) -> Result<bool, CacheError> {
-        if let Self::Draft { draft, clock, now_ms } = self {
+        if let Self::Draft { draft, clock, now_ms, .. } = self {
             return Ok(draft.put(name, value, clock.mint_at(*now_ms, Some(draft.newest()))));
         }
         let is_new = !self.contains(name);
@@ -122,7 +123,7 @@ impl Editor<'_, '_> {
     /// Adds to the number of a field or to the score of a member.
     pub(crate) fn increment(&mut self, name: &[u8], by: Amount) -> Result<(), CacheError> {
         match self {
-            Self::Draft { draft, clock, now_ms } => {
+            Self::Draft { draft, clock, now_ms, .. } => {
                 draft.increment(name, by, clock.mint_at(*now_ms, Some(draft.newest())));
             }
             Self::Writer { writer, kind: Kind::SortedSet } => writer.sorted()?.add(name, by),
@@ -135,7 +136,7 @@ impl Editor<'_, '_> {
     pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, CacheError> {
         Ok(self.contains(name)
             && match self {
-                Self::Draft { draft, clock, now_ms } => {
+                Self::Draft { draft, clock, now_ms, .. } => {
                     draft.remove(name, clock.mint_at(*now_ms, Some(draft.newest())));
                     true
                 }

@@ -210,7 +210,7 @@ mod tests {
         let mut state = None;
         let mut write = |write: fn(&mut Writer<'_>) -> bool| {
             let rules = KeyRules::default();
-            let mut key = Writer::new(b"k", &mut state, &engine.clock, &engine.store, rules, NOW_MS, false);
+            let mut key = Writer::new(b"k", &mut state, &engine, rules, NOW_MS, false);
             let changed = write(&mut key);
             let is_sent = key.finish().is_some();
             (changed, is_sent, state.clone().expect("there is something"))

@@ -2,10 +2,14 @@
 
 use crate::engine::VALUE_BYTES_LIMIT;
 use crate::rdb::output::{Listpack, Output};
-use crate::rdb::payload::{self, PayloadError, decode};
-use crate::rdb::{StreamHistory, StreamId, Unsupported, Value, layout};
+use crate::rdb::payload::{self, PayloadError};
+use crate::rdb::{SizeLimits, StreamHistory, StreamId, Unsupported, Value, layout};
 
 const FOOTER_BYTES: usize = 10;
+
+fn decode(bytes: &[u8]) -> Result<Value, PayloadError> {
+    payload::decode(bytes, SizeLimits::default())
+}
 
 /// Adds a valid footer to a type code and a value.
 fn sealed(body: &[u8]) -> Vec<u8> {

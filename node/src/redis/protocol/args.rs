@@ -10,7 +10,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    #[expect(clippy::cast_possible_truncation, reason = "a request is no longer than REQUEST_BYTES_LIMIT")]
+    #[expect(clippy::cast_possible_truncation, reason = "a request is far shorter than 4 GiB")]
     pub(crate) fn new(start: usize, end: usize) -> Self {
         Self { start: start as u32, end: end as u32 }
     }

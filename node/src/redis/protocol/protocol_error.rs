@@ -4,9 +4,9 @@ use super::Overflow;
 
 /// The maximum number of arguments in one request, including the command name.
 pub(crate) const ARGUMENTS_LIMIT: usize = 1024 * 1024;
-/// The maximum length of an argument, in bytes.
+/// The default maximum length of an argument, in bytes.
 pub(crate) const BULK_BYTES_LIMIT: usize = 8 * 1024 * 1024;
-/// The maximum length of a request including its framing, in bytes.
+/// The maximum length of a request including its framing, in bytes. It rises with the limit of an argument.
 pub(crate) const REQUEST_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 /// The maximum length of an inline command or a length line, in bytes.
 pub(crate) const LINE_BYTES_LIMIT: usize = 64 * 1024;
@@ -34,10 +34,10 @@ pub(crate) enum ProtocolError {
     InlineLength,
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    #[error("an argument has {bytes} bytes, and {BULK_BYTES_LIMIT} is the limit: split it over several keys")]
-    ArgumentTooLong { bytes: usize },
-    #[error("the request has over {REQUEST_BYTES_LIMIT} bytes, which is the limit: send less at a time")]
-    RequestTooLong,
+    #[error("an argument has {bytes} bytes, and {limit} is the limit: split it over several keys")]
+    ArgumentTooLong { bytes: usize, limit: usize },
+    #[error("the request has over {limit} bytes, which is the limit: send less at a time")]
+    RequestTooLong { limit: usize },
     #[error(transparent)]
     NoRoom(Overflow),
 }
@@ -45,6 +45,6 @@ pub(crate) enum ProtocolError {
 impl ProtocolError {
     /// Returns whether only this request fails: the parser skips it and continues with the next.
     pub(crate) fn is_skipped(self) -> bool {
-        matches!(self, Self::ArgumentTooLong { .. } | Self::RequestTooLong | Self::NoRoom(_))
+        matches!(self, Self::ArgumentTooLong { .. } | Self::RequestTooLong { .. } | Self::NoRoom(_))
     }
 }

@@ -39,7 +39,7 @@ impl LocalServer {
     pub fn connect(&self) -> LocalConnection {
         let client = self.0.clients.unlisted(self.0.local_addr, self.0.local_addr, Instant::now());
         let pipeline = Pipeline::new(self.0.clone(), client.clone());
-        let parser = Parser::new(&self.0.buffer_budget);
+        let parser = self.0.parser();
         LocalConnection { pipeline, parser, input: BytesMut::new(), client }
     }
 }

@@ -41,7 +41,7 @@ use crate::door::{Admission, ClientLimits};
 use crate::engine::Engine;
 use crate::redis::acl::{DenialLog, Users};
 use crate::redis::config::{LogFilter, ScriptLimits};
-use crate::redis::protocol::BufferBudget;
+use crate::redis::protocol::{BufferBudget, Parser};
 #[cfg(feature = "scripts")]
 use crate::redis::{protocol::CommandError, scripting::Interpreter};
 use crate::report::status::Status;
@@ -215,6 +215,11 @@ impl ServerState {
         *discounted = Totals::read(&self.stats, &self.command_stats, status);
         drop(discounted);
         self.samples.lock().restart();
+    }
+
+    /// Returns a parser for the requests of one client.
+    pub(crate) fn parser(&self) -> Parser {
+        Parser::new(&self.buffer_budget).with_bulk_limit(self.engine.limits().configured.value_bytes)
     }
 }
 

@@ -32,6 +32,7 @@ const MATCHES: &[(&[&str], &str, Conversion)] = &[
     (&["tls-ca-cert-file"], "redis_ca_file", Same),
     (&["maxclients"], "redis_max_clients", Same),
     (&["maxmemory"], "max_memory", Size),
+    (&["proto-max-bulk-len"], "max_value_size", Size),
     (&["maxmemory-policy"], "eviction", Same),
     (&["maxmemory-clients"], "maxmemory_clients", Size),
     (&["client-query-buffer-limit"], "client_query_buffer_limit", Size),

@@ -9,6 +9,7 @@ mod quorum_writes;
 mod removals;
 mod removed_increments;
 mod reused_keys;
+mod size_limits;
 mod transactions;
 
 use std::path::PathBuf;

@@ -7,6 +7,7 @@ use crate::engine::write::elements::Projection;
 use crate::engine::{Editor, Writer, check_name};
 use crate::error::CacheError;
 use crate::groups::{ConsumerId, Cursor, Group, Name, Names, Part, Pending, id_in};
+use crate::replica::limits::allow_reserve;
 
 /// The approximate memory size of a pending entry, and of a group or a consumer besides its name.
 pub(crate) const GROUP_ITEM_BYTES: usize = 160;
@@ -48,7 +49,7 @@ impl<'a> Writer<'a> {
     /// Checks that a group or a consumer with this name can be added.
     pub(crate) fn check_group_name(&self, name: &[u8]) -> Result<(), CacheError> {
         check_name(Names::cursor(name).len())?;
-        allow_reserve(self.check_room(GROUP_ITEM_BYTES + name.len()))
+        allow_reserve(self.check_room(GROUP_ITEM_BYTES + name.len()), RESERVE_BYTES)
     }
 
     /// Removes a group, and returns whether it existed.
@@ -67,13 +68,6 @@ impl<'a> Writer<'a> {
 
     fn stored_stream(&self) -> Option<Stream<'_>> {
         self.view()?.stream()
-    }
-}
-
-fn allow_reserve(checked: Result<(), CacheError>) -> Result<(), CacheError> {
-    match checked {
-        Err(CacheError::KeyFull { bytes, limit }) if bytes - limit <= RESERVE_BYTES => Ok(()),
-        checked => checked,
     }
 }
 
@@ -137,7 +131,10 @@ impl<'w, 'a> GroupWriter<'w, 'a> {
     /// Checks that there is room for a consumer and for this many pending entries.
     pub(crate) fn check_room(&self, consumer: &[u8], entries: usize) -> Result<(), CacheError> {
         check_name(consumer.len())?;
-        allow_reserve(self.key.check_room(consumer.len() + (entries + 1).saturating_mul(GROUP_ITEM_BYTES)))
+        allow_reserve(
+            self.key.check_room(consumer.len() + (entries + 1).saturating_mul(GROUP_ITEM_BYTES)),
+            RESERVE_BYTES,
+        )
     }
 
     /// Removes a consumer, and returns the number of its pending entries, which are dropped.

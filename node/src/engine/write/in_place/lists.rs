@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::EDIT_BYTES_LIMIT;
 use crate::engine::types::positioned_bytes;
-use crate::engine::{End, Engine, check_payload};
+use crate::engine::{End, Engine};
 
 impl Engine {
     /// Returns the new length, or `None` if nothing has changed and the push takes a writer.
@@ -14,7 +14,8 @@ impl Engine {
         let mut len = None;
         let is_done = value.len() <= EDIT_BYTES_LIMIT
             && self.rewrite_positions(key, now_ms, &mut |draft, _| {
-                let has_room = |bytes: usize| check_payload(bytes + positioned_bytes(value)).is_ok();
+                let has_room =
+                    |bytes: usize| self.limits().check_payload(bytes + positioned_bytes(value)).is_ok();
                 len = draft.list().filter(|_| draft.large_bytes().is_some_and(has_room)).map(List::len);
                 if len.is_some() {
                     let stamp = self.inner.clock.mint_at(now_ms, Some(draft.newest()));

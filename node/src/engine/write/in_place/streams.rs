@@ -34,7 +34,12 @@ impl Engine {
         };
         let is_done = value.len() <= EDIT_BYTES_LIMIT
             && self.rewrite_positions(key, now_ms, &mut |draft, _| {
-                added = add(&mut Editor::Draft { draft, clock: &self.inner.clock, now_ms });
+                added = add(&mut Editor::Draft {
+                    draft,
+                    clock: &self.inner.clock,
+                    limits: self.limits(),
+                    now_ms,
+                });
                 added.is_some()
             });
         added.filter(|_| is_done)
@@ -52,7 +57,7 @@ impl Engine {
         let now_ms = self.now_ms();
         let mut outcome = Ok(None);
         let is_done = self.rewrite_positions(key, now_ms, &mut |draft, _| {
-            let editor = Editor::Draft { draft, clock: &self.inner.clock, now_ms };
+            let editor = Editor::Draft { draft, clock: &self.inner.clock, limits: self.limits(), now_ms };
             let Some(mut writer) = GroupWriter::open_settled(editor, name, self.inner.store.actor()) else {
                 return false;
             };

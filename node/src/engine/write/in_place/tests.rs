@@ -150,7 +150,11 @@ fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec
             20..25 if draft.is_visible() => _ = draft.replace((None, None), writer.store.actor(), &mut mint),
             25..45 if draft.is_visible() => draft.set_expiry(Some(2 * NOW_MS), mint(draft.newest())),
             _ if draft.ground(kind, || (Stamp::ZERO, 0)) => {
-                change(&mut Editor::Draft { draft, clock, now_ms: NOW_MS }, kind, choice);
+                change(
+                    &mut Editor::Draft { draft, clock, limits: &writer.limits, now_ms: NOW_MS },
+                    kind,
+                    choice,
+                );
             }
             _ => {}
         }

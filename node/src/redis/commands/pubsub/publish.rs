@@ -1,6 +1,6 @@
 //! `PUBLISH` and `SPUBLISH`.
 
-use crate::engine::{check_name, check_value};
+use crate::engine::{check_message_value, check_name};
 use crate::redis::commands::arguments::owned;
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
@@ -15,7 +15,7 @@ pub(crate) fn publish(
     let channel = args.at(1);
     let payload = args.at(2);
     check_name(channel.len())?;
-    check_value(payload.len())?;
+    check_message_value(payload.len())?;
     session.publish_message(
         PublishedMessage { audience, channel: owned(channel), payload: owned(payload) },
         reply,

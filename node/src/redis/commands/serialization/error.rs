@@ -2,7 +2,7 @@
 
 use rumour_crdt::ValueType;
 
-use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
+use crate::engine::KEY_BYTES_LIMIT;
 use crate::rdb::Unsupported;
 use crate::rdb::payload::PayloadError;
 use crate::redis::protocol::CommandError;
@@ -25,9 +25,9 @@ pub(super) enum SerializationError {
     UnsupportedType(&'static str),
     #[error("ERR the payload holds a field or member of more than {KEY_BYTES_LIMIT} bytes")]
     NameTooLong,
-    #[error("ERR the payload holds a value of more than {VALUE_BYTES_LIMIT} bytes")]
+    #[error("ERR the payload holds a value of more than --max-value-size")]
     ValueTooLarge,
-    #[error("ERR the key would take more than {PAYLOAD_BYTES_LIMIT} bytes")]
+    #[error("ERR the key would take more than --max-collection-size")]
     KeyFull,
     #[error("ERR the key holds a {0}, which the format of Redis cannot express")]
     NoFormat(ValueType),

@@ -10,8 +10,8 @@ use crate::base::consistency::Consistency;
 use crate::base::database::{database_of, name_of};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
-use crate::engine::{Engine, Intent, KEY_BYTES_LIMIT, Ttl, View};
-use crate::redis::protocol::{Args, CommandError, CommandResult, REPLY_BYTES_LIMIT, Reply};
+use crate::engine::{Engine, Intent, Ttl, View};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 use crate::services::reads::KeyCopy;
 use crate::store::Held;
@@ -20,8 +20,6 @@ use crate::store::Held;
 const PAGE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 /// An upper bound for the size of a row besides its key and its payload.
 const FRAMING_BYTES: usize = 256;
-/// The size of the largest payload that fits into a reply with any key and the names of all members.
-const DUMPED_BYTES_LIMIT: usize = REPLY_BYTES_LIMIT - 2 * KEY_BYTES_LIMIT;
 
 /// A key with its value, or with `None` if it has disappeared since an owner listed it.
 type Row = (Bytes, Option<Dumped>);
@@ -107,11 +105,7 @@ async fn dump_large(engine: &Engine, key: &[u8]) -> Result<Option<Dumped>, Comma
 
 impl Dumped {
     fn of(view: View<'_>) -> Self {
-        let payload = match payload_of(view) {
-            Ok(payload) if payload.len() <= DUMPED_BYTES_LIMIT => Ok(payload),
-            Ok(_) => Err(CommandError::ReplyTooLong { limit: REPLY_BYTES_LIMIT }),
-            Err(error) => Err(error.into()),
-        };
+        let payload = payload_of(view).map_err(CommandError::from);
         Self { payload, expires_at_ms: if let Ttl::At(at_ms) = view.ttl() { Some(at_ms) } else { None } }
     }
 

@@ -76,7 +76,7 @@ fn write(
     expires_at_ms: Option<u64>,
     replace: bool,
 ) -> CommandResult {
-    let mut value = payload::decode(payload).map_err(SerializationError::from)?;
+    let mut value = payload::decode(payload, engine.limits().current()).map_err(SerializationError::from)?;
     let now_ms = engine.now_ms();
     let exists = value.drop_expired(now_ms) && expires_at_ms.is_none_or(|at_ms| at_ms > now_ms);
     engine.overwrite_on_copy(key, value.elements(), |key| {

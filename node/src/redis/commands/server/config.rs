@@ -11,7 +11,7 @@ use crate::base::process::{self, RESERVED_FILES};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
 use crate::redis::config::{OutputBufferLimit, parse_size};
-use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, CommandResult, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::{ENTRIES_LIMIT, TCP_KEEPALIVE};
 use crate::redis::session::Session;
 
@@ -23,6 +23,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
     let limits = session.server.admission.limits();
     let scripts = session.script_limits();
     let buffers = session.server.buffer_budget.limits();
+    let sizes = session.engine.limits().configured;
     let mut settings = vec![
         ("appendonly", "no".into()),
         ("bind", addr.ip().to_string()),
@@ -36,6 +37,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
         ("lua-memory-limit", scripts.memory_bytes.to_string()),
         ("lua-step-limit", scripts.steps.to_string()),
         ("lua-time-limit", scripts.time.as_millis().to_string()),
+        ("max-collection-size", sizes.collection_bytes.to_string()),
         ("maxclients", limits.connections.to_string()),
         ("maxclients-per-address", limits.connections_per_address.map_or(0, NonZeroUsize::get).to_string()),
         ("maxmemory", memory.max_bytes.to_string()),
@@ -43,7 +45,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
         ("maxmemory-policy", memory.policy.to_string()),
         ("notify-keyspace-events", session.engine.pubsub().events().to_string()),
         ("port", addr.port().to_string()),
-        ("proto-max-bulk-len", BULK_BYTES_LIMIT.to_string()),
+        ("proto-max-bulk-len", sizes.value_bytes.to_string()),
         ("rate", limits.rate.map_or(0, NonZeroU32::get).to_string()),
         ("rate-per-address", limits.rate_per_address.map_or(0, NonZeroU32::get).to_string()),
         ("replica-read-only", "no".into()),

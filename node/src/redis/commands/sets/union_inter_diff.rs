@@ -5,7 +5,7 @@
 
 use rumour_crdt::{Fields, OwnedName};
 
-use crate::engine::{check_payload, element_bytes};
+use crate::engine::element_bytes;
 use crate::redis::commands::arguments::limit_option;
 use crate::redis::commands::sets::members::{contains, members, names, write_set};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
@@ -89,7 +89,7 @@ fn store(
             key.delete();
             return Ok(());
         }
-        check_payload(names.iter().map(|name| element_bytes(name, 0)).sum())?;
+        key.limits().check_payload(names.iter().map(|name| element_bytes(name, 0)).sum())?;
         key.replace();
         let mut elements = key.members()?;
         for name in &names {

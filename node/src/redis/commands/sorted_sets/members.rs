@@ -2,7 +2,7 @@
 
 use rumour_crdt::{Fields, Member, OwnedName, Score};
 
-use crate::engine::{View, Writer, check_payload, element_bytes};
+use crate::engine::{View, Writer, element_bytes};
 use crate::redis::protocol::{CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
@@ -37,7 +37,7 @@ pub(crate) fn replace(key: &mut Writer<'_>, members: &[Scored]) -> CommandResult
         key.delete();
         return Ok(());
     }
-    check_payload(members.iter().map(|(name, _)| element_bytes(name, 0)).sum())?;
+    key.limits().check_payload(members.iter().map(|(name, _)| element_bytes(name, 0)).sum())?;
     key.replace();
     let mut elements = key.sorted()?;
     for (name, score) in members {

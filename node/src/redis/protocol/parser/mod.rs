@@ -69,11 +69,17 @@ pub(crate) struct Parser {
     passing: Option<usize>,
     /// The share of the buffer budget used by a long request.
     share: BufferShare,
+    /// The maximum length of an argument. The default has no size limits, for requests that a peer has accepted.
+    bulk_bytes_limit: Option<usize>,
 }
 
 impl Parser {
     pub(crate) fn new(budget: &Arc<BufferBudget>) -> Self {
-        Self { share: BufferShare::of(budget), ..Self::default() }
+        Self { share: BufferShare::of(budget), ..Self::default() }.with_bulk_limit(BULK_BYTES_LIMIT)
+    }
+
+    pub(crate) fn with_bulk_limit(self, bytes: usize) -> Self {
+        Self { bulk_bytes_limit: Some(bytes), ..self }
     }
 
     /// Returns the number of bytes of the current bulk string that have not arrived yet.
@@ -281,17 +287,8 @@ impl Parser {
                 if length > UNAUTHENTICATED_BULK_BYTES_LIMIT && !authenticated {
                     return Err(ProtocolError::UnauthenticatedBulkLength);
                 }
-                let bytes = self.at + length + 2;
-                if length > BULK_BYTES_LIMIT {
-                    return Err(self.pass_over(length, ProtocolError::ArgumentTooLong { bytes: length }));
-                }
-                if bytes > REQUEST_BYTES_LIMIT {
-                    return Err(self.pass_over(length, ProtocolError::RequestTooLong));
-                }
-                if bytes > UNCOUNTED_BYTES
-                    && let Err(overflow) = self.share.resize_for_requests(bytes)
-                {
-                    return Err(self.pass_over(length, ProtocolError::NoRoom(overflow)));
+                if let Err(error) = self.reserve(length) {
+                    return Err(self.pass_over(length, error));
                 }
                 self.bulk = Some(length);
                 length
@@ -307,6 +304,20 @@ impl Parser {
         self.bulk = None;
         self.remaining -= 1;
         Ok(true)
+    }
+
+    /// Checks that the current request may have another argument of this length, and reserves its memory.
+    fn reserve(&mut self, length: usize) -> Result<(), ProtocolError> {
+        let bytes = self.at + length + 2;
+        let Some(limit) = self.bulk_bytes_limit.filter(|_| bytes > UNCOUNTED_BYTES) else { return Ok(()) };
+        if length > limit {
+            return Err(ProtocolError::ArgumentTooLong { bytes: length, limit });
+        }
+        let limit = REQUEST_BYTES_LIMIT + limit.saturating_sub(BULK_BYTES_LIMIT);
+        if bytes > limit {
+            return Err(ProtocolError::RequestTooLong { limit });
+        }
+        self.share.resize_for_requests(bytes).map_err(ProtocolError::NoRoom)
     }
 
     /// Parses `$<length>\r\n`. Returns `None` if the input is incomplete.

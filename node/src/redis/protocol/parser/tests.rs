@@ -14,7 +14,7 @@ fn parse<'a>(
     chunks: impl IntoIterator<Item = &'a [u8]>,
     authenticated: bool,
 ) -> (Vec<Request>, Option<ProtocolError>) {
-    let (mut parser, mut buffer, mut requests) = (Parser::default(), BytesMut::new(), Vec::new());
+    let (mut parser, mut buffer, mut requests) = (Parser::new(&Arc::default()), BytesMut::new(), Vec::new());
     for chunk in chunks {
         buffer.extend_from_slice(chunk);
         loop {
@@ -90,7 +90,7 @@ proptest! {
     fn malformed_arrays_are_judged_as_the_oracle_does(fragments in vec(fragment(), 1..8)) {
         let bytes = [b"*".to_vec(), fragments.concat()].concat();
         let bytes = bytes.strip_prefix(b"**").map_or(bytes.clone(), |rest| [b"*", rest].concat());
-        let mut parser = Parser::default();
+        let mut parser = Parser::new(&Arc::default());
         let mut buffer = bytes.clone();
         let ours = parser.next(&mut buffer, true).map(|args| {
             args.map(|args| args.from(0).map(<[u8]>::to_vec).collect::<Request>())
@@ -199,7 +199,10 @@ fn requests_at_the_limits_pass_and_beyond_them_do_not() {
     assert_eq!(parse([&stranger[..]], false).0.len(), 1);
 
     let too_much = [b"*3\r\n".to_vec(), bulk(BULK_BYTES_LIMIT), bulk(BULK_BYTES_LIMIT)].concat();
-    assert_eq!(parse([&too_much[..]], true).1, Some(ProtocolError::RequestTooLong));
+    assert_eq!(
+        parse([&too_much[..]], true).1,
+        Some(ProtocolError::RequestTooLong { limit: REQUEST_BYTES_LIMIT })
+    );
 
     let many = [b"*1048576\r\n".to_vec(), b"$0\r\n\r\n".repeat(ARGUMENTS_LIMIT)].concat();
     assert_eq!(parse([&many[..]], true).0[0].len(), ARGUMENTS_LIMIT);
@@ -212,12 +215,19 @@ fn oversized_request_is_skipped_and_parsing_continues() {
     let request =
         |words: &[&str]| encode(&words.iter().map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>());
     for (words, error) in [
-        (&["SET", "k", &long, "EX", "1000"][..], ProtocolError::ArgumentTooLong { bytes: long.len() }),
-        (&["MSET", "a", &half, "b", &half, "c", &half, "d", &half][..], ProtocolError::RequestTooLong),
+        (
+            &["SET", "k", &long, "EX", "1000"][..],
+            ProtocolError::ArgumentTooLong { bytes: long.len(), limit: BULK_BYTES_LIMIT },
+        ),
+        (
+            &["MSET", "a", &half, "b", &half, "c", &half, "d", &half][..],
+            ProtocolError::RequestTooLong { limit: REQUEST_BYTES_LIMIT },
+        ),
     ] {
         let bytes = [request(&["PING"]), request(words), request(&["GET", "k"])].concat();
         for chunk in [1000, 65_536, bytes.len()] {
-            let (mut parser, mut buffer, mut read) = (Parser::default(), BytesMut::new(), Vec::new());
+            let (mut parser, mut buffer, mut read) =
+                (Parser::new(&Arc::default()), BytesMut::new(), Vec::new());
             let mut longest = 0;
             for chunk in bytes.chunks(chunk) {
                 buffer.extend_from_slice(chunk);
@@ -239,7 +249,7 @@ fn oversized_request_is_skipped_and_parsing_continues() {
 
 #[test]
 fn memory_grows_with_input_and_is_released() {
-    let (mut parser, mut buffer) = (Parser::default(), BytesMut::new());
+    let (mut parser, mut buffer) = (Parser::new(&Arc::default()), BytesMut::new());
     buffer.extend_from_slice(b"*1048576\r\n");
     assert!(parser.next(&mut buffer, true).unwrap().is_none());
     assert!(parser.spans.capacity() < 16, "an announced length reserved memory");

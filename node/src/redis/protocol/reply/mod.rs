@@ -7,9 +7,10 @@ use bytes::{BufMut, BytesMut};
 
 use super::command_error::{CommandError, CommandResult};
 use super::number::format_f64;
+use super::protocol_error::BULK_BYTES_LIMIT;
 
 /// The maximum length of the reply to one command, in bytes. Only reads of very many or very large values can
-/// reach it.
+/// reach it. The first string over `BULK_BYTES_LIMIT` does not count, so that every stored value can be read.
 pub(crate) const REPLY_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// The length of the shortest reply, the null of RESP3.
 const SHORTEST_REPLY: usize = b"_\r\n".len();
@@ -38,18 +39,20 @@ pub(crate) struct Reply<'a> {
     start: usize,
     protocol: Protocol,
     limit: usize,
+    /// Whether the next string over `BULK_BYTES_LIMIT` is exempt from the limit.
+    has_exemption: bool,
     overflowed: bool,
 }
 
 impl<'a> Reply<'a> {
     pub(crate) fn new(out: &'a mut BytesMut, protocol: Protocol) -> Self {
         let start = out.len();
-        Self { out, start, protocol, limit: REPLY_BYTES_LIMIT, overflowed: false }
+        Self { out, start, protocol, limit: REPLY_BYTES_LIMIT, has_exemption: true, overflowed: false }
     }
 
-    /// Limits the reply to `room` bytes.
+    /// Limits the reply to `room` bytes. More room than `REPLY_BYTES_LIMIT` changes nothing.
     pub(crate) fn within(self, room: usize) -> Self {
-        Self { limit: self.limit.min(room), ..self }
+        Self { limit: self.limit.min(room), has_exemption: room > REPLY_BYTES_LIMIT, ..self }
     }
 
     pub(crate) fn protocol(&self) -> Protocol {
@@ -81,7 +84,8 @@ impl<'a> Reply<'a> {
     pub(crate) fn nested(&mut self) -> Reply<'_> {
         let start = self.out.len();
         let limit = self.limit.saturating_sub(start - self.start);
-        Reply { out: self.out, start, protocol: self.protocol, limit, overflowed: false }
+        let has_exemption = self.has_exemption && limit > 0;
+        Reply { out: self.out, start, protocol: self.protocol, limit, has_exemption, overflowed: false }
     }
 
     /// Writes a complete reply with `write`. On failure, replaces the reply with an error and returns the
@@ -248,6 +252,9 @@ impl<'a> Reply<'a> {
 
     fn string(&mut self, kind: u8, prefix: &[u8], value: &[u8]) {
         let len = prefix.len() + value.len();
+        if len > BULK_BYTES_LIMIT && std::mem::take(&mut self.has_exemption) {
+            self.limit += len;
+        }
         if self.overflowed || self.out.len() - self.start + len > self.limit {
             self.overflowed = true;
             return;

@@ -112,3 +112,20 @@ fn oversized_reply_stops_growing_and_can_be_discarded() {
     reply.error("ERR too long");
     assert_eq!(&out[..], b"+BEFORE\r\n-ERR too long\r\n");
 }
+
+#[test]
+fn one_long_string_is_exempt_from_the_limit() {
+    let long = vec![0; BULK_BYTES_LIMIT + 1];
+    let mut out = BytesMut::new();
+    let mut reply = Reply::new(&mut out, Protocol::Resp2);
+    reply.limit = 1000;
+    reply.bulk(&long);
+    reply.bulk("short");
+    assert!(!reply.overflowed());
+    reply.bulk(&long);
+    assert!(reply.overflowed());
+
+    let mut bounded = Reply::new(&mut out, Protocol::Resp2).within(1000);
+    bounded.bulk(&long);
+    assert!(bounded.overflowed());
+}

@@ -112,7 +112,7 @@ async fn open_and_serve(admitted: &Admitted, stream: TcpStream, tls: Option<Door
     };
     let mut connection = Connection {
         pipeline: Pipeline::new(Arc::clone(&admitted.server), Arc::clone(&admitted.client)),
-        parser: Parser::new(&admitted.server.buffer_budget),
+        parser: admitted.server.parser(),
         admitted,
         stream,
         encryption,

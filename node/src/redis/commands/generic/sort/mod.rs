@@ -11,7 +11,7 @@ use rumour_crdt::ValueType;
 
 use crate::base::database::database_of;
 use crate::base::worker;
-use crate::engine::{End, PAYLOAD_BYTES_LIMIT, View, Writer};
+use crate::engine::{End, View, Writer, positioned_bytes};
 use crate::redis::commands::arguments::owned;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
@@ -101,7 +101,7 @@ impl<'a> Sorter<'a> {
     /// Sorts the elements, and returns those within `LIMIT`.
     fn sorted(&self, elements: Vec<Bytes>) -> Result<Vec<Bytes>, CommandError> {
         let mut weighted = Vec::with_capacity(elements.len());
-        let mut budget = Budget::default();
+        let mut budget = Budget::of(self.session);
         for element in elements {
             let value = match self.options.by {
                 Some(pattern) => pattern.look_up(&self.session.engine, database_of(self.key), &element)?,
@@ -140,7 +140,7 @@ impl<'a> Sorter<'a> {
         /// At least the memory that a list needs for an element, apart from its value.
         const ELEMENT_BYTES: usize = 64;
         let mut values = Vec::new();
-        let mut budget = Budget::default();
+        let mut budget = Budget::of(self.session);
         for value in self.values(elements) {
             let value = value?.unwrap_or_default();
             budget.take(ELEMENT_BYTES + value.len())?;
@@ -156,8 +156,9 @@ fn replace(key: &mut Writer<'_>, values: &[Bytes]) -> CommandResult {
         key.delete();
         return Ok(());
     }
+    key.limits().check_payload(values.iter().map(|value| positioned_bytes(value)).sum())?;
     key.replace();
-    key.list()?.push(End::Tail, values.iter().map(|value| &value[..]))?;
+    key.list()?.push_stored(End::Tail, values.iter().map(|value| &value[..]))?;
     Ok(())
 }
 
@@ -168,17 +169,23 @@ fn number(value: &[u8]) -> Result<f64, CommandError> {
 }
 
 /// Counts the bytes of collected values. Patterns can name the same large value any number of times.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Budget {
+    limit: usize,
     taken: usize,
 }
 
 impl Budget {
+    fn of(session: &Session) -> Self {
+        Self { limit: session.engine.limits().configured.collection_bytes, taken: 0 }
+    }
+
     fn take(&mut self, bytes: usize) -> CommandResult {
         self.taken += bytes;
-        if self.taken > PAYLOAD_BYTES_LIMIT {
+        if self.taken > self.limit {
             return Err(CommandError::Other(format!(
-                "the values to sort or store take more than {PAYLOAD_BYTES_LIMIT} bytes"
+                "the values to sort or store take more than {} bytes",
+                self.limit
             )));
         }
         Ok(())
