@@ -44,6 +44,7 @@ pub use member::Member;
 pub use name::{Name, OwnedName};
 pub use payload::Payload;
 pub use positions::Selection;
+pub(crate) use ranges::ElementSummary;
 pub use spent::SpentShares;
 
 /// The name of an element. Cheap to clone.

@@ -1,6 +1,6 @@
 //! Checks that an excerpt lets a replica rebuild another's entry.
 
-use rumour_crdt::{Amount, Data, Entry, Fields, Hlc, Kind, Minter, Position, Score, Stamp};
+use rumour_crdt::{Amount, Data, Entry, Fields, Hlc, Kind, Minter, Position, Reconstruction, Score, Stamp};
 
 use super::{NOW_MS, minter, origin, over_the_wire};
 
@@ -75,4 +75,58 @@ fn excerpt_is_refused_where_it_would_not_help() {
     let mut delta = large.clone();
     delta.unsettle();
     assert!(delta.range_fingerprints().is_empty() && delta.excerpt(&large.range_fingerprints()).is_none());
+}
+
+/// Rebuilds `theirs`, which `change` modifies before each answer. Returns the bytes of all messages.
+fn reconstruct(ours: &Entry, theirs: &mut Entry, limit: usize, mut change: impl FnMut(&mut Entry)) -> usize {
+    let mut copy = Reconstruction::new(ours.clone());
+    let mut bytes = 0;
+    loop {
+        change(theirs);
+        let sketch = copy.sketch();
+        let difference = theirs.difference(over_the_wire(&sketch), limit).expect("it has an answer");
+        let sent = bincode::serde::encode_to_vec((&sketch, &difference), bincode::config::standard());
+        bytes += sent.expect("to memory").len();
+        if copy.apply(over_the_wire(&difference)).expect("it makes progress") {
+            assert!(copy.into_entry() == *theirs);
+            return bytes;
+        }
+    }
+}
+
+#[test]
+fn reconstruction_costs_follow_the_difference_while_the_entry_changes() {
+    for kind in KINDS {
+        let ours = filled(kind, 10_000);
+        for (changes, bytes_bound) in [(10, 4_000), (800, 200_000)] {
+            let mut theirs = ours.clone();
+            let mut minter = minter(1);
+            (0..changes).for_each(|_| write(&mut theirs, &mut minter, true));
+            let bytes = reconstruct(&ours, &mut theirs, usize::MAX, |entry| write(entry, &mut minter, true));
+            assert!(bytes < bytes_bound, "{changes} changes of a {kind} took {bytes} bytes");
+        }
+    }
+}
+
+#[test]
+fn difference_takes_several_answers_if_it_exceeds_the_limit() {
+    for kind in KINDS {
+        let ours = filled(kind, 1_000);
+        let mut theirs = ours.clone();
+        let mut minter = minter(1);
+        (0..20).for_each(|_| write(&mut theirs, &mut minter, true));
+        let mut answers = 0;
+        reconstruct(&ours, &mut theirs, 600, |_| answers += 1);
+        assert!(answers > 1, "{kind}");
+        assert!(theirs.difference(Reconstruction::new(ours).sketch(), 10).is_none(), "no element fits");
+    }
+}
+
+#[test]
+fn value_is_left_out_only_for_a_replica_that_has_it() {
+    let mut minter = minter(1);
+    let [old, new] =
+        [1, 2].map(|byte| Entry::value(vec![byte; 100_000].into(), None, minter.mint(NOW_MS, None), None));
+    assert!(reconstruct(&new, &mut new.clone(), usize::MAX, |_| {}) < 200);
+    assert!(new.difference(Reconstruction::new(old).sketch(), usize::MAX).is_none());
 }

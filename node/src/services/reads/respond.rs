@@ -48,7 +48,7 @@ async fn answer(
                 tracker.news().await;
             }
         };
-        timeout(ANSWER_TIMEOUT, arrived)
+        timeout(replica.clock.timeouts.message_age_limit, arrived)
             .await
             .map_err(|_| "entries too large for a reply did not arrive in time")?;
     }

@@ -9,6 +9,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
+use super::large::{DifferingKey, LARGE_ENTRY_BYTES, Remainder};
 use super::messages::SyncReply;
 use super::side::Side;
 use super::{
@@ -18,6 +19,7 @@ use crate::base::fault_points::Limit;
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
+use crate::services::reads::ReadKey;
 use crate::store::{Copies, EntrySender, Found};
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the
@@ -28,12 +30,6 @@ const QUICK: Duration = Duration::from_secs(1);
 /// Maximum number of entries merged per step, which bounds the time that other tasks are blocked to about 0.5
 /// ms.
 const MERGED_LIMIT: usize = 512;
-/// The size from which a recently changed entry is not requested whole, because replication is delivering its changes.
-const LARGE_ENTRY_BYTES: usize = 32 * 1024;
-/// The average number of bytes that a session spends on one entry that keeps changing.
-const BUSY_ENTRY_BYTES: usize = 1024 * 1024;
-/// An entry that keeps changing is requested at least once in this many sessions, on average.
-const BUSY_SESSIONS_LIMIT: usize = 64;
 
 /// The pending work and the results of an exchange.
 pub(super) struct Exchange {
@@ -41,8 +37,8 @@ pub(super) struct Exchange {
     /// The peer's incarnation.
     actor: ActorId,
     skip_young: bool,
-    /// A random number that differs between sessions.
-    salt: u64,
+    /// How often the limits of a message's size are halved.
+    pub(super) halvings: u8,
     /// This node's clock when the session began.
     pub(super) began: Hlc,
     want: VecDeque<Position>,
@@ -62,8 +58,10 @@ pub(super) struct Exchange {
     pub(super) awaits_handed: bool,
     /// The keys that the peer has handed to replication in this session.
     handed: BTreeSet<Position>,
-    /// The large collections that are being written, which are compared without being sent.
-    pub(super) busy: Vec<Bytes>,
+    /// The large keys that wait to be compared.
+    pub(super) large: Vec<DifferingKey>,
+    /// The large keys of which the peer's copy has nothing that this node needs.
+    superseding: BTreeSet<Position>,
     /// Entries from the peer that are dead here, to be reported in the next request.
     pub(super) gone: Vec<CollectedKey>,
     pub(super) mine: Side,
@@ -87,12 +85,12 @@ struct Arrived {
 impl Exchange {
     /// Creates an exchange. With `skip_young`, it skips recent entries, which replication is already
     /// delivering.
-    pub(super) fn new(peer: NodeId, actor: ActorId, salt: u64, skip_young: bool) -> Self {
+    pub(super) fn new(peer: NodeId, actor: ActorId, skip_young: bool) -> Self {
         Self {
             peer,
             actor,
             skip_young,
-            salt,
+            halvings: 0,
             began: Hlc::ZERO,
             want: VecDeque::new(),
             give: VecDeque::new(),
@@ -104,7 +102,8 @@ impl Exchange {
             peer_may_lack: false,
             awaits_handed: false,
             handed: BTreeSet::new(),
-            busy: Vec::new(),
+            large: Vec::new(),
+            superseding: BTreeSet::new(),
             gone: Vec::new(),
             mine: Side::default(),
             theirs: Side::default(),
@@ -155,45 +154,42 @@ impl Exchange {
     pub(super) fn give(&mut self, replica: &Replica, at: Position) -> bool {
         let newest = replica.store.newest_at(at);
         let settled_before_ms = replica.clock.now_ms().saturating_sub(SETTLED_AFTER.as_millis() as u64);
-        match lowest_if_recent(&newest, settled_before_ms).filter(|_| self.skip_young) {
-            Some(stamp) => {
-                self.mine.leave_out(stamp);
-                self.report.left_out = true;
-                self.want_recent(replica, at, settled_before_ms);
-            }
-            None if newest.is_empty() && replica.store.on_disk_at(at, replica.clock.due_ms()).is_none() => {
-                return false;
-            }
+        if newest.is_empty() && replica.store.on_disk_at(at, replica.clock.due_ms()).is_none() {
+            return false;
+        }
+        let recent = lowest_if_recent(&newest, settled_before_ms).filter(|_| self.skip_young);
+        if let Some(stamp) = recent {
+            self.mine.leave_out(stamp);
+            self.report.left_out = true;
+        }
+        let is_left_out = recent.is_some();
+        let is_just_replaced = |epoch: &Hlc| {
+            is_left_out && epoch.millis() > settled_before_ms && replica.cluster.lock().has_caught_up()
+        };
+        match large_key_at(replica, at) {
+            Some(key) => match replica.store.epoch_of(&key.name).filter(is_just_replaced) {
+                // Only the peer's later writes matter, and replication is delivering them.
+                Some(epoch) => self.theirs.leave_out(epoch),
+                None => self.large.push(DifferingKey { key, is_left_out }),
+            },
+            // A key in use still needs repair, because changes in flight are lost if their writer crashes.
+            None if is_left_out => self.want(at),
             None => self.give.push_back(at),
         }
         true
     }
 
-    /// Queues a request for an entry that has changed since `settled_before_ms`, unless it is large. A key in use differs
-    /// in every session, nearly always by changes in flight. It still needs repair, because those are lost if their
-    /// writer crashes.
-    fn want_recent(&mut self, replica: &Replica, at: Position, settled_before_ms: u64) {
-        let store = &replica.store;
-        let bytes = replica.store.message_bytes_at(at);
-        if bytes < LARGE_ENTRY_BYTES || !replica.cluster.lock().has_caught_up() {
-            return self.want(at);
-        }
-        let key = match store.entries_at(at, 0, replica.clock.due_ms(), &mut Copies::default()) {
-            Found::TooLarge(mut keys) if keys.len() == 1 => keys.pop(),
-            _ => None,
-        };
-        let epoch = key.as_ref().and_then(|key| store.epoch_of(key));
-        let sessions = bytes.div_ceil(BUSY_ENTRY_BYTES).clamp(1, BUSY_SESSIONS_LIMIT);
-        if let Some(epoch) = epoch.filter(|epoch| epoch.millis() > settled_before_ms) {
-            // The key was just replaced, so only the peer's later writes matter.
-            self.theirs.leave_out(epoch);
-        } else if let Some(key) = key.filter(|_| store.is_large_at(at)) {
-            self.busy.push(key);
-        } else if (self.salt ^ at.hash).is_multiple_of(sessions as u64) {
-            self.want(at);
-        } else {
-            // The oldest part of the peer's entry may have any timestamp.
-            self.theirs.leave_out(Hlc::ZERO);
+    /// Queues the copies of a large key that must be sent whole after its comparison.
+    pub(super) fn resume(&mut self, differing: &DifferingKey, remainder: Remainder) {
+        let at = differing.key.at;
+        match remainder {
+            Remainder::Both if !differing.is_left_out => self.give.push_back(at),
+            Remainder::Mine if !differing.is_left_out => {
+                self.superseding.insert(at);
+                self.give.push_back(at);
+            }
+            Remainder::Theirs | Remainder::Both => self.want(at),
+            Remainder::Mine | Remainder::Neither => {}
         }
     }
 
@@ -218,7 +214,7 @@ impl Exchange {
         let give = &self.give.make_contiguous()[..count];
         let clock = replica.clock.send_time();
         let Collected { entries, answered, handed, handed_keys } =
-            collect(replica, &self.peer, give, |_| false);
+            collect(replica, &self.peer, give, self.halvings, |_| false);
         let given = self.give.drain(..answered).collect();
         self.report.sent += entries.len() as u64;
         self.report.handed += handed.len() as u64;
@@ -229,12 +225,13 @@ impl Exchange {
             held.for_each(|key| replica.keep_unsent(key));
             self.mine.hand_over(Hlc::MAX);
         }
-        self.want.extend(handed);
-        let want_limit = replica.store.fault_points().limit(Limit::SyncWantedKeys, WANT_LIMIT);
+        self.want.extend(handed.iter().filter(|at| !self.superseding.contains(at)));
+        let want_limit =
+            replica.store.fault_points().limit(Limit::SyncWantedKeys, WANT_LIMIT >> self.halvings);
         let want: Vec<_> = self.want.drain(..self.want.len().min(want_limit)).collect();
         self.asked.insert(number, Asked { at: now, want: want.clone(), given });
         let gone = std::mem::take(&mut self.gone);
-        SyncRequest::Exchange { clock, entries, unused: 0, want, gone }
+        SyncRequest::Exchange { clock, entries, halvings: self.halvings, want, gone }
     }
 
     /// Handles the reply to a request, or returns why it is invalid. Its entries must then be
@@ -312,6 +309,17 @@ impl Exchange {
         self.report.received += changed;
         self.gone.extend(gone);
         true
+    }
+}
+
+/// Returns the key in memory at a position if it is large, and the only one there.
+fn large_key_at(replica: &Replica, at: Position) -> Option<ReadKey> {
+    if replica.store.message_bytes_at(at) < LARGE_ENTRY_BYTES {
+        return None;
+    }
+    match replica.store.entries_at(at, 0, replica.clock.due_ms(), &mut Copies::default()) {
+        Found::TooLarge(mut keys) if keys.len() == 1 => keys.pop().map(|name| ReadKey { name, at }),
+        _ => None,
     }
 }
 

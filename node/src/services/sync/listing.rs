@@ -120,7 +120,7 @@ mod tests {
         for differs in [false, true] {
             let actor = ActorId::new(there.incarnation);
             let (mut listing, mut exchange) =
-                (Listing::new(&[slot]), Exchange::new(there.node.clone(), actor, 0, false));
+                (Listing::new(&[slot]), Exchange::new(there.node.clone(), actor, false));
             let theirs =
                 |item: &VersionItem| VersionItem { at: item.at, version: item.version ^ u64::from(differs) };
             for end in [2, 4, 6] {

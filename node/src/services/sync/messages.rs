@@ -27,8 +27,8 @@ pub(crate) enum SyncRequest {
     Exchange {
         clock: Hlc,
         entries: Vec<(Bytes, Entry)>,
-        /// Always zero. The encoding of wire version 4 has this byte.
-        unused: u8,
+        /// How often the limits of the reply's size are halved. Always zero over wire version 4.
+        halvings: u8,
         want: Vec<Position>,
         gone: Vec<CollectedKey>,
     },

@@ -9,12 +9,16 @@
 //! most a few slots, and a *repair* lists all. Neither sends a full node the keys that it lacks but has
 //! confirmed, so both prove only what is confirmed.
 //!
+//! The `large` module compares large keys that both nodes hold, and transfers only their differences.
+//!
 //! An entry that is too large for a message is not sent in the session. The sender hands its key to the
 //! peer's replication queue, which sends the entry in parts, and neither side's watermarks count it as seen.
 //! Only a repair in a cluster that evicts waits for those entries, because the receiver may evict them before
 //! the next session.
 
 mod exchange;
+mod gate;
+mod large;
 mod listing;
 mod messages;
 mod rerouted;
@@ -24,6 +28,9 @@ mod service;
 mod session;
 mod settlement;
 mod side;
+mod sizing;
+mod turns;
+mod version_4;
 
 use std::time::Duration;
 
@@ -36,14 +43,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::slot_of;
+use crate::config::WHOLE_ENTRY_BYTES_MAX;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::replica::outbox::{OutboundChange, Priority};
 use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT};
 
+pub(crate) use large::{OutlineRequest, PullDifference, SyncDifference};
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
 pub(crate) use rerouted::IncludeWrite;
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
+pub(crate) use turns::{BacklogNotice, TurnQuery};
 
 pub(crate) use respond::{SyncAnswer, respond};
 pub(crate) use session::{Report, Step, SyncScope, SyncSession};
@@ -84,18 +94,22 @@ struct Collected {
 
 /// Collects the entries at these positions until the message is full. Entries too large for any message are
 /// handed to the peer's replication queue. Positions whose index `is_left_out` selects are skipped but count
-/// as answered.
+/// as answered. Both limits of size are halved `halvings` times.
 fn collect(
     replica: &Replica,
     peer: &NodeId,
     positions: &[Position],
+    halvings: u8,
     is_left_out: impl Fn(usize) -> bool,
 ) -> Collected {
     let mut collected = Collected::default();
     let mut bytes = 0;
     let now_ms = replica.clock.due_ms();
     let mut copies = Copies::new(CHUNK_BYTES);
-    let bytes_limit = replica.store.fault_points().limit(Limit::SyncMessageBytes, ENTRIES_BYTES_LIMIT);
+    let halvings = halvings.min(sizing::HALVINGS_LIMIT);
+    let entry_limit = replica.fanout.whole_entry_bytes().min(WHOLE_ENTRY_BYTES_MAX >> halvings);
+    let bytes_limit =
+        replica.store.fault_points().limit(Limit::SyncMessageBytes, ENTRIES_BYTES_LIMIT >> halvings);
     'full: for side_by_side in positions.chunks(PREFETCH_LIMIT) {
         replica.store.prefetch_at(side_by_side);
         for at in side_by_side {
@@ -106,7 +120,7 @@ fn collect(
                 collected.answered += 1;
                 continue;
             }
-            match replica.store.entries_at(*at, replica.fanout.whole_entry_bytes(), now_ms, &mut copies) {
+            match replica.store.entries_at(*at, entry_limit, now_ms, &mut copies) {
                 Found::Entries(found) => {
                     let size = |(key, entry): &(Bytes, Entry)| key.len() + entry.payload_bytes() + 64;
                     bytes += found.iter().map(size).sum::<usize>();
@@ -143,7 +157,20 @@ struct Taken {
 }
 
 /// Merges entries received by anti-entropy.
-fn merge(replica: &Replica, sender: EntrySender, mut entries: impl Iterator<Item = (Bytes, Entry)>) -> Taken {
+fn merge(replica: &Replica, sender: EntrySender, entries: impl Iterator<Item = (Bytes, Entry)>) -> Taken {
+    let forward =
+        |key: &Bytes| _ = replica.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None);
+    merge_with(replica, sender, entries, forward)
+}
+
+/// Merges entries, and calls `forward` with each changed key that may have been rebuilt from scratch here. Owners that
+/// took that fragment for the full state need the merged entry.
+fn merge_with(
+    replica: &Replica,
+    sender: EntrySender,
+    mut entries: impl Iterator<Item = (Bytes, Entry)>,
+    mut forward: impl FnMut(&Bytes),
+) -> Taken {
     let mut taken = Taken::default();
     let is_full = replica.capacity().is_full;
     let floor = replica.store.floor_time();
@@ -173,10 +200,8 @@ fn merge(replica: &Replica, sender: EntrySender, mut entries: impl Iterator<Item
             match replica.apply(&key, entry, Delivery::BySync(sender)) {
                 Some(Applied::Merged(merged)) if merged.changed => {
                     taken.changed += 1;
-                    // The key may have been rebuilt from scratch here. Owners that took that fragment for the
-                    // full state need the merged entry.
                     if is_continued && !replica.is_filling() {
-                        replica.fanout.enqueue(&key, &OutboundChange::Whole, Priority::Normal, None);
+                        forward(&key);
                     }
                     if newest.time > floor && newest.time.millis() < settled_ms {
                         let clock = replica.clock.send_time();

@@ -75,7 +75,7 @@ pub(crate) fn respond(
             let (items, next) = list(replica, &slots, from);
             SyncReply::Versions { items, next }
         }
-        SyncRequest::Exchange { clock, entries, mut want, gone, .. } => {
+        SyncRequest::Exchange { clock, entries, halvings, mut want, gone } => {
             if want.len() > WANT_LIMIT || want.iter().any(|at| usize::from(at.slot) >= SLOTS) {
                 return Err("the request asks for too much, or for a slot that does not exist");
             }
@@ -102,7 +102,8 @@ pub(crate) fn respond(
             let is_full = replica.store.has_evicted_keys() && replica.progress().capacity_of(from).is_full;
             let is_left_out =
                 |index| is_full && index < wanted && replica.store.is_confirmed_for(from, want[index]);
-            let Collected { entries, answered, handed, .. } = collect(replica, node, &want, is_left_out);
+            let Collected { entries, answered, handed, .. } =
+                collect(replica, node, &want, halvings, is_left_out);
             let merged = want.split_off(answered.max(wanted));
             let answered = answered.min(wanted) as u32;
             SyncReply::Exchange { clock, entries, answered, merged, refused, gone, handed, unused: [0; 2] }

@@ -57,7 +57,7 @@ pub(crate) struct SyncSession {
     found: VecDeque<Position>,
     /// The listing of slots with too many differences. Set when the comparison is complete.
     listing: Option<Listing>,
-    exchange: Exchange,
+    pub(super) exchange: Exchange,
     /// Whether this node sent its owner table, which holds the progress of all owners.
     has_sent_table: bool,
     /// Whether the peer sent its owner table.
@@ -123,6 +123,8 @@ pub(crate) enum Step {
     Working,
     /// Send this request, and pass its reply back with the request number.
     Send(u32, SyncRequest),
+    /// No request is in flight. Compare the large keys that differ, then continue.
+    CompareLarge,
     /// All entries are exchanged. Settle debts with the peer, then continue.
     Settle,
     /// Wait for the next reply.
@@ -150,7 +152,7 @@ impl SyncSession {
             comparison: Initiator::new(Vec::new(), salt),
             found: VecDeque::new(),
             listing: None,
-            exchange: Exchange::new(node, peer, salt, skip_young),
+            exchange: Exchange::new(node, peer, skip_young),
             has_sent_table: false,
             has_received_table: false,
             ended: Vec::new(),
@@ -176,14 +178,9 @@ impl SyncSession {
         Self { scope: SyncScope::Former, latest: Latest::Versions, listing, common, ..self }
     }
 
-    /// Returns the large collections that are being written. Before each step, the caller must read their state from
-    /// the peer, or [leave them out](Self::leave_out_busy_keys).
-    pub(crate) fn take_busy_keys(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.exchange.busy)
-    }
-
-    pub(crate) fn leave_out_busy_keys(&mut self) {
-        self.exchange.theirs.leave_out(Hlc::ZERO);
+    /// Sets how often the limits of a message's size are halved.
+    pub(crate) fn shrink_messages(&mut self, halvings: u8) {
+        self.exchange.halvings = halvings;
     }
 
     /// Returns the slots that the session covers.
@@ -234,6 +231,10 @@ impl SyncSession {
         }
         if !self.asked.is_empty() {
             return Ok(Step::Wait);
+        }
+        if self.listing.is_some() && !self.exchange.large.is_empty() {
+            self.latest = Latest::Exchange;
+            return Ok(Step::CompareLarge);
         }
         if self.listing.is_some() {
             return self.finish(replica, now);

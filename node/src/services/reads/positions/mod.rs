@@ -6,9 +6,11 @@
 //! owner's copy under its current [baseline](crate::store::compared_keys).
 
 mod compare;
+mod difference;
 mod share;
 #[cfg(test)]
 mod tests;
+mod version_4;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -28,8 +30,9 @@ use crate::replica::Replica;
 use crate::store::LargeKey;
 use crate::store::compared_keys::KeyComparison;
 
-pub(crate) use compare::CompareRequest;
+pub(crate) use difference::{DifferenceRequest, PeerCopy};
 pub(crate) use share::PullRequest;
+pub(crate) use version_4::CompareRequest;
 
 /// How long a read waits for a writer's deltas, in addition to four round trips.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(200);
@@ -70,6 +73,11 @@ impl Rpc for Prompt {
 pub(super) type ComparisonLocks = BTreeMap<(ActorId, u64), Weak<Mutex<()>>>;
 
 impl Positions {
+    /// Returns the record of having merged the copy with these positions, in answer to the request `asked`.
+    pub(crate) fn comparison(&self, asked: u64) -> KeyComparison {
+        KeyComparison { baseline: self.baseline, asked }
+    }
+
     /// Returns the version and the positions of a large key that this node holds completely.
     pub(super) fn of(
         replica: &Replica,
@@ -152,6 +160,27 @@ impl ReadService {
         }
     }
 
+    /// Returns whether replication delivers, within a moment, all that `peer` had of a key at these positions.
+    pub(crate) async fn is_delivered(&self, peer: &Peer, key: &ReadKey, positions: &Positions) -> bool {
+        let store = &self.replica.store;
+        let has_baseline = || {
+            let compared = store.compared.comparison(key.at.hash, actor_of(peer));
+            compared.is_some_and(|compared| compared.baseline == positions.baseline)
+        };
+        let has_caught_up = self.replica.cluster.lock().has_caught_up();
+        has_caught_up
+            && store.serves_slot(key.at.slot.into())
+            && has_baseline()
+            && self.await_positions(positions, key.at.slot, Instant::now() + ANSWER_TIMEOUT).await
+            && has_baseline()
+    }
+
+    /// Returns the positions of a large collection. Call this before the key is read.
+    pub(crate) fn positions_of(&self, key: &[u8]) -> Option<Positions> {
+        let at = self.replica.store.position(key);
+        Positions::of(&self.replica, at, &self.connected_writers()).map(|(_, positions)| positions)
+    }
+
     fn turns_of(&self, owner: ActorId, key: &ReadKey) -> Arc<Mutex<()>> {
         let mut turns = self.turns.lock();
         turns.get(&(owner, key.at.hash)).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -163,7 +192,7 @@ impl ReadService {
     }
 
     /// Records that this node has all of an owner's copy, unless it has evicted the key since.
-    pub(super) fn note_compared(&self, key: &ReadKey, owner: ActorId, comparison: KeyComparison) {
+    pub(crate) fn note_compared(&self, key: &ReadKey, owner: ActorId, comparison: KeyComparison) {
         self.replica.store.compared.note(key.at.hash, owner, comparison);
         if !self.replica.store.is_large_at(key.at) {
             self.replica.store.compared.forget(key.at.hash);
@@ -171,7 +200,7 @@ impl ReadService {
     }
 
     /// Waits a moment for this node's replication streams to reach these positions. Returns whether they have.
-    async fn await_positions(&self, positions: &Positions, slot: u16, deadline: Instant) -> bool {
+    pub(crate) async fn await_positions(&self, positions: &Positions, slot: u16, deadline: Instant) -> bool {
         let replica = &self.replica;
         let began = Instant::now();
         let merged_through = |writer| replica.merged_through(writer, slot);

@@ -40,6 +40,11 @@ impl ReadService {
         matches!(given, Ok(Ok(given)) if given.is_whole())
     }
 
+    /// Returns the connected peers that hold the slot of a key.
+    pub(crate) fn holders_of(&self, key: &ReadKey) -> Vec<Peer> {
+        self.connected_holders(&ReadKeys::from([key.clone()])).into_iter().map(|(peer, _)| peer).collect()
+    }
+
     /// Returns whether as many owners as `level` requires have merged this node's current copy of a large key.
     pub(crate) async fn share(&self, key: &Bytes, level: Consistency) -> bool {
         let replica = &self.replica;

@@ -1,6 +1,7 @@
 use rumour_transport::codec;
 
-use super::compare::{State, snapshot};
+use super::compare::snapshot;
+use super::version_4::State;
 use super::*;
 use crate::engine::testing::{engine_within, engines, evict};
 use crate::services::replication::testing::carry;

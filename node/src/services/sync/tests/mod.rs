@@ -46,6 +46,7 @@ fn next(session: &mut SyncSession, replica: &Replica) -> Result<(u32, SyncReques
     loop {
         match session.step(replica, Instant::now()).expect("goes on") {
             Step::Working | Step::Settle => {}
+            Step::CompareLarge => panic!("only the service compares large keys"),
             Step::Send(number, request) => return Ok((number, request)),
             Step::Wait => panic!("everything was answered"),
             Step::Done(report) => return Err(report),
@@ -64,7 +65,7 @@ fn answer(node: &Replica, asker: &Replica, request: SyncRequest) -> Result<SyncR
 }
 
 fn exchange(clock: Hlc, entries: Vec<(Bytes, Entry)>, want: Vec<Position>) -> SyncRequest {
-    SyncRequest::Exchange { clock, entries, unused: 0, want, gone: vec![] }
+    SyncRequest::Exchange { clock, entries, halvings: 0, want, gone: vec![] }
 }
 
 /// Runs a session to completion through the wire format. Returns its report and the number of bytes
@@ -88,6 +89,7 @@ fn run_with(
     for _ in 0..100_000 {
         match session.step(a, Instant::now()).expect("goes on") {
             Step::Working | Step::Settle => {}
+            Step::CompareLarge => panic!("only the service compares large keys"),
             Step::Send(number, request) => asked.push((number, request)),
             Step::Done(report) => return (report, bytes),
             Step::Wait => {

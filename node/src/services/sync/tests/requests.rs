@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::services::sync::exchange::Exchange;
+use crate::services::sync::large::Remainder;
 
 fn exchange_of(node: &Replica, peer: &Replica) -> Exchange {
     // This also starts both clocks, without which every message would be too old.
     introduce(node, peer);
-    Exchange::new(peer.node.clone(), actor(peer), 99, false)
+    Exchange::new(peer.node.clone(), actor(peer), false)
 }
 
 #[test]
@@ -56,4 +57,31 @@ fn request_sends_only_the_keys_that_were_loaded() {
     exchange.give_limit = 1;
     exchange.request(&a, 0, Instant::now());
     assert_eq!((exchange.report.sent, exchange.positions_to_send()), (1, vec![positions[1]]));
+}
+
+#[test]
+fn large_winner_is_handed_over_without_requesting_the_loser() {
+    let [a, b] = [1, 2].map(small_messages);
+    let mut exchange = exchange_of(&a, &b);
+    set(&a, "k", &"x".repeat(100_000));
+    exchange.differs(&a, a.store.position(b"k"));
+    assert_eq!(exchange.waiting(), 0);
+    let differing = exchange.large.pop().expect("it is compared first");
+    exchange.resume(&differing, Remainder::Mine);
+    let request = exchange.request(&a, 0, Instant::now());
+    assert!(matches!(request, SyncRequest::Exchange { want, .. } if want.is_empty()));
+    assert_eq!(exchange.report.handed, 1);
+}
+
+#[test]
+fn shrunk_request_gets_a_small_reply() {
+    let [a, b] = engines();
+    let mut exchange = exchange_of(&a, &b);
+    exchange.halvings = 6;
+    for (key, bytes) in [("handed", 300_000), ("sent", 20_000), ("later", 20_000)] {
+        set(&b, key, &"x".repeat(bytes));
+        exchange.want(b.store.position(key.as_bytes()));
+    }
+    let reply = answer(&b, &a, exchange.request(&a, 0, Instant::now()));
+    assert!(matches!(reply, Ok(SyncReply::Exchange { answered: 2, handed, .. }) if handed.len() == 1));
 }

@@ -1,0 +1,294 @@
+//! Compares the large keys that differ in a session, so that they are not sent whole for a small difference.
+//!
+//! The initiator asks for the peer's [`Outline`] of each key. If one copy replaces the other, the session exchanges only
+//! that one. Otherwise the initiator pulls the difference, and then asks the peer to do the same.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use rumour_crdt::{Difference, Stamp};
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::sending::await_units;
+use super::{STALE, SyncService, SyncSession, merge_with};
+use crate::base::worker;
+use crate::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, malformed, unavailable};
+use crate::replica::Replica;
+use crate::services::reads::{DifferenceRequest, PeerCopy, Positions, ReadKey};
+use crate::store::EntrySender;
+
+/// The size from which a key is compared before it is sent.
+pub(super) const LARGE_ENTRY_BYTES: usize = 32 * 1024;
+/// Maximum number of keys in one request for outlines.
+const OUTLINES_LIMIT: usize = 128;
+/// Maximum number of keys that a session compares at once.
+const COMPARISONS_LIMIT: usize = 8;
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// A last resort. The peer's pull fails by itself when it stalls, and its progress is not visible here.
+const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// A large local key that differs from the peer's.
+pub(super) struct DifferingKey {
+    pub(super) key: ReadKey,
+    /// Whether the session leaves the local changes to replication.
+    pub(super) is_left_out: bool,
+}
+
+/// The copies of a key that must still be sent whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remainder {
+    Neither,
+    Mine,
+    Theirs,
+    Both,
+}
+
+/// The state of a key without its data.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Outline {
+    version: u64,
+    epoch: Stamp,
+    /// An epoch above this stamp replaces the whole entry.
+    latest: Stamp,
+}
+
+/// Requests the outlines of those keys that the receiver has in memory.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OutlineRequest(Vec<Bytes>);
+
+impl Rpc for OutlineRequest {
+    const KIND: u8 = 161;
+    const SINCE: u16 = VERSION_5;
+    const NEEDS_DATA: bool = true;
+    type Reply = Vec<(Option<Positions>, Option<Outline>)>;
+}
+
+/// A request whose reply, like all of a session, does not overtake a unit of the log.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SyncDifference(DifferenceRequest);
+
+impl Rpc for SyncDifference {
+    const KIND: u8 = 162;
+    const SINCE: u16 = VERSION_5;
+    const NEEDS_DATA: bool = true;
+    type Reply = PeerCopy<Difference>;
+}
+
+/// Asks the receiver to pull a key from the sender. The reply is `None` if it needs the whole key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PullDifference(Bytes);
+
+impl Rpc for PullDifference {
+    const KIND: u8 = 163;
+    const SINCE: u16 = VERSION_5;
+    const NEEDS_DATA: bool = true;
+    type Reply = Option<Pulled>;
+}
+
+/// The result of merging a peer's copy.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Pulled {
+    /// The version of that copy.
+    version: u64,
+    /// Whether the other owners need the result; see [`merge_with`].
+    is_needed_elsewhere: bool,
+    /// The size of all requests and replies.
+    bytes: usize,
+}
+
+impl Outline {
+    fn of(replica: &Replica, key: &[u8]) -> Option<Self> {
+        replica.store.peek(key, replica.clock.due_ms(), |entry| {
+            let latest = if entry.contents().is_some() { entry.newest() } else { entry.stamp() };
+            Self { version: entry.version(), epoch: entry.stamp(), latest }
+        })
+    }
+
+    /// Returns the copies to send, or `None` if each may have something that the other lacks.
+    fn remainder(&self, theirs: &Self, replica: &Replica) -> Option<Remainder> {
+        if self.version == theirs.version {
+            Some(Remainder::Neither)
+        } else if self.epoch > theirs.latest {
+            Some(Remainder::Mine)
+        } else if theirs.epoch <= self.latest {
+            None
+        } else if theirs.latest.time <= replica.store.floor_time() && replica.capacity().is_full {
+            // A full node gets a write that it has confirmed only in return for its own copy.
+            Some(Remainder::Both)
+        } else {
+            Some(Remainder::Theirs)
+        }
+    }
+}
+
+impl SyncService {
+    /// Compares some of the session's large keys. Returns the bytes that were transferred.
+    pub(super) async fn compare_large(
+        &self,
+        session: &mut SyncSession,
+        link: &Peer,
+    ) -> Result<usize, PeerError> {
+        let exchange = &mut session.exchange;
+        let keys = exchange.large.split_off(exchange.large.len().saturating_sub(OUTLINES_LIMIT));
+        if !OutlineRequest::is_supported_by(link) {
+            self.compare_with_version_4(exchange, link, &keys).await;
+            return Ok(0);
+        }
+        let request = OutlineRequest(keys.iter().map(|differing| differing.key.name.clone()).collect());
+        let (outlines, bytes) = request.transfer_counted(link, STALL_TIMEOUT).await?;
+        if outlines.len() != keys.len() {
+            return Err(PeerError::Protocol(super::OUT_OF_ORDER));
+        }
+
+        let bytes = &AtomicUsize::new(bytes);
+        let turns = &Semaphore::new(COMPARISONS_LIMIT);
+        let mut comparisons = Vec::new();
+        for (differing, (positions, theirs)) in keys.iter().zip(outlines) {
+            comparisons.push(async move {
+                let _turn = turns.acquire().await;
+                let Some((mine, theirs)) = Outline::of(&self.replica, &differing.key.name).zip(theirs) else {
+                    return Ok(Remainder::Both);
+                };
+                if let Some(remainder) = mine.remainder(&theirs, &self.replica) {
+                    return Ok(remainder);
+                }
+                // A key in use differs in every session, nearly always by changes in flight.
+                if let Some(positions) = positions.filter(|_| differing.is_left_out)
+                    && self.reads.is_delivered(link, &differing.key, &positions).await
+                {
+                    return Ok(Remainder::Neither);
+                }
+                self.exchange_differences(link, differing, bytes).await
+            });
+        }
+        let remainders = try_join_all(comparisons).await?;
+        keys.iter().zip(remainders).for_each(|(differing, remainder)| exchange.resume(differing, remainder));
+        Ok(bytes.load(Relaxed))
+    }
+
+    async fn exchange_differences(
+        &self,
+        link: &Peer,
+        DifferingKey { key, is_left_out }: &DifferingKey,
+        bytes: &AtomicUsize,
+    ) -> Result<Remainder, PeerError> {
+        let account = |pulled: &Pulled| {
+            bytes.fetch_add(pulled.bytes, Relaxed);
+            if pulled.is_needed_elsewhere {
+                self.offer_to_others(link, key);
+            }
+        };
+        let Some(pulled) = self.pull_difference(link, key).await? else { return Ok(Remainder::Both) };
+        account(&pulled);
+        if *is_left_out || self.replica.store.version_at(key.at) == Some(pulled.version) {
+            return Ok(Remainder::Neither);
+        }
+        let request = PullDifference(key.name.clone());
+        let Some(pulled) = request.send(link, PULL_TIMEOUT).await? else { return Ok(Remainder::Mine) };
+        account(&pulled);
+        self.replica.counters.sync_entries_sent.add(1);
+        Ok(Remainder::Neither)
+    }
+
+    /// Merges the peer's copy of a key. Returns `None` if it must be sent whole.
+    async fn pull_difference(&self, link: &Peer, key: &ReadKey) -> Result<Option<Pulled>, PeerError> {
+        let replica = &self.replica;
+        let _transfer = replica.progress().begin_transfer(Instant::now());
+        let asked = replica.store.compared.next_number();
+        let bytes = &AtomicUsize::new(0);
+        let ask = |request| async move {
+            let (reply, size) = SyncDifference(request).transfer_counted(link, STALL_TIMEOUT).await?;
+            bytes.fetch_add(size, Relaxed);
+            Ok(reply)
+        };
+        let PeerCopy { clock, positions, state } = self.reads.reconstruct(&key.name, ask).await?;
+        let Some(theirs) = state else { return Ok(None) };
+        let mut pulled =
+            Pulled { version: theirs.version(), is_needed_elsewhere: false, bytes: bytes.load(Relaxed) };
+
+        // Merging deltas that are on their way would end this node's baseline, and cause another comparison.
+        if let Some(positions) = &positions {
+            self.reads.await_positions(positions, key.at.slot, Instant::now() + STALL_TIMEOUT).await;
+        }
+        let sender = EntrySender { actor: actor_of(link), read: clock };
+        let entries = [(key.name.clone(), theirs)];
+        replica.units.await_writers(sender.actor, &entries).await;
+        let _pinned = replica.load_for_merge(&entries).await;
+        if replica.is_stale(clock) {
+            return Err(PeerError::Protocol(STALE));
+        }
+        if replica.store.version_at(key.at) != Some(pulled.version) {
+            let forward = |_: &Bytes| pulled.is_needed_elsewhere = true;
+            let taken = worker::occupy(|| merge_with(replica, sender, entries.into_iter(), forward));
+            if taken.refused.is_some() || !taken.gone.is_empty() {
+                return Ok(None);
+            }
+        }
+        if let Some(positions) = positions.filter(|_| replica.store.serves_slot(key.at.slot.into())) {
+            self.reads.note_compared(key, sender.actor, positions.comparison(asked));
+        }
+        Ok(Some(pulled))
+    }
+
+    /// Lets the owners other than `link` pull a key. Those that cannot are sent all of it.
+    fn offer_to_others(&self, link: &Peer, key: &ReadKey) {
+        let holders = self.reads.holders_of(key);
+        for peer in holders.into_iter().filter(|peer| peer.node() != link.node()) {
+            let replica = Arc::clone(&self.replica);
+            let request = PullDifference(key.name.clone());
+            self.peers.spawn(async move {
+                if !matches!(request.send(&peer, STALL_TIMEOUT).await, Ok(Some(_))) {
+                    replica.fanout.enqueue_for(peer.node(), &request.0, None);
+                }
+            });
+        }
+    }
+}
+
+impl Serve<OutlineRequest> for SyncService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        OutlineRequest(keys): OutlineRequest,
+    ) -> Result<<OutlineRequest as Rpc>::Reply, RequestRefused> {
+        if keys.len() > OUTLINES_LIMIT {
+            return Err(malformed("the request asks for too much"));
+        }
+        Ok(keys.iter().map(|key| (self.reads.positions_of(key), Outline::of(&self.replica, key))).collect())
+    }
+}
+
+impl Serve<SyncDifference> for SyncService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        SyncDifference(request): SyncDifference,
+    ) -> Result<PeerCopy<Difference>, RequestRefused> {
+        let link = self.peers.sender(from).map_err(unavailable)?;
+        let reply = self.reads.difference(request);
+        await_units(&self.replica, &from.node, Some(&link)).await.map_err(unavailable)?;
+        Ok(reply)
+    }
+}
+
+impl Serve<PullDifference> for SyncService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        PullDifference(name): PullDifference,
+    ) -> Result<Option<Pulled>, RequestRefused> {
+        let link = self.peers.sender(from).map_err(unavailable)?;
+        let key = ReadKey { at: self.replica.store.position(&name), name };
+        // A copy just below the size of the sender's is still worth completing.
+        if self.replica.store.message_bytes_at(key.at) < LARGE_ENTRY_BYTES / 2 {
+            return Ok(None);
+        }
+        self.pull_difference(&link, &key).await.map_err(unavailable)
+    }
+}
