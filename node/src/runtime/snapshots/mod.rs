@@ -264,7 +264,11 @@ impl Runtime {
 
 async fn ask(peer: &Peer, request: &Request) -> Outcome<Reply> {
     let node = peer.node();
-    match request.send(peer, ANSWER_TIMEOUT).await {
+    let reply = match request {
+        Request::Read { .. } => request.transfer(peer, ANSWER_TIMEOUT).await,
+        _ => request.send(peer, ANSWER_TIMEOUT).await,
+    };
+    match reply {
         Ok(Err(SnapshotError::Storage(problem))) => Err(SnapshotError::Storage(format!("{node} {problem}"))),
         Ok(outcome) => outcome,
         Err(error) => Err(SnapshotError::Unavailable(format!("{node} does not respond: {error}"))),

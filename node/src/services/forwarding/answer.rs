@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rumour_crdt::Hlc;
 use rumour_transport::{PeerInfo, RequestRefused};
 
-use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Outcomes, Work};
+use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Outcomes, Payload, Work};
 use crate::base::traces::SpanKind;
 use crate::peers::{Rpc, unavailable};
 
@@ -22,7 +22,7 @@ impl ForwardingService {
     ) -> Result<Executed, RequestRefused> {
         let replica = &self.replica;
         let sender = self.peers.sender(from).map_err(unavailable)?;
-        let commands = commands.fetch(&sender).await.map_err(unavailable)?;
+        let commands = self.unpack(commands, &sender).await.map_err(unavailable)?;
         replica.follow(clock, flushed);
         let keys = || followed.iter().map(|key| &key[..]);
         if !followed.is_empty() {
@@ -35,7 +35,8 @@ impl ForwardingService {
         let traced = tracer.zip(spans.contexts());
         let operation = traced
             .map(|(tracer, mut parents)| tracer.operation("execute", has_updates, parents.pop(), keys()));
-        if !work.is_short() {
+        let is_short = work.is_short();
+        if !is_short {
             // The request gets its own task, so that it does not delay the others of its stream.
             tokio::task::yield_now().await;
         }
@@ -44,7 +45,12 @@ impl ForwardingService {
         spans.end(None);
 
         let mut room = INLINE_BYTES_LIMIT;
-        let replies = self.pack(replies, &mut room);
+        // Short reads have short replies, and each client repeats its own if their batch is late.
+        let replies = if is_short && !has_updates {
+            self.pack(Payload::Inline(replies), &mut room)
+        } else {
+            self.pack_replies(replies, &sender, &mut room)
+        };
         Ok(Executed {
             clock: replica.clock.send_time(),
             written,

@@ -1,6 +1,7 @@
 //! Sends one batch to an owner, and records what it has updated.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::links::{Affinity, Link};
 use super::prober::{Prober, QUIET_LIMIT, SILENCE_LIMIT};
 use super::queue::{BatchResult, CommandBatch, Patience};
-use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, SlotVisit, version_4};
+use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Payload, SlotVisit, version_4};
 use crate::base::traces::SpanKind;
 use crate::peers::{PeerError, Rpc};
 use crate::services::reads::ANSWER_TIMEOUT;
@@ -42,6 +43,9 @@ impl ForwardingService {
         batch: &mut CommandBatch,
     ) -> Result<(BatchResult, Hlc), PeerError> {
         let peer = &prober.peer;
+        let commands = std::mem::take(&mut batch.commands).freeze();
+        let commands = prober.unless_silent(self.upload(commands, peer)).await?;
+
         // Only short commands have a usual delay.
         let quiet = PROBE_DELAY + if batch.work.is_short() { patience.late } else { 3 * peer.rtt() };
         let probe = if batch.is_cautious {
@@ -69,7 +73,7 @@ impl ForwardingService {
         batch.is_sent = true;
         let reply = tokio::select! {
             biased;
-            reply = self.send(peer, batch, at_most) => reply,
+            reply = self.send(peer, batch, commands, at_most) => reply,
             _ = join(prober.await_silence(quiet, SILENCE_LIMIT), sleep(at_least)) => Err(PeerError::Timeout),
         };
         let Executed { clock, written, has_redis, outcomes, replies } = reply.inspect_err(|error| {
@@ -83,7 +87,9 @@ impl ForwardingService {
         }
         // The client's next write must get a later timestamp than the data that it has read or changed.
         self.replica.follow(clock, Stamp::ZERO);
-        let result = BatchResult::of((outcomes, replies.fetch(peer).await?), batch.count);
+        batch.result.is_arriving.store(true, Relaxed);
+        let replies = prober.unless_silent(self.unpack(replies, peer)).await?;
+        let result = BatchResult::of((outcomes, replies), batch.count);
         Ok((result.ok_or(PeerError::Protocol("the reply does not match the request"))?, written))
     }
 
@@ -91,6 +97,7 @@ impl ForwardingService {
         self: &Arc<Self>,
         peer: &Peer,
         batch: &mut CommandBatch,
+        commands: Payload,
         patience: Duration,
     ) -> Result<Executed, PeerError> {
         let replica = &self.replica;
@@ -107,7 +114,7 @@ impl ForwardingService {
             work: batch.work.clone(),
             followed,
             parents: spans.contexts().unwrap_or_default(),
-            commands: self.pack(std::mem::take(&mut batch.commands).freeze(), &mut room),
+            commands: self.pack(commands, &mut room),
         };
         if !Execute::is_supported_by(peer) {
             return Box::pin(version_4::send(request, peer, patience)).await;

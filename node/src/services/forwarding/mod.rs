@@ -41,7 +41,7 @@ pub(crate) use gate::{Site, SlotVisit, UNDECLARED_SLOT};
 pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };
-pub(crate) use payload::{INLINE_BYTES_LIMIT, Payload, PayloadPart};
+pub(crate) use payload::{INLINE_BYTES_LIMIT, KeepPayload, Payload, PayloadPart, UploadPart};
 pub(crate) use prober::{QUIET_LIMIT, SILENCE_LIMIT, lag_limit};
 #[cfg(feature = "redis")]
 pub(crate) use queue::COMMANDS_LIMIT;
@@ -65,7 +65,7 @@ pub(crate) struct ForwardingService {
     pub(crate) gate: Arc<gate::Gate>,
     /// By the peer's incarnation.
     probers: Mutex<BTreeMap<u64, Arc<Prober>>>,
-    payloads: payload::Payloads,
+    payloads: Mutex<payload::Payloads>,
     /// Held while the owners are asked to spread their updates, so that callers share these requests.
     spreading: tokio::sync::Mutex<()>,
 }
@@ -84,7 +84,7 @@ impl ForwardingService {
             links: Mutex::default(),
             gate: Arc::default(),
             probers: Mutex::default(),
-            payloads: payload::Payloads::default(),
+            payloads: Mutex::default(),
             spreading: tokio::sync::Mutex::default(),
         });
         service.reads.follow_updates(Arc::<Self>::downgrade(&service));

@@ -9,7 +9,7 @@ use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::peers::{Peers, Probe, Rpc};
+use crate::peers::{PeerError, Peers, Probe, Rpc};
 
 /// The time without a reply after which a peer is probed before it is sent writes.
 pub(crate) const QUIET_LIMIT: Duration = Duration::from_millis(500);
@@ -75,6 +75,18 @@ impl Prober {
         while self.responds(quiet, limit).await {
             let answered_at = self.times.lock().answered_at;
             sleep_until(answered_at.unwrap_or_else(Instant::now) + quiet).await;
+        }
+    }
+
+    /// Awaits a transfer, but gives it up once the peer is silent.
+    pub(super) async fn unless_silent<R>(
+        self: &Arc<Self>,
+        transfer: impl Future<Output = Result<R, PeerError>>,
+    ) -> Result<R, PeerError> {
+        tokio::select! {
+            biased;
+            result = transfer => result,
+            () = self.await_silence(QUIET_LIMIT, SILENCE_LIMIT) => Err(PeerError::Timeout),
         }
     }
 

@@ -4,6 +4,7 @@
 //! are held back while the owner is late, because a command that was never sent can still run elsewhere.
 
 use std::ops::Range;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -82,6 +83,8 @@ impl BatchResult {
 pub(super) struct SharedResult {
     result: OnceLock<BatchResult>,
     is_set: Notify,
+    /// Whether the owner has answered. Large replies may still be in transit, and another owner would send them again.
+    pub(super) is_arriving: AtomicBool,
 }
 
 impl SharedResult {

@@ -2,6 +2,7 @@
 //! request per owner.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -261,6 +262,10 @@ impl ForwardingService {
         let trips = if self.replica.store.invalidations().has_any() { 2 } else { 1 };
         let mut late_at = asked_at + trips * part.patience.late;
         while timeout_at(late_at, result.wait()).await.is_err() {
+            if result.is_arriving.load(Relaxed) {
+                result.wait().await;
+                break;
+            }
             let now = Instant::now();
             let health = part.patience.judge(part.prober.silence(now));
             let is_late =

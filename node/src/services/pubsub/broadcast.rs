@@ -18,6 +18,8 @@ use crate::peers::{Rpc, Serve, VERSION_4};
 /// How long a peer may take to acknowledge, besides three round trips, before it counts as lagging.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The size above which a batch yields to small requests, and times out only if it makes no progress.
+const BULK_BYTES: usize = 64 * 1024;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The interval at which idle tasks look for closed connections.
 const TICK: Duration = Duration::from_secs(1);
@@ -199,7 +201,12 @@ impl PubSubService {
             previous_age_ms: previous_at.map_or(0, |at| at.elapsed().as_millis() as u64),
             messages: messages.iter().map(|published| PublishedMessage::clone(&published.message)).collect(),
         };
-        match request.send(peer, SEND_TIMEOUT).await {
+        let sent = if messages.iter().map(|it| it.message.bytes()).sum::<usize>() > BULK_BYTES {
+            request.transfer(peer, SEND_TIMEOUT).await
+        } else {
+            request.send(peer, SEND_TIMEOUT).await
+        };
+        match sent {
             Ok(counts) => {
                 for (published, count) in messages.iter().zip(counts) {
                     published.receivers.fetch_add(count as usize, Relaxed);

@@ -11,7 +11,10 @@ use rumour_transport::Peer;
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Fetched, Given, Intent, KeyAnswer, RECHECK_INTERVAL, ReadKey, ReadKeys, ReadService, Wanted};
+use super::{
+    Fetched, Given, Intent, KeyAnswer, RECHECK_INTERVAL, ReadKey, ReadKeys, ReadService, TRANSFER_GRACE,
+    Wanted, is_transferring,
+};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Probe, Rpc, actor_of};
@@ -35,6 +38,8 @@ pub(super) struct RecallState {
     /// older.
     until: Hlc,
     fetched: Fetched,
+    /// How long a transfer that makes progress may exceed the deadline.
+    grace: Duration,
 }
 
 impl RecallState {
@@ -43,7 +48,12 @@ impl RecallState {
         keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         keys.dedup();
         let open = keys.into_iter().map(|key| (key, SmallVec::new())).collect();
-        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
+        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() }, grace: Duration::ZERO }
+    }
+
+    /// Lets large keys arrive after the deadline, which must not be one that the user has set.
+    pub(super) fn with_grace(self) -> Self {
+        Self { grace: TRANSFER_GRACE, ..self }
     }
 
     pub(super) fn take(&mut self, owner: ActorId, keys: &[ReadKey], given: &Given) {
@@ -169,18 +179,19 @@ impl ReadService {
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;
         let mut late: BTreeSet<usize> = (0..holders.len()).collect();
+        let limit = deadline + state.grace;
         let ask = async |index: usize| {
             let (peer, keys) = &holders[index];
-            (index, self.fetch_batched(peer, keys, Wanted::Latest, deadline).await)
+            (index, self.fetch_batched(peer, keys, Wanted::Latest, limit).await)
         };
         let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
         let late_at = Instant::now() + patience;
         let parts = &self.replica.counters.replication_parts_received;
-        let mut until = late_at;
+        let mut until = late_at.min(deadline);
         let mut parts_before = parts.get();
         let mut answers = 0;
         while !state.open.is_empty() {
-            match timeout_at(until.min(deadline), asking.next()).await {
+            match timeout_at(until.min(limit), asking.next()).await {
                 Ok(Some((index, given))) => {
                     late.remove(&index);
                     if let Ok(given) = given {
@@ -201,6 +212,12 @@ impl ReadService {
                         && until < deadline =>
                 {
                     until += patience;
+                }
+                Err(_)
+                    if until < limit
+                        && late.iter().any(|index| is_transferring(&holders[*index].0, patience)) =>
+                {
+                    until = Instant::now() + patience;
                 }
                 // An owner that is merely busy may hold the only copy, and the key would start empty without it.
                 Err(_)

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Intent, RECHECK_INTERVAL, ReadKey, ReadService, Wanted};
+use super::{Fetched, Intent, RECHECK_INTERVAL, ReadKey, ReadService, TRANSFER_GRACE, Wanted};
 use crate::caching::tracked_keys::Notices;
 
 /// How long a fetch may take, over all peers.
@@ -112,8 +112,10 @@ impl ReadService {
                 (!foreign.is_empty())
                     .then(|| Box::pin(self.fetch_foreign(foreign, wanted, intent, asked, deadline))),
             );
-            let (foreign, mut fetched) =
-                tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
+            let (foreign, mut fetched) = tokio::join!(
+                foreign,
+                self.recall(RecallState::new(served, asked).with_grace(), intent, deadline)
+            );
             fetched.join(foreign.unwrap_or_default());
             let answer = asking.answer.clone();
             let others = std::mem::take(&mut asking.others);
@@ -124,15 +126,16 @@ impl ReadService {
             }
             let mut abandoned = Vec::new();
             for (key, mut answered) in others {
-                let answer = match timeout_at(deadline, answered.wait_for(Option::is_some)).await {
-                    Ok(Ok(answer)) => answer.clone(),
-                    // The other fetch was cancelled, which says nothing about the owners.
-                    Ok(Err(_)) if Instant::now() < deadline => {
-                        abandoned.push(key);
-                        continue;
-                    }
-                    Ok(Err(_)) | Err(_) => None,
-                };
+                let answer =
+                    match timeout_at(deadline + TRANSFER_GRACE, answered.wait_for(Option::is_some)).await {
+                        Ok(Ok(answer)) => answer.clone(),
+                        // The other fetch was cancelled, which says nothing about the owners.
+                        Ok(Err(_)) if Instant::now() < deadline => {
+                            abandoned.push(key);
+                            continue;
+                        }
+                        Ok(Err(_)) | Err(_) => None,
+                    };
                 let unanswered = || Fetched { unsure: BTreeSet::from([key.clone()]), ..Fetched::default() };
                 let answer = answer.unwrap_or_else(unanswered);
                 fetched.copies.extend(answer.copies.iter().filter(|(copy, _)| *copy == key).cloned());
@@ -181,7 +184,7 @@ impl ReadService {
         let (open, missing): (Vec<Bytes>, Vec<Bytes>) = evicted.into_iter().partition(is_open);
         fetched.absent.extend(missing);
         let state = RecallState::new(open.into_iter().map(|name| ReadKey::new(store, name)), asked);
-        fetched.join(self.recall(state, intent, deadline).await);
+        fetched.join(self.recall(state.with_grace(), intent, deadline).await);
         self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
         fetched
     }

@@ -58,7 +58,7 @@ pub(crate) use messages::{
 pub use outcome::Access;
 pub(crate) use outcome::{Fetched, Intent, ListedPage, QuorumRead};
 pub(super) use owner::ForwardedUpdates;
-pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
+pub(crate) use positions::{CompareRequest, DifferenceRequest, PeerCopy, Positions, Prompt, PullRequest};
 pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
 pub(super) use search::Search;
 
@@ -66,6 +66,8 @@ pub(super) use search::Search;
 pub(super) const KEYS_LIMIT: usize = 1024;
 /// How long a peer may take to answer.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a fetch may exceed its deadline while large keys are in transit. A later reply would be too old to merge.
+const TRANSFER_GRACE: Duration = Duration::from_secs(20);
 /// Delay before a check or a request is repeated.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -140,6 +142,11 @@ impl ReadService {
     fn may_lack_writes(&self, peer: &NodeId) -> bool {
         self.replica.store.has_evicted_keys() && !self.replica.fanout.is_all_queued(peer)
     }
+}
+
+/// Returns whether a large message to or from a peer has made progress `within` this time.
+pub(super) fn is_transferring(peer: &Peer, within: Duration) -> bool {
+    peer.is_open() && peer.bulk_moved_at().is_some_and(|at| at.elapsed() < within)
 }
 
 impl Ranked for PeerLatencies {

@@ -10,7 +10,10 @@ use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Fetched, Given, ReadKey, ReadService, Wanted};
+use super::{
+    ANSWER_TIMEOUT, Fetched, Given, RECHECK_INTERVAL, ReadKey, ReadService, TRANSFER_GRACE, Wanted,
+    is_transferring,
+};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::services::reads::search::{KeySources, Search};
@@ -49,7 +52,7 @@ impl ReadService {
         let is_large = |key: &Bytes| wanted == Wanted::Small && self.is_large(key);
         let (large, keys) = keys.into_iter().partition(is_large);
         let mut fetched = Fetched { large, ..Fetched::default() };
-        let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline);
+        let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline + TRANSFER_GRACE);
         let mut evicted = BTreeSet::new();
         let take = |(source, keys, given), search: &mut Search| {
             self.record_answer(&source, keys, given, search, &mut fetched, &mut evicted);
@@ -67,10 +70,13 @@ impl ReadService {
     pub(crate) async fn run_search<A, Asked: Future<Output = A>>(
         &self,
         mut search: Search,
-        deadline: Instant,
+        mut deadline: Instant,
         ask: impl Fn(NodeId, Vec<Bytes>) -> Asked,
         mut take: impl FnMut(A, &mut Search),
     ) -> Vec<(Bytes, bool)> {
+        let limit = deadline + TRANSFER_GRACE;
+        let has_transfers =
+            || self.peers.connected().iter().any(|peer| is_transferring(peer, ANSWER_TIMEOUT));
         let mut asking = FuturesUnordered::new();
         let mut ended = Vec::new();
         loop {
@@ -89,6 +95,7 @@ impl ReadService {
                 Ok(Some(answered)) => take(answered, &mut search),
                 Ok(None) => {}
                 Err(_) if Instant::now() < deadline => {}
+                Err(_) if deadline < limit && has_transfers() => deadline = Instant::now() + RECHECK_INTERVAL,
                 Err(_) => {
                     ended.extend(search.into_keys().map(|key| (key, true)));
                     return ended;

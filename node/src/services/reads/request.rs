@@ -1,15 +1,16 @@
 //! Asks one peer for its state of some keys, and merges what differs.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::Peer;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::positions::Lag;
 use super::{
     ANSWER_TIMEOUT, KEYS_LIMIT, PositionsReply, PositionsRequest, ReadKey, ReadReply, ReadRequest,
-    ReadService, ReplierKeyState, RequestedKey, Wanted,
+    ReadService, ReplierKeyState, RequestedKey, Wanted, is_transferring,
 };
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{PeerError, actor_of};
@@ -64,6 +65,20 @@ impl Given {
     }
 }
 
+/// Awaits a reply for as long as a large message makes progress: the reply itself, or a key that must precede it.
+async fn unless_stalled<R>(
+    peer: &Peer,
+    mut call: impl Future<Output = Result<R, PeerError>> + Unpin,
+) -> Result<R, PeerError> {
+    loop {
+        match timeout(ANSWER_TIMEOUT, &mut call).await {
+            Ok(reply) => return reply,
+            Err(_) if is_transferring(peer, ANSWER_TIMEOUT) => {}
+            Err(_) => return Err(PeerError::Timeout),
+        }
+    }
+}
+
 impl ReadService {
     /// Fetches a peer's state of these keys where it differs from this node's, and merges it. An answer with a
     /// [lag](KeyAnswer::lag) counts only after this node has [caught up](Self::catch_up).
@@ -81,20 +96,21 @@ impl ReadService {
             let open = &keys[given.held.len()..];
             let PositionsRequest { read, large } = self.next_request(open, wanted, takes_positions);
             let open = &open[..read.keys.len()];
-            let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+            let limit = deadline.saturating_duration_since(Instant::now());
             self.replica.counters.recall_requests.add(1);
             let traced = self.replica.tracer.iter().flat_map(|_| open).map(|key| key.name.clone());
             let traced = Vec::from_iter(traced);
             if large.is_empty() {
-                let reply = self.peers.call_traced(peer, read, &traced, limit).await?;
+                let reply =
+                    unless_stalled(peer, pin!(self.peers.call_traced(peer, read, &traced, limit))).await?;
                 self.take_reply(reply, open, &mut given)?;
                 continue;
             }
             let asked = self.replica.store.compared.next_number();
             let first = given.held.len();
             let sent = Vec::from_iter(read.keys.iter().map(|key| key.held));
-            let PositionsReply { read, positions } =
-                self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit).await?;
+            let call = pin!(self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit));
+            let PositionsReply { read, positions } = unless_stalled(peer, call).await?;
             self.take_reply(read, open, &mut given)?;
             for (index, positions) in positions {
                 let index = index as usize;

@@ -13,10 +13,12 @@ use rumour_crdt::Stamp;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::jobs::REPLICATION_LIMIT;
 use super::{HOLD_LIMIT, Mandate, RoutingService, SILENCE_LIMIT};
 use crate::base::partition::Partition;
 use crate::replica::outbox::AckTracker;
 use crate::services::forwarding::lag_limit;
+use crate::services::reads::is_transferring;
 
 /// The interval at which a write looks for a majority that includes members which lag.
 const MAJORITY_CHECK: Duration = Duration::from_millis(5);
@@ -106,7 +108,8 @@ impl RoutingService {
     /// Waits until a majority has this node's writes, however slow its members are. Returns whether it has.
     async fn await_majority(&self, mandate: Mandate) -> bool {
         let replica = &self.peers.replica;
-        let deadline = Instant::now() + HOLD_LIMIT;
+        let began = Instant::now();
+        let mut deadline = began + HOLD_LIMIT;
         let mut trackers = BTreeMap::new();
         while self.state.read().primaries.tenure.honours(mandate, replica.clock.steady_ms())
             && Instant::now() < deadline
@@ -119,6 +122,8 @@ impl RoutingService {
                     trackers.entry(incarnation).or_insert_with(|| replica.fanout.track_queued(peer.node()));
                 if tracker.as_ref().is_none_or(|it| it.is_held_by(incarnation)) && self.counts(peer) {
                     holders.push(incarnation);
+                } else if self.counts(peer) && is_transferring(peer, SILENCE_LIMIT) {
+                    deadline = (Instant::now() + HOLD_LIMIT).clamp(deadline, began + REPLICATION_LIMIT);
                 }
             }
             if self.may_answer(mandate, &holders) {

@@ -22,11 +22,16 @@ use crate::caching::waiters::Ticket;
 use crate::peers::{Rpc, VERSION_4, VERSION_5, malformed, unavailable};
 use crate::replica::Version;
 use crate::services::forwarding::{INLINE_BYTES_LIMIT, Payload, QUIET_LIMIT};
+use crate::services::reads::is_transferring;
 
 /// How long a request waits for a primary.
 pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(10);
 /// How long a job waits for its recipient's claim. After that, its sender chooses a primary again.
 pub(crate) const CLAIM_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a large write may wait for its replication, provided that this makes progress.
+pub(super) const REPLICATION_LIMIT: Duration = Duration::from_secs(600);
+/// How long a node may take to fetch or to relay the commands of a job. The job must begin before its sender gives up.
+const FETCH_LIMIT: Duration = Duration::from_secs(20);
 const REQUESTS_IN_FLIGHT: usize = 32;
 const JOBS_LIMIT: usize = 256;
 /// The longest pause between two attempts to find a primary.
@@ -114,6 +119,8 @@ pub(crate) struct JobResult {
 pub(crate) struct RouteError;
 
 pub(super) type Outcome = Result<JobResult, RouteError>;
+/// An outcome whose replies may still have to be fetched.
+type PackedOutcome = Result<(JobResult, Payload), RouteError>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RoutedRequest {
@@ -127,7 +134,7 @@ pub(crate) struct RoutedRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RoutedReply {
     clock: Hlc,
-    results: Vec<Result<(JobResult, Payload), RouteError>>,
+    results: Vec<PackedOutcome>,
 }
 
 impl Rpc for RoutedRequest {
@@ -138,7 +145,7 @@ impl Rpc for RoutedRequest {
     type Reply = RoutedReply;
 }
 
-type Submitted = (Job, oneshot::Sender<Outcome>);
+type Submitted = ((Job, Payload), oneshot::Sender<PackedOutcome>);
 
 /// The queue of jobs for one connection to a primary. Each client has at most one job in it.
 struct Link {
@@ -225,13 +232,23 @@ impl RoutingService {
     }
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
-    pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
+    pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, mut job: Job) -> Outcome {
         let link = self.link(primary, job.extension.waiter.is_some());
+        // Each job transfers its own payloads, so that a large one does not delay the others of its request.
+        let began = job.is_relayed.then(Instant::now);
+        let uploaded = self.forwarding.upload(std::mem::take(&mut job.commands), primary).await;
+        let Some(commands) = uploaded.ok().filter(|_| began.is_none_or(|at| at.elapsed() < FETCH_LIMIT))
+        else {
+            return Ok(JobResult::default());
+        };
+
         let (done, outcome) = oneshot::channel();
-        if link.queue.send((job, done)).is_err() {
+        if link.queue.send(((job, commands), done)).is_err() {
             return Ok(JobResult::default());
         }
-        outcome.await.unwrap_or(Err(RouteError))
+        let (result, replies) = outcome.await.unwrap_or(Err(RouteError))?;
+        let replies = self.forwarding.unpack(replies, primary).await.map_err(|_| RouteError)?;
+        Ok(JobResult { replies, ..result })
     }
 
     fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool) -> Arc<Link> {
@@ -279,15 +296,16 @@ impl RoutingService {
         }
     }
 
-    async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<Job>) -> Vec<Outcome> {
+    async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<(Job, Payload)>) -> Vec<PackedOutcome> {
         let replica = &self.peers.replica;
         let count = jobs.len();
         let mut room = INLINE_BYTES_LIMIT;
-        let extensions = jobs.iter().map(|job| job.extension).collect();
-        let packed = |mut job: Job| {
-            let commands = self.forwarding.pack(std::mem::take(&mut job.commands), &mut room);
-            (job, commands)
-        };
+        let extensions = jobs.iter().map(|(job, _)| job.extension).collect();
+        let mut patience = replica.clock.timeouts.routed_timeout;
+        if has_uploads(&jobs) {
+            patience += REPLICATION_LIMIT;
+        }
+        let packed = |(job, commands)| (job, self.forwarding.pack(commands, &mut room));
         let jobs = jobs.into_iter().map(packed).collect();
         let request = RoutedRequest {
             clock: replica.clock.send_time(),
@@ -295,19 +313,17 @@ impl RoutingService {
             jobs,
             extensions,
         };
-        let reply = match request.send(peer, replica.clock.timeouts.routed_timeout).await {
+        let reply = match request.send(peer, patience).await {
             Ok(reply) => reply,
             Err(error) if error.has_not_run() => {
-                return (0..count).map(|_| Ok(JobResult::default())).collect();
+                return (0..count)
+                    .map(|_| Ok((JobResult::default(), Payload::Inline(Bytes::new()))))
+                    .collect();
             }
             Err(_) => return Vec::new(),
         };
         replica.follow(reply.clock, Stamp::ZERO);
-        join_all(reply.results.into_iter().map(|result| async move {
-            let (result, replies) = result?;
-            Ok(JobResult { replies: replies.fetch(peer).await.map_err(|_| RouteError)?, ..result })
-        }))
-        .await
+        reply.results
     }
 
     /// Answers a request by passing each job to `execute`. A refusal means that nothing was executed.
@@ -330,9 +346,17 @@ impl RoutingService {
         }
         replica.follow(clock, flushed);
         jobs.iter_mut().zip(extensions).for_each(|((job, _), extension)| job.extension = extension);
+        let arrived_at = Instant::now();
+        let is_large = has_uploads(&jobs);
         let execute = &execute;
         let outcomes = join_all(jobs.into_iter().map(|(job, commands)| async move {
-            let Ok(commands) = commands.fetch(peer).await else { return Ok(JobResult::default()) };
+            let is_kept = matches!(commands, Payload::Kept(_));
+            let Ok(commands) = self.forwarding.unpack(commands, peer).await else {
+                return Ok(JobResult::default());
+            };
+            if is_kept && arrived_at.elapsed() >= FETCH_LIMIT {
+                return Ok(JobResult::default());
+            }
             let sender =
                 (!job.is_relayed && peer.protocol_version() >= VERSION_5).then_some(from.incarnation);
             match self.primary(job.slot) {
@@ -357,15 +381,26 @@ impl RoutingService {
         // The sender's clients must see their own writes, even if the barrier has not waited for their node.
         if self.is_lagging(peer) {
             Box::pin(self.forwarding.await_lagging(peer)).await;
+            while is_large
+                && self.is_lagging(peer)
+                && is_transferring(peer, HOLD_LIMIT)
+                && arrived_at.elapsed() < REPLICATION_LIMIT
+            {
+                self.await_change().await;
+            }
         }
         let mut room = INLINE_BYTES_LIMIT;
         let mut packed = |mut result: JobResult| {
-            let replies = self.forwarding.pack(std::mem::take(&mut result.replies), &mut room);
+            let replies = self.forwarding.pack_replies(std::mem::take(&mut result.replies), peer, &mut room);
             (result, replies)
         };
         let results = outcomes.into_iter().map(|outcome| outcome.map(&mut packed)).collect();
         Ok(RoutedReply { clock: replica.clock.send_time(), results })
     }
+}
+
+fn has_uploads(jobs: &[(Job, Payload)]) -> bool {
+    jobs.iter().any(|(_, commands)| matches!(commands, Payload::Uploaded(_)))
 }
 
 fn close_silent(primary: &Peer) {

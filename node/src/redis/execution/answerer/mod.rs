@@ -26,11 +26,14 @@ use crate::redis::protocol::{
     Args, BufferLimits, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES,
 };
 use crate::redis::server_state::{Client, ServerState};
+use crate::replica::limits::VALUE_BYTES_MAX;
 use crate::services::forwarding::{COMMANDS_LIMIT, ForwardedOutcome, Outcomes, Work};
 use crate::services::routing::{Job, JobResult};
 
-/// The maximum total size of the replies to one message. The largest value fits.
+/// The maximum total size of the replies to one query of wire version 4. Its largest value fits.
 const REPLIES_BYTES_LIMIT: usize = 9 * 1024 * 1024;
+/// The maximum size of the reply to an update. The largest value fits.
+const UPDATE_REPLY_BYTES_LIMIT: usize = VALUE_BYTES_MAX + 1024 * 1024;
 
 /// The maximum size of the reply to a short command, and of all replies to a pipeline of them.
 const SHORT_REPLY_BYTES_LIMIT: usize = 64 * 1024;
@@ -290,7 +293,7 @@ fn update(
         return None;
     }
     let start = output.len();
-    let (outcome, error) = call(executor, command, takes_long, args, output, REPLIES_BYTES_LIMIT);
+    let (outcome, error) = call(executor, command, takes_long, args, output, UPDATE_REPLY_BYTES_LIMIT);
     // A change of many elements runs in steps, and the node may stop between two of them.
     let has_steps = takes_long || takes_elements_out || command.may_read_all_elements();
     match error {

@@ -20,7 +20,7 @@ use crate::services::reads::ReadService;
 
 /// The maximum number of slots in a page.
 const SLOTS_LIMIT: usize = 1024;
-/// It allows for a slow disk, and for an entry of the largest size over a slow link.
+/// How long a page may make no progress. It allows for a slow disk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Some keys of the cluster, in the order of their positions.
@@ -114,7 +114,7 @@ impl ReadService {
             if request.slots.is_empty() {
                 continue;
             }
-            let reply = request.send(peer, ANSWER_TIMEOUT).await;
+            let reply = request.transfer(peer, ANSWER_TIMEOUT).await;
             match reply {
                 Ok(reply) => page.take(peer.node(), reply),
                 Err(error) => {

@@ -1,0 +1,153 @@
+//! Tests that large commands and replies cross slow links once, however long that takes.
+
+use std::num::{NonZeroU16, NonZeroU64};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rumour::Tuning;
+use rumour::internals::LocalServer;
+use rumour_sim::cluster::{Cluster, Writers};
+use rumour_sim::net::LinkFaults;
+use rumour_sim::runner::{Settings, run};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::output_of;
+
+const NODES: usize = 3;
+const KEY: &str = "~large";
+const MB: usize = 1_000_000;
+const DISTANT: LinkFaults = LinkFaults { latency_ms: 20, ..LinkFaults::NONE };
+
+/// A cluster in which the client's node does not own the key, and has slow links to the owners.
+struct SlowCluster {
+    cluster: Cluster,
+    client: usize,
+    owner: usize,
+    bytes_per_second: u64,
+}
+
+impl SlowCluster {
+    async fn call(&self, node: usize, route: &str, words: &[&str]) -> Bytes {
+        let server = LocalServer::new(self.cluster.engine(node).unwrap());
+        let mut connection = server.connect();
+        assert_eq!(connection.exchange(format!("RUMOUR.ROUTE {route}\r\n").as_bytes()).await, "+OK\r\n");
+        let bulks = Vec::from_iter(words.iter().map(|word| bulk(word)));
+        connection.exchange(format!("*{}\r\n{}", words.len(), bulks.concat()).as_bytes()).await
+    }
+
+    /// Writes a value of this size at an owner, and returns it.
+    async fn store(&self, bytes: usize) -> String {
+        let value = value_of(bytes);
+        assert_eq!(self.call(self.owner, "local", &["SET", KEY, &value]).await, "+OK\r\n");
+        sleep(Duration::from_secs(5)).await;
+        value
+    }
+
+    /// Awaits a request, which must end before a link could have carried `bytes` twice.
+    async fn in_time<R>(&self, bytes: usize, request: impl Future<Output = R>) -> R {
+        let limit = Duration::from_millis(1_900 * bytes as u64 / self.bytes_per_second);
+        timeout(limit, request).await.unwrap()
+    }
+}
+
+fn bulk(word: &str) -> String {
+    format!("${}\r\n{word}\r\n", word.len())
+}
+
+/// Returns a value whose parts differ, so that their order matters.
+fn value_of(bytes: usize) -> String {
+    "0123456789".repeat(bytes / 10)
+}
+
+fn with_links(kbit_per_second: u64, test: impl AsyncFnOnce(&SlowCluster) + Send + 'static) {
+    let mut settings = Settings::new(1);
+    settings.ownership.replicas = NonZeroU16::new(2);
+    output_of(run(settings, move |world| async move {
+        let cluster = Cluster::new(world, NODES, Tuning::default(), Writers::Anyone);
+        cluster.start_all().await;
+        sleep(Duration::from_secs(20)).await;
+        let client = (0..NODES).find(|node| !cluster.engine(*node).unwrap().holds(KEY.as_bytes())).unwrap();
+        let bytes_per_second = kbit_per_second * 125;
+        for owner in (0..NODES).filter(|node| *node != client) {
+            for (from, to) in [(client, owner), (owner, client)] {
+                cluster.slow_down(from, to, Some(DISTANT));
+                let bandwidth = NonZeroU64::new(bytes_per_second);
+                cluster.world().network().set_bandwidth(
+                    cluster.address(from),
+                    cluster.address(to),
+                    bandwidth,
+                );
+            }
+        }
+        sleep(Duration::from_secs(5)).await;
+        let slow = SlowCluster { cluster, client, owner: (client + 1) % NODES, bytes_per_second };
+        Box::pin(test(&slow)).await;
+        slow.cluster.end().await;
+    }));
+}
+
+#[test]
+fn non_owner_gets_a_large_value() {
+    for kbit_per_second in [8_000, 800] {
+        with_links(kbit_per_second, async |slow| {
+            let value = slow.store(8 * MB).await;
+            let reply = slow.in_time(8 * MB, slow.call(slow.client, "local", &["GET", KEY])).await;
+            assert!(reply == bulk(&value), "the reply has {} bytes", reply.len());
+        });
+    }
+}
+
+#[test]
+fn rust_get_outlasts_the_timeout_of_a_request() {
+    with_links(400, async |slow| {
+        let value = slow.store(2 * MB).await;
+        let cache = slow.cluster.cache(slow.client).unwrap();
+        let read = slow.in_time(2 * MB, cache.get(KEY)).await.unwrap().unwrap();
+        assert!(read == value, "the value has {} bytes", read.len());
+    });
+}
+
+#[test]
+fn large_routed_write_succeeds_and_lets_small_ones_pass() {
+    for kbit_per_second in [4_000, 400] {
+        with_links(kbit_per_second, async |slow| {
+            let value = value_of(2 * MB);
+            let words = ["SET", KEY, &value];
+            let large = slow.in_time(2 * MB, slow.call(slow.client, "all", &words));
+            let small = async {
+                sleep(Duration::from_secs(1)).await;
+                let began = Instant::now();
+                assert_eq!(slow.call(slow.client, "all", &["SET", KEY, "small"]).await, "+OK\r\n");
+                began.elapsed()
+            };
+            let (reply, delay) = tokio::join!(large, small);
+            assert_eq!(reply, "+OK\r\n");
+            assert!(delay < Duration::from_secs(2), "{delay:?}");
+            assert_eq!(slow.call(slow.client, "all", &["STRLEN", KEY]).await, ":2000000\r\n");
+        });
+    }
+}
+
+#[test]
+fn forwarded_update_has_a_large_command_and_a_large_reply() {
+    with_links(2_000, async |slow| {
+        let old = slow.store(2 * MB).await;
+        let new = value_of(5 * MB);
+        let reply = slow.in_time(7 * MB, slow.call(slow.client, "local", &["GETSET", KEY, &new])).await;
+        assert!(reply == bulk(&old), "the reply has {} bytes", reply.len());
+        sleep(Duration::from_secs(5)).await;
+        let stored = slow.call(slow.owner, "local", &["GET", KEY]).await;
+        assert!(stored == bulk(&new), "the owner has {} bytes", stored.len());
+    });
+}
+
+#[test]
+fn abandoned_upload_is_never_executed() {
+    with_links(4_000, async |slow| {
+        let value = value_of(5 * MB);
+        let words = ["SET", KEY, &value];
+        assert!(timeout(Duration::from_secs(10), slow.call(slow.client, "all", &words)).await.is_err());
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(slow.call(slow.client, "all", &["EXISTS", KEY]).await, ":0\r\n");
+    });
+}
