@@ -24,7 +24,8 @@ use crate::services::clients::ClientRequest;
 use crate::services::eviction::{HotKeysRequest, ReadHints};
 use crate::services::forwarding::version_4::{Forward, ForwardUpdates, QueryRequest};
 use crate::services::forwarding::{
-    AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, PayloadPart, Work,
+    AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, KeepPayload,
+    PayloadPart, UploadPart, Work,
 };
 use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
@@ -36,15 +37,18 @@ use crate::services::progress::{Confirm, LastConfirmation, MergedRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::RateLimitCounts;
 use crate::services::reads::{
-    CompareRequest, ExportRequest, KeysRequest, ListRequest, PositionsRequest, Prompt, PullRequest,
-    ReadRequest,
+    CompareRequest, DifferenceRequest, ExportRequest, KeysRequest, ListRequest, PositionsRequest, Prompt,
+    PullRequest, ReadRequest,
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
     Announcement, AwaitHolders, Heartbeat, Job, JobKind, JobResult, PassReceipts, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
-use crate::services::sync::{IncludeWrite, Purge, Settlement, SyncRequest};
+use crate::services::sync::{
+    BacklogNotice, IncludeWrite, OutlineRequest, PullDifference, Purge, Settlement, SyncDifference,
+    SyncRequest, TurnQuery,
+};
 use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
 
@@ -112,6 +116,12 @@ impl Runtime {
             RateLimitCounts::KIND => request.serve::<RateLimitCounts>(rate_limits).await,
             SyncRequest::KIND => request.serve::<SyncRequest>(sync).await,
             Settlement::KIND => request.serve::<Settlement>(sync).await,
+            TurnQuery::KIND => request.serve::<TurnQuery>(sync).await,
+            BacklogNotice::KIND => request.serve::<BacklogNotice>(sync).await,
+            OutlineRequest::KIND => request.serve::<OutlineRequest>(sync).await,
+            SyncDifference::KIND => request.serve::<SyncDifference>(sync).await,
+            PullDifference::KIND => request.serve::<PullDifference>(sync).await,
+            DifferenceRequest::KIND => request.serve::<DifferenceRequest>(reads).await,
             IncludeWrite::KIND => request.serve::<IncludeWrite>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
             Confirm::KIND => request.serve::<Confirm>(progress).await,
@@ -154,6 +164,8 @@ impl Runtime {
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
             PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,
+            UploadPart::KIND => request.serve::<UploadPart>(&self.services.forwarding).await,
+            KeepPayload::KIND => request.serve::<KeepPayload>(&self.services.forwarding).await,
             PayloadPart::KIND => request.serve::<PayloadPart>(&self.services.forwarding).await,
             _ => Err(request.unknown()),
         }
