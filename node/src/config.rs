@@ -106,7 +106,7 @@ pub struct Tuning {
     pub consistency_patience: Duration,
     /// How long a starting node waits for its peers' clocks and data before it serves without them. If data
     /// is still arriving at that point, the node keeps waiting until it has all data or nothing has arrived
-    /// for 3 s. Default 30 s.
+    /// for up to 10 s. Default 30 s.
     pub join_patience: Duration,
 }
 

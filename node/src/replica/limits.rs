@@ -30,6 +30,7 @@ pub(crate) const SETTING_BYTES_MIN: usize = 1024 * 1024;
 
 /// The maximum sizes of a value and of a collection.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(not(feature = "redis"), allow(unreachable_pub, reason = "only `rdb` exports it"))]
 pub struct SizeLimits {
     /// The length of a string or an element.
     pub value_bytes: usize,

@@ -78,14 +78,17 @@ fn encode_request(engine: &Engine, key: &[u8], call: &Call<'_>) -> Option<Bytes>
     codec::encode_large(&(key, engine.level(key, call.access()), call)).ok()
 }
 
-/// Returns no bytes if the reply to a query exceeds the size of a message.
+/// Returns no bytes if the reply to a query has several values and exceeds the size of a message.
 fn encode_reply(result: Result<Reply, CacheError>) -> Bytes {
-    codec::encode(&result.map_err(Failure::from)).unwrap_or_default()
+    let result = result.map_err(Failure::from);
+    let is_one_value = matches!(result, Ok(Reply::Text(_)));
+    let encoded = if is_one_value { codec::encode_large(&result) } else { codec::encode(&result) };
+    encoded.unwrap_or_default()
 }
 
 fn receive_reply(engine: &Engine, key: &[u8], call: &Call<'_>, reply: &[u8]) -> Outcome {
     let is_query = call.access() == Access::Read;
-    let Ok(result) = codec::decode::<Result<Reply, Failure>>(reply) else {
+    let Ok(result) = codec::decode_large::<Result<Reply, Failure>>(reply) else {
         return if is_query || reply.is_empty() { Ok(None) } else { Err(engine.lost_update(key)) };
     };
     if is_query {

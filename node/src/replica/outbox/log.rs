@@ -168,6 +168,10 @@ impl Log {
         (self.end - self.acknowledged) as usize + self.shared_bytes
     }
 
+    pub(super) fn shared_bytes(&self) -> usize {
+        self.shared_bytes
+    }
+
     /// Returns whether the unsent records would fill a frame.
     pub(super) fn fills_frame(&self) -> bool {
         self.unsent_records >= FULL_RECORDS || self.end - self.sent >= SEGMENT_BYTES as u64

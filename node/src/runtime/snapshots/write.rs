@@ -174,7 +174,7 @@ impl PortionWriter {
                     return Err(SnapshotError::Unavailable(reason));
                 }
                 if now >= repair_at {
-                    runtime.services.sync.request_sync(&peer);
+                    runtime.services.sync.request_urgent_sync(&peer);
                     repair_at = now + REPAIR_INTERVAL;
                 }
             } else {
@@ -333,7 +333,7 @@ impl Runtime {
                     self.me.node
                 )));
             }
-            peers.iter().for_each(|peer| self.services.sync.request_sync(&peer.node));
+            peers.iter().for_each(|peer| self.services.sync.request_urgent_sync(&peer.node));
             sleep(RECHECK_INTERVAL).await;
         }
     }

@@ -41,7 +41,7 @@ pub(crate) use gate::{Site, SlotVisit, UNDECLARED_SLOT};
 pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };
-pub(crate) use payload::{INLINE_BYTES_LIMIT, KeepPayload, Payload, PayloadPart, UploadPart};
+pub(crate) use payload::{INLINE_BYTES_LIMIT, KeepPayload, LARGE_BYTES, Payload, PayloadPart, UploadPart};
 pub(crate) use prober::{QUIET_LIMIT, SILENCE_LIMIT, lag_limit};
 #[cfg(feature = "redis")]
 pub(crate) use queue::COMMANDS_LIMIT;

@@ -19,7 +19,7 @@ use crate::replica::limits::VALUE_BYTES_MAX;
 /// The maximum size of the payloads that one message carries inline.
 pub(crate) const INLINE_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 /// The size above which a payload travels apart from its message, which costs a round trip.
-const LARGE_BYTES: usize = 128 * 1024;
+pub(crate) const LARGE_BYTES: usize = 128 * 1024;
 const PART_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum size of all payloads that a node keeps.
 const KEPT_BYTES_LIMIT: usize = 2 * VALUE_BYTES_MAX;

@@ -8,6 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
+use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -75,13 +76,16 @@ impl ReadService {
         mut take: impl FnMut(A, &mut Search),
     ) -> Vec<(Bytes, bool)> {
         let limit = deadline + TRANSFER_GRACE;
-        let has_transfers =
-            || self.peers.connected().iter().any(|peer| is_transferring(peer, ANSWER_TIMEOUT));
+        let has_transfer = |node: &NodeId| {
+            self.peers.by_name(node).is_some_and(|peer| is_transferring(&peer, ANSWER_TIMEOUT))
+        };
+        let mut asked_nodes = SmallVec::<[NodeId; 2]>::new();
         let mut asking = FuturesUnordered::new();
         let mut ended = Vec::new();
         loop {
             let next = search.next(&mut self.paces.lock(), Instant::now());
             ended.extend(next.ended);
+            asked_nodes.extend(next.questions.keys().cloned());
             asking.extend(next.questions.into_iter().map(|(source, keys)| {
                 let updated = self.forwarded().and_then(|updates| updates.await_updates_at(&source, &keys));
                 let asked = ask(source, keys);
@@ -95,7 +99,9 @@ impl ReadService {
                 Ok(Some(answered)) => take(answered, &mut search),
                 Ok(None) => {}
                 Err(_) if Instant::now() < deadline => {}
-                Err(_) if deadline < limit && has_transfers() => deadline = Instant::now() + RECHECK_INTERVAL,
+                Err(_) if deadline < limit && asked_nodes.iter().any(has_transfer) => {
+                    deadline = Instant::now() + RECHECK_INTERVAL;
+                }
                 Err(_) => {
                     ended.extend(search.into_keys().map(|key| (key, true)));
                     return ended;

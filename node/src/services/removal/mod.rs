@@ -160,7 +160,11 @@ impl RemovalService {
                 synced.entry(owner).and_modify(|at| *at = now);
             } else if is_needed && is_ready && !synced.contains_key(&owner) {
                 synced.insert(owner, now);
-                self.sync.request_sync(node);
+                if pressure >= Pressure::High {
+                    self.sync.request_urgent_sync(node);
+                } else {
+                    self.sync.request_sync(node);
+                }
             }
         }
     }

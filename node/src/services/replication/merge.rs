@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Dot, Entry, Hlc, Stamp, WriteRecord};
 use rumour_transport::codec::CodecError;
 
+use super::fragmentation::process;
 use super::log_frame::{ChannelProgress, Flags};
 use super::messages::Ack;
 use super::reassembly::Incoming;
@@ -132,6 +133,8 @@ struct Merger<'a> {
     /// The time of the sender's latest write, whether or not it is new.
     newest: Hlc,
     applied: u64,
+    /// The size of the values that patches have copied, which the size of the frame does not show.
+    copied_bytes: usize,
     refused: Vec<Dot>,
     gone: Vec<CollectedKey>,
     overtaken: BTreeSet<u16>,
@@ -153,6 +156,7 @@ impl<'a> Merger<'a> {
             last_seq: 0,
             newest: Hlc::ZERO,
             applied: 0,
+            copied_bytes: 0,
             refused: Vec::new(),
             gone: Vec::new(),
             overtaken: BTreeSet::new(),
@@ -327,12 +331,20 @@ impl<'a> Merger<'a> {
             self.note_write(newest);
             self.note_overtaken(key, newest);
             self.applied += 1;
-        } else if let Some(entry) = held.and_then(|held| held.patched(patch)) {
+        } else if let Some(entry) = held.and_then(|held| self.rebuild(&held, patch)) {
             // A patch may have waited in the log, so it shows the sender's state only at the time of its write.
             self.merge_as_of(key, entry, self.sender.read.min(newest.time), due_ms);
         } else {
             self.wanted.insert(Bytes::copy_from_slice(key));
         }
+    }
+
+    fn rebuild(&mut self, held: &Entry, patch: &Entry) -> Option<Entry> {
+        if held.stamp() >= patch.stamp() {
+            return held.patched(patch);
+        }
+        self.copied_bytes = self.copied_bytes.saturating_add(held.payload_bytes());
+        process(self.copied_bytes, || held.patched(patch))
     }
 
     /// Merges an entry that the sender has read or written no earlier than `read`.

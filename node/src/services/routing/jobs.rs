@@ -19,9 +19,9 @@ use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::caching::waiters::Ticket;
-use crate::peers::{Rpc, VERSION_4, VERSION_5, malformed, unavailable};
+use crate::peers::{Probe, Rpc, VERSION_4, VERSION_5, malformed, unavailable};
 use crate::replica::Version;
-use crate::services::forwarding::{INLINE_BYTES_LIMIT, Payload, QUIET_LIMIT};
+use crate::services::forwarding::{INLINE_BYTES_LIMIT, LARGE_BYTES, Payload, QUIET_LIMIT};
 use crate::services::reads::is_transferring;
 
 /// How long a request waits for a primary.
@@ -30,7 +30,8 @@ pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(10);
 pub(crate) const CLAIM_PATIENCE: Duration = Duration::from_secs(1);
 /// How long a large write may wait for its replication, provided that this makes progress.
 pub(super) const REPLICATION_LIMIT: Duration = Duration::from_secs(600);
-/// How long a node may take to fetch or to relay the commands of a job. The job must begin before its sender gives up.
+/// How long a node may take to fetch and relay commands that were not uploaded. They must begin before their sender
+/// gives up.
 const FETCH_LIMIT: Duration = Duration::from_secs(20);
 const REQUESTS_IN_FLIGHT: usize = 32;
 const JOBS_LIMIT: usize = 256;
@@ -147,6 +148,9 @@ impl Rpc for RoutedRequest {
 
 type Submitted = ((Job, Payload), oneshot::Sender<PackedOutcome>);
 
+/// The primary, whether the link is for waiters, and whether it is for large jobs.
+type LinkName = (NodeId, bool, bool);
+
 /// The queue of jobs for one connection to a primary. Each client has at most one job in it.
 struct Link {
     since: Instant,
@@ -154,14 +158,15 @@ struct Link {
 }
 
 /// The links to each primary. A job holds a reference to its link until it is answered. The attempts of waiters have
-/// their own link, because the requests in flight on the other one may be waiting for them.
+/// their own link, because the requests in flight on the other one may be waiting for them. So do large jobs, because
+/// the reply to their request waits for their replication.
 #[derive(Default)]
-pub(super) struct Links(Mutex<BTreeMap<(NodeId, bool), Arc<Link>>>);
+pub(super) struct Links(Mutex<BTreeMap<LinkName, Arc<Link>>>);
 
 impl Links {
     /// Returns whether any job waits for a reply from `peer`.
     pub(super) fn awaits(&self, peer: &Peer) -> bool {
-        self.0.lock().iter().any(|((node, _), link)| node == peer.node() && Arc::strong_count(link) > 1)
+        self.0.lock().iter().any(|((node, ..), link)| node == peer.node() && Arc::strong_count(link) > 1)
     }
 }
 
@@ -232,14 +237,26 @@ impl RoutingService {
     }
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
-    pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, mut job: Job) -> Outcome {
-        let link = self.link(primary, job.extension.waiter.is_some());
-        // Each job transfers its own payloads, so that a large one does not delay the others of its request.
-        let began = job.is_relayed.then(Instant::now);
-        let uploaded = self.forwarding.upload(std::mem::take(&mut job.commands), primary).await;
-        let Some(commands) = uploaded.ok().filter(|_| began.is_none_or(|at| at.elapsed() < FETCH_LIMIT))
-        else {
-            return Ok(JobResult::default());
+    pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
+        self.send_job(primary, job, None).await
+    }
+
+    /// For a relayed job, `origin` has its sender and the time until which that certainly waits.
+    async fn send_job(
+        self: &Arc<Self>,
+        primary: &Peer,
+        mut job: Job,
+        origin: Option<(&Peer, Instant)>,
+    ) -> Outcome {
+        let commands = std::mem::take(&mut job.commands);
+        let is_large = commands.len() > LARGE_BYTES;
+        let link = self.link(primary, job.extension.waiter.is_some(), is_large);
+        let commands = if is_large {
+            let uploaded = Box::pin(self.upload_commands(commands, primary, origin)).await;
+            let Some(uploaded) = uploaded else { return Ok(JobResult::default()) };
+            uploaded
+        } else {
+            Payload::Inline(commands)
         };
 
         let (done, outcome) = oneshot::channel();
@@ -251,9 +268,23 @@ impl RoutingService {
         Ok(JobResult { replies, ..result })
     }
 
-    fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool) -> Arc<Link> {
+    /// Returns `None` if the job must not be sent.
+    async fn upload_commands(
+        &self,
+        commands: Bytes,
+        primary: &Peer,
+        origin: Option<(&Peer, Instant)>,
+    ) -> Option<Payload> {
+        let uploaded = self.forwarding.upload(commands, primary).await.ok()?;
+        let Some((sender, deadline)) = origin else { return Some(uploaded) };
+        // The job's age starts anew, and a sender that has lost its connection has reported the job as lost.
+        Probe.send(sender, SILENCE_LIMIT).await.ok()?;
+        (Instant::now() < deadline).then_some(uploaded)
+    }
+
+    fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool, is_large: bool) -> Arc<Link> {
         let mut links = self.links.0.lock();
-        let name = (peer.node().clone(), is_for_waiters);
+        let name = (peer.node().clone(), is_for_waiters, is_large);
         if let Some(link) = links.get(&name).filter(|link| link.since == peer.since()) {
             return link.clone();
         }
@@ -370,7 +401,9 @@ impl RoutingService {
                         // An empty reply makes the sender run the call without a primary.
                         return Ok(JobResult { executed: 1, ..JobResult::default() });
                     }
-                    self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
+                    let deadline = arrived_at + if is_large { REPLICATION_LIMIT } else { FETCH_LIMIT };
+                    let job = Job { commands, is_relayed: true, ..job };
+                    self.send_job(&earlier, job, Some((peer, deadline))).await
                 }
                 _ => Some(execute(Job { commands, sender, ..job }).await)
                     .filter(|it| !it.is_void)

@@ -33,6 +33,8 @@ pub(super) struct SessionGate {
     logs: BTreeMap<ActorId, LogRounds>,
     /// The writers that have a backlog for this node, each with the time of its latest notice.
     notices: BTreeMap<ActorId, Instant>,
+    /// Since when some notice has always been valid.
+    notified_since: Option<Instant>,
     copies: BTreeMap<ActorId, RunningCopy>,
     fill: Fill,
 }
@@ -52,6 +54,8 @@ struct LogRounds {
 struct RunningCopy {
     /// Whether it is the fill's first with that peer. Later ones have little to transfer.
     is_first: bool,
+    /// Identifies the fill whose slots it copies.
+    slot_changes: u64,
     began: Instant,
     answered_at: Instant,
 }
@@ -114,28 +118,36 @@ impl SessionGate {
 
     pub(super) fn handle_notice(&mut self, writer: ActorId, has_backlog: bool, now: Instant) {
         if has_backlog {
+            if !self.has_notice(now) {
+                self.notified_since = Some(now);
+            }
             self.notices.insert(writer, now);
         } else {
             self.notices.remove(&writer);
         }
     }
 
-    /// Returns whether any writer is delivering a backlog to this node.
+    /// Returns whether any writer is delivering a backlog to this node. Backlogs that overlap share one patience.
     pub(super) fn receives_backlog(&self, now: Instant) -> bool {
+        self.has_notice(now) && self.notified_since.is_some_and(|since| now - since < BACKLOG_PATIENCE)
+    }
+
+    fn has_notice(&self, now: Instant) -> bool {
         self.notices.values().any(|at| now - *at < NOTICE_LIFETIME)
     }
 
     /// Begins a new fill if this node's slots have changed. Returns the age of the fill.
     pub(super) fn follow_fill(&mut self, slot_changes: u64, now: Instant) -> Duration {
         if self.fill.slot_changes != slot_changes {
-            self.fill = Fill { slot_changes, ..Fill::default() };
+            // Without the progress so far, an overdue join would end at once.
+            self.fill = Fill { slot_changes, progressed_at: self.fill.progressed_at, ..Fill::default() };
         }
         now - *self.fill.began.get_or_insert(now)
     }
 
     /// Returns whether the fill has yet to copy from a peer, and is not stalled.
     pub(super) fn expects_copy_from(&self, peer: ActorId, now: Instant) -> bool {
-        let active_at = self.fill.progressed_at.or(self.fill.began);
+        let active_at = self.fill.progressed_at.max(self.fill.began);
         !self.fill.done.contains(&peer) && active_at.is_some_and(|at| now - at < SOURCE_STALL)
     }
 
@@ -162,7 +174,8 @@ impl SessionGate {
 
     pub(super) fn begin_copy(&mut self, source: ActorId, now: Instant) {
         let is_first = !self.fill.done.contains(&source);
-        self.copies.insert(source, RunningCopy { is_first, began: now, answered_at: now });
+        let slot_changes = self.fill.slot_changes;
+        self.copies.insert(source, RunningCopy { is_first, slot_changes, began: now, answered_at: now });
     }
 
     /// Records that a peer has too little data to be waited for.
@@ -182,7 +195,9 @@ impl SessionGate {
     pub(super) fn end_copy(&mut self, source: ActorId, is_complete: bool, now: Instant) {
         let Some(copy) = self.copies.remove(&source).filter(|copy| copy.is_first) else { return };
         if is_complete {
-            self.fill.done.insert(source);
+            if copy.slot_changes == self.fill.slot_changes {
+                self.fill.done.insert(source);
+            }
             self.fill.progressed_at = Some(now);
         } else if copy.answered_at > copy.began {
             self.fill.failures += 1;
@@ -255,6 +270,20 @@ mod tests {
         assert!(gate.try_begin_copy(far, &[near], now));
         gate.end_copy(far, true, now);
         assert!(!gate.overlaps_fill(far, now));
+    }
+
+    #[test]
+    fn change_of_slots_keeps_the_progress_and_needs_a_new_copy() {
+        let mut gate = SessionGate::default();
+        let source = ActorId::new(1);
+        let now = Instant::now();
+        gate.follow_fill(1, now);
+        gate.begin_copy(source, now);
+        gate.handle_answer(source, now);
+        gate.follow_fill(2, now);
+        assert!(gate.is_copying(now));
+        gate.end_copy(source, true, now);
+        assert!(gate.expects_copy_from(source, now));
     }
 
     #[test]

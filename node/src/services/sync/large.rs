@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use rumour_crdt::{Difference, Stamp};
+use rumour_crdt::{ActorId, Difference, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -29,6 +29,10 @@ pub(super) const LARGE_ENTRY_BYTES: usize = 32 * 1024;
 const OUTLINES_LIMIT: usize = 128;
 /// Maximum number of keys that a session compares at once.
 const COMPARISONS_LIMIT: usize = 8;
+/// Maximum number of offered keys that other owners pull at once. Each occupies a stream.
+pub(super) const OFFERS_LIMIT: usize = 32;
+/// Maximum size that one pull counts for in the pace of sessions. A faulty peer may report any.
+const PACED_BYTES_LIMIT: usize = 256 * 1024 * 1024;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A last resort. The peer's pull fails by itself when it stalls, and its progress is not visible here.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -56,6 +60,8 @@ pub(crate) struct Outline {
     epoch: Stamp,
     /// An epoch above this stamp replaces the whole entry.
     latest: Stamp,
+    /// Whether keys are evicted, and the asker has confirmed this copy's writes.
+    is_confirmed: bool,
 }
 
 /// Requests the outlines of those keys that the receiver has in memory.
@@ -103,11 +109,21 @@ pub(crate) struct Pulled {
 }
 
 impl Outline {
+    /// Returns `None` for a parked delta too, because only a whole copy completes it.
     fn of(replica: &Replica, key: &[u8]) -> Option<Self> {
         replica.store.peek(key, replica.clock.due_ms(), |entry| {
             let latest = if entry.contents().is_some() { entry.newest() } else { entry.stamp() };
-            Self { version: entry.version(), epoch: entry.stamp(), latest }
-        })
+            let outline =
+                Self { version: entry.version(), epoch: entry.stamp(), latest, is_confirmed: false };
+            (!entry.is_delta()).then_some(outline)
+        })?
+    }
+
+    fn for_peer(replica: &Replica, key: &[u8], asker: ActorId) -> Option<Self> {
+        let store = &replica.store;
+        let outline = Self::of(replica, key)?;
+        let is_confirmed = store.has_evicted_keys() && store.is_confirmed_for(asker, store.position(key));
+        Some(Self { is_confirmed, ..outline })
     }
 
     /// Returns the copies to send, or `None` if each may have something that the other lacks.
@@ -118,7 +134,9 @@ impl Outline {
             Some(Remainder::Mine)
         } else if theirs.epoch <= self.latest {
             None
-        } else if theirs.latest.time <= replica.store.floor_time() && replica.capacity().is_full {
+        } else if theirs.is_confirmed
+            || theirs.latest.time <= replica.store.floor_time() && replica.capacity().is_full
+        {
             // A full node gets a write that it has confirmed only in return for its own copy.
             Some(Remainder::Both)
         } else {
@@ -179,7 +197,7 @@ impl SyncService {
         bytes: &AtomicUsize,
     ) -> Result<Remainder, PeerError> {
         let account = |pulled: &Pulled| {
-            bytes.fetch_add(pulled.bytes, Relaxed);
+            bytes.fetch_add(pulled.bytes.min(PACED_BYTES_LIMIT), Relaxed);
             if pulled.is_needed_elsewhere {
                 self.offer_to_others(link, key);
             }
@@ -242,8 +260,9 @@ impl SyncService {
         for peer in holders.into_iter().filter(|peer| peer.node() != link.node()) {
             let replica = Arc::clone(&self.replica);
             let request = PullDifference(key.name.clone());
+            let permit = Arc::clone(&self.offers).try_acquire_owned();
             self.peers.spawn(async move {
-                if !matches!(request.send(&peer, STALL_TIMEOUT).await, Ok(Some(_))) {
+                if permit.is_err() || !matches!(request.send(&peer, PULL_TIMEOUT).await, Ok(Some(_))) {
                     replica.fanout.enqueue_for(peer.node(), &request.0, None);
                 }
             });
@@ -254,13 +273,14 @@ impl SyncService {
 impl Serve<OutlineRequest> for SyncService {
     async fn serve(
         self: &Arc<Self>,
-        _: &PeerInfo,
+        from: &PeerInfo,
         OutlineRequest(keys): OutlineRequest,
     ) -> Result<<OutlineRequest as Rpc>::Reply, RequestRefused> {
         if keys.len() > OUTLINES_LIMIT {
             return Err(malformed("the request asks for too much"));
         }
-        Ok(keys.iter().map(|key| (self.reads.positions_of(key), Outline::of(&self.replica, key))).collect())
+        let outline = |key: &Bytes| Outline::for_peer(&self.replica, key, ActorId::new(from.incarnation));
+        Ok(keys.iter().map(|key| (self.reads.positions_of(key), outline(key))).collect())
     }
 }
 

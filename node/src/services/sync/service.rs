@@ -15,6 +15,7 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
+use super::large::OFFERS_LIMIT;
 use super::messages::{Stage, SyncReply};
 use super::sending::{Answered, ask, await_units, is_bulk};
 use super::sizing::MessageSizes;
@@ -80,6 +81,7 @@ pub(crate) struct SyncService {
     invalidation: Arc<InvalidationService>,
     pub(super) reads: Arc<ReadService>,
     pub(super) turns: Turns,
+    pub(super) offers: Arc<Semaphore>,
     sizes: MessageSizes,
     syncing: Mutex<SyncState>,
     /// The peers with which the scheduler is to start a session soon.
@@ -107,6 +109,7 @@ impl SyncService {
             invalidation,
             reads,
             turns: Turns::default(),
+            offers: Arc::new(Semaphore::new(OFFERS_LIMIT)),
             sizes: MessageSizes::default(),
             syncing: Mutex::default(),
             kicks,

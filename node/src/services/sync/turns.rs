@@ -30,7 +30,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A backlog that ends sooner than this is not announced.
 const NOTICE_DELAY: Duration = Duration::from_millis(100);
+/// How long an urgent request lasts. Its callers repeat it sooner.
+const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a session's large keys may make no progress. One may wait for another peer's copy, and then be decoded.
+const ARRIVAL_STALL: Duration = Duration::from_secs(300);
 
 /// Asks a peer what a session with it would have to wait for.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,6 +78,8 @@ pub(super) struct Turns {
     gate: Mutex<SessionGate>,
     /// The peers with which a session waits for its turn or has it.
     requested: Mutex<BTreeSet<ActorId>>,
+    /// Until this time, sessions do not wait for backlogs.
+    urgent_until: Mutex<Option<Instant>>,
     ended: Notify,
     peer_copy_reports: Counter,
 }
@@ -89,7 +95,10 @@ impl Drop for TurnGuard<'_> {
     fn drop(&mut self) {
         self.turns.gate.lock().end_copy(self.peer, self.is_complete, Instant::now());
         self.turns.requested.lock().remove(&self.peer);
-        self.turns.ended.notify_waiters();
+        // A waiter would request a failed copy again without a pause.
+        if self.is_complete {
+            self.turns.ended.notify_waiters();
+        }
     }
 }
 
@@ -103,6 +112,12 @@ fn pause_since(began: Instant) -> Duration {
 }
 
 impl SyncService {
+    /// Like [`request_sync`](Self::request_sync), for work that must not wait for a backlog.
+    pub(crate) fn request_urgent_sync(&self, peer: &NodeId) {
+        *self.turns.urgent_until.lock() = Some(Instant::now() + URGENCY_LIFETIME);
+        self.request_sync(peer);
+    }
+
     /// Like [`sync_with`](Self::sync_with), but lets logs and copies deliver first.
     pub(crate) async fn sync_in_turn(self: &Arc<Self>, peer: &NodeId, care: Thoroughness) -> bool {
         let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else {
@@ -189,7 +204,8 @@ impl SyncService {
             !cluster.has_caught_up() || cluster.is_handing_over()
         };
         let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
-        overlaps_fill || !is_moving && (reply.has_backlog || self.has_backlog(link))
+        let is_urgent = is_moving || *self.turns.urgent_until.lock() > Some(Instant::now());
+        overlaps_fill || !is_urgent && (reply.has_backlog || self.has_backlog(link))
     }
 
     async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -212,15 +228,25 @@ impl SyncService {
         }
     }
 
-    /// Waits until the peer's log has delivered the large keys of a session, if that has `handed` over any. The link
-    /// ends if it makes no progress.
+    /// Waits until the peer's log has delivered the large keys of a session, if that has `handed` over any.
     pub(super) async fn await_arrival(&self, link: &Peer, handed: u64) -> Result<(), PeerError> {
         if handed == 0 || !TurnQuery::is_supported_by(link) {
             return Ok(());
         }
         let began = Instant::now();
         let TurnReply { mut delivered, handed_until, .. } = self.query(link).await?;
+        let parts = &self.replica.counters.replication_parts_received;
+        let mut progress = (delivered, parts.get());
+        let mut progressed_at = began;
         while delivered.ok_or(PeerError::Disconnected)? < handed_until {
+            // A link that stalls may keep opening new channels instead of ending.
+            let latest = (delivered, parts.get());
+            if latest != progress {
+                progress = latest;
+                progressed_at = Instant::now();
+            } else if progressed_at.elapsed() >= ARRIVAL_STALL {
+                return Err(PeerError::Timeout);
+            }
             sleep(pause_since(began)).await;
             delivered = self.query(link).await?.delivered;
         }

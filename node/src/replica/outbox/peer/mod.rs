@@ -35,6 +35,8 @@ use units::OutboxUnits;
 const BYTES_LIMIT: usize = if cfg!(test) { 4 } else { 64 } * 1024 * 1024;
 /// The size above which all changes are logged by key, so that a few busy keys never fill a log.
 const PAYLOADS_BYTES_LIMIT: usize = BYTES_LIMIT / 4 * 3;
+/// The size of the shared entries above which patches are logged by key, so that deltas of collections still have room.
+const PATCHES_BYTES_LIMIT: usize = PAYLOADS_BYTES_LIMIT / 2;
 
 /// One peer's log. This is plain state, driven by the task that owns the link.
 ///
@@ -142,8 +144,10 @@ impl Outbox {
     /// `follows` the last record, both are sent in one frame.
     #[inline]
     pub(super) fn push(&mut self, pending: Pending<'_>, priority: Priority, follows: bool) -> Option<u64> {
-        let fits =
-            self.log.bytes() + pending.weight() <= PAYLOADS_BYTES_LIMIT && pending.form() != PayloadForm::Key;
+        let is_patch = pending.shared.is_some_and(|shared| shared.entry.is_patch());
+        let fits = self.log.bytes() + pending.weight() <= PAYLOADS_BYTES_LIMIT
+            && pending.form() != PayloadForm::Key
+            && (!is_patch || self.log.shared_bytes() + pending.weight() <= PATCHES_BYTES_LIMIT);
         if fits && self.linked.is_some() && self.refused.is_empty() && self.log.records() < self.keys_limit {
             return Some(self.log.append(pending, follows));
         }
