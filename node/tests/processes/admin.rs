@@ -91,8 +91,12 @@ fn metrics_and_members_match_the_status() {
     // Retry, because the clock offsets are measured continuously and may change between the two requests.
     wait_for("both say the same", PATIENCE, || {
         let (code, members) = get(&nodes[0], "/api/v1/members")?;
-        let members: Value = serde_json::from_str(&members).expect("JSON");
-        let status = nodes[0].status();
+        let mut members: Value = serde_json::from_str(&members).expect("JSON");
+        let mut status = nodes[0].status();
+        // The figures of a link change with every packet.
+        for list in [&mut members, &mut status["members"]] {
+            list[1]["link"].take()["sent_packets"].as_u64().ok_or("the peer has no link")?;
+        }
         let same = (code, &members) == (200, &status["members"]);
         if same { Ok(()) } else { Err(format!("{code}: {members} and {status}")) }
     });

@@ -143,7 +143,8 @@ fn joining_node_waits_for_entries_passed_to_replication() {
 }
 
 #[test]
-fn restarted_node_gets_one_copy_of_a_set_that_two_peers_write() {
+#[ignore = "takes about half a minute"]
+fn release_only_restarted_node_gets_one_copy_of_a_set_that_two_peers_write() {
     let outcome = simulation(9).nodes(3).run(|cluster| async move {
         fill(&cluster, 0);
         sleep(Duration::from_secs(5)).await;

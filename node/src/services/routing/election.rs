@@ -186,6 +186,8 @@ impl RoutingService {
         for session in due {
             let service = self.clone();
             self.sessions.spawn(&self.peers, session.incarnation, async move {
+                let may_wait = || service.state.read().primaries.may_defer_sync();
+                service.sync.await_backlogs(&session.node, may_wait).await;
                 if service.catch_up_with(&session.node).await {
                     service.update(|primaries| primaries.handle_synced(&session));
                     service.wake.notify_one();

@@ -14,7 +14,7 @@ const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
 /// A backlog stops delaying sessions after this many rounds in which it has not shrunk.
 const STEADY_ROUNDS: u32 = 3;
 /// The longest time for which one backlog delays sessions. Another peer may have a far better link.
-const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
+pub(super) const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a writer's notice of its backlog is valid.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 /// How long a source may be silent before another peer takes its place.
@@ -132,6 +132,12 @@ impl SessionGate {
         self.has_notice(now) && self.notified_since.is_some_and(|since| now - since < BACKLOG_PATIENCE)
     }
 
+    /// Like [`receives_backlog`](Self::receives_backlog), but ignores the notice of `writer`.
+    pub(super) fn receives_backlog_besides(&self, writer: ActorId, now: Instant) -> bool {
+        self.receives_backlog(now)
+            && self.notices.iter().any(|(other, at)| *other != writer && now - *at < NOTICE_LIFETIME)
+    }
+
     fn has_notice(&self, now: Instant) -> bool {
         self.notices.values().any(|at| now - *at < NOTICE_LIFETIME)
     }
@@ -246,6 +252,8 @@ mod tests {
         let now = Instant::now();
         gate.handle_notice(ActorId::new(1), true, now);
         assert!(gate.receives_backlog(now + SECOND));
+        assert!(gate.receives_backlog_besides(ActorId::new(2), now));
+        assert!(!gate.receives_backlog_besides(ActorId::new(1), now));
         assert!(!gate.receives_backlog(now + NOTICE_LIFETIME));
         gate.handle_notice(ActorId::new(1), false, now);
         assert!(!gate.receives_backlog(now));

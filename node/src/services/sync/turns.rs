@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::gate::SessionGate;
+use super::gate::{BACKLOG_PATIENCE, SessionGate};
 use super::sending::STEP_TIMEOUT;
 use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
@@ -30,6 +30,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A backlog that ends sooner than this is not announced.
 const NOTICE_DELAY: Duration = Duration::from_millis(100);
+/// How long a node that has returned waits for writers to reconnect and announce their backlogs.
+const NOTICE_PATIENCE: Duration = Duration::from_secs(2);
 /// How long an urgent request lasts. Its callers repeat it sooner.
 const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -137,8 +139,25 @@ impl SyncService {
         guard.is_complete
     }
 
+    /// Waits until a session with `peer` would repeat no backlog, or until `may_wait` returns false.
+    pub(crate) async fn await_backlogs(&self, peer: &NodeId, may_wait: impl Fn() -> bool) {
+        let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else { return };
+        if !self.is_large() || self.replica.store.has_evicted_keys() && link.rtt() < FAR {
+            return;
+        }
+        let began = Instant::now();
+        let mut until = began + NOTICE_PATIENCE;
+        while Instant::now() < until && link.is_open() && may_wait() {
+            if began.elapsed() < BACKLOG_PATIENCE && self.has_backlog(&link) {
+                until = Instant::now() + NOTICE_PATIENCE;
+            }
+            sleep(PAUSE_MIN).await;
+        }
+    }
+
     async fn run_in_turn(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
-        let mut recheck = Some(PAUSE_MAX);
+        // Other sessions give way to the repair of an overflow.
+        let mut recheck = (!self.replica.fanout.overflowed(link.node())).then_some(PAUSE_MAX);
         loop {
             if matches!(self.await_turn(link).await?, Turn::Copy) {
                 return self.copy_from(link, care).await;
@@ -320,6 +339,12 @@ impl SyncService {
         self.backlog_age(link).is_some() || self.turns.gate.lock().receives_backlog(Instant::now())
     }
 
+    /// Returns whether a session is sending what the log has dropped. One that waits does not count, or two writers
+    /// would wait for each other.
+    fn is_repairing_overflow(&self, peer: &NodeId) -> bool {
+        self.replica.fanout.overflowed(peer) && self.is_syncing(peer) && self.is_large()
+    }
+
     fn backlog_age(&self, link: &Peer) -> Option<Duration> {
         let undelivered = self.replica.fanout.undelivered(link.node())?;
         self.turns.gate.lock().sample_log(actor_of(link), &undelivered, Instant::now())
@@ -332,7 +357,8 @@ impl SyncService {
         self.turns.gate.lock().retain_peers(&peers.iter().map(actor_of).collect());
         let mut behind = BTreeSet::new();
         for peer in peers.into_iter().filter(BacklogNotice::is_supported_by) {
-            let has_backlog = self.backlog_age(&peer) >= Some(NOTICE_DELAY);
+            let has_backlog =
+                self.backlog_age(&peer) >= Some(NOTICE_DELAY) || self.is_repairing_overflow(peer.node());
             if has_backlog {
                 behind.insert(actor_of(&peer));
             }
@@ -351,9 +377,11 @@ impl Serve<TurnQuery> for SyncService {
         let link = self.peers.sender(from).map_err(unavailable)?;
         self.turns.peer_copy_reports.add(query.is_copying.into());
         let fanout = &self.replica.fanout;
+        // The asker knows its own backlog better, and so gets the first turn after it.
+        let has_others = self.turns.gate.lock().receives_backlog_besides(actor_of(&link), Instant::now());
         Ok(TurnReply {
             is_large: self.is_large(),
-            has_backlog: self.has_backlog(&link),
+            has_backlog: self.backlog_age(&link).is_some() || has_others,
             overlaps_fill: query.is_large && self.overlaps_fill(&link),
             delivered: fanout.undelivered(&from.node).map(|offsets| offsets.start),
             handed_until: fanout.handed_until(&from.node),

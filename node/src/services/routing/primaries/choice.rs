@@ -126,7 +126,7 @@ impl Primaries {
         (Reverse(self.capability_of(node)), node)
     }
 
-    fn capability_of(&self, candidate: &NodeId) -> Capability {
+    pub(super) fn capability_of(&self, candidate: &NodeId) -> Capability {
         self.offer_of(candidate).map_or(self.capability, |(capability, _)| capability)
     }
 

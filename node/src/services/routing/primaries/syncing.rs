@@ -48,6 +48,17 @@ impl Primaries {
             .collect()
     }
 
+    /// Returns whether the due sessions can wait, because other nodes offer all slots meanwhile.
+    pub(crate) fn may_defer_sync(&self) -> bool {
+        // Commands that an older candidate cannot execute wait for this node.
+        let are_capable = self.other_offers().all(|(node, _)| self.capability_of(node) >= self.capability);
+        self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && self.is_covered()
+    }
+
+    fn is_covered(&self) -> bool {
+        self.other_offers().map(|(_, it)| it).fold(self.eligible.clone(), without).is_empty()
+    }
+
     /// Records that a session has succeeded.
     pub(crate) fn handle_synced(&mut self, session: &DueSession) {
         let member = self.members.get_mut(&session.node).filter(|it| it.connection.0 == session.incarnation);
@@ -77,13 +88,11 @@ impl Primaries {
     /// Lets this node offer slots again once it has synced, or has waited long enough.
     pub(super) fn update_withdrawal(&mut self) {
         let Some(waited_ms) = self.syncs_since_ms.map(|since_ms| self.now_ms - since_ms) else { return };
-        let is_uncovered =
-            || !self.other_offers().map(|(_, it)| it).fold(self.eligible.clone(), without).is_empty();
         let is_over = if self.was_paused {
             self.members.is_empty() && (waited_ms >= ISOLATION_MS || self.voters.members.len() <= 1)
         } else {
             !self.members.values().any(|member| member.needs_sync)
-                || waited_ms >= SYNC_PATIENCE_MS && is_uncovered()
+                || waited_ms >= SYNC_PATIENCE_MS && !self.is_covered()
         };
         if is_over {
             self.was_paused = false;
