@@ -25,7 +25,7 @@ pub(crate) fn setbit(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         // A write that changes nothing would still be replicated, and could replace a concurrent one.
         if previous != bit || bits::byte_of(offset) >= len {
             bits::edit(key, len, offset, &[bits::bytes_of(offset..offset + 1)], |value| {
-                bits::set(value, offset, bit)
+                bits::set(value, offset, bit);
             })?;
         }
         Ok::<_, CommandError>(previous)

@@ -251,10 +251,10 @@ impl<'a> Builder<'a> {
             self.items.extend((!before.is_empty()).then(|| Item::Logged(segment.slice(before))));
             match segment.shared(offset) {
                 Some(patch) if self.is_usable_patch(record.key, patch, is_fresh) => {
-                    self.add_patch(segment.share(record.key), patch)
+                    self.add_patch(segment.share(record.key), patch);
                 }
                 Some(shared) if is_fresh && !shared.is_patch() => {
-                    self.push(Item::Entry(segment.share(record.key), shared.clone()))
+                    self.push(Item::Entry(segment.share(record.key), shared.clone()));
                 }
                 // For any other peer, one read also replaces the key's patches.
                 None if is_fresh && self.takes_patches => self.read_whole(segment, record.key),
