@@ -10,29 +10,12 @@ use bytes::Bytes;
 use rumour_transport::{Peer, codec};
 use tokio::time::{Instant, sleep};
 
-use super::{Answers, SendLoop};
+use super::SendLoop;
 use crate::replica::outbox::{LargeBatch, PeerQueue};
 use crate::services::replication::arrivals::RESUME_WITHIN;
 use crate::services::replication::fragmentation::{Cut, Item, LARGE_BYTES, Outgoing, process};
 use crate::services::replication::log_frame::Flags;
 use crate::services::replication::messages::{ChannelError, kind};
-
-/// The size from which a collection is left to a new node's fill. Sync sends only the differences of such a key.
-const LEFT_TO_FILL_BYTES: usize = 64 * 1024;
-
-impl Answers<'_> {
-    /// Declines a new peer's request for a large collection, which its fill copies anyway. Returns whether it did.
-    pub(super) fn leave_to_fill(&self, key: &[u8]) -> bool {
-        let store = &self.replica.store;
-        let at = store.position(key);
-        // Sync delivers neither foreign nor evicted keys.
-        store.is_large_at(at)
-            && store.message_bytes_at(at) >= LEFT_TO_FILL_BYTES
-            && !store.is_foreign(key)
-            && !store.may_either_evict(self.peer)
-            && self.queue.outbox.lock().omit_wanted(self.link, key)
-    }
-}
 
 impl SendLoop<'_> {
     /// Completes the batch that an earlier link has left in flight, or else makes its records unsent.

@@ -30,7 +30,7 @@ use super::fragmentation::{
     Cut, Item, LARGE_BYTES, Outgoing, Piece, TRANSFER_BYTES_LIMIT, VERSION_4_BYTES_LIMIT, process,
 };
 use super::log_frame::Flags;
-use super::messages::{Ack, ChannelError, kind};
+use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
 use crate::peers::VERSION_5;
@@ -337,16 +337,19 @@ impl Answers<'_> {
                 self.ack_timeout.answered(now);
                 self.pace.acknowledged(now);
                 self.spans.pop_front().unwrap_or_default().end(None);
-                let mut wanted = std::mem::take(&mut self.wanted);
+                let wanted = std::mem::take(&mut self.wanted);
                 if !wanted.is_empty() {
                     // The peer trusts no time until a frame shows that its request has arrived.
                     self.due = self.due.max(Some(Hlc::ZERO));
                 }
-                let ack: Ack = codec::decode(&frame.body)?;
-                if ack.progress.caught_up.is_none() {
-                    wanted.retain(|key| !self.leave_to_fill(key));
-                }
-                acknowledge(self.replica, self.queue, self.link, self.peer, &ack, &wanted)?;
+                acknowledge(
+                    self.replica,
+                    self.queue,
+                    self.link,
+                    self.peer,
+                    &codec::decode(&frame.body)?,
+                    &wanted,
+                )?;
             }
             other => return Err(ChannelError::UnexpectedFrame(other)),
         }
