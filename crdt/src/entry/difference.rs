@@ -22,6 +22,8 @@ pub struct Reconstruction {
     entry: Entry,
     cells: usize,
     setbacks: usize,
+    /// Whether the copy has any data from the other replica.
+    has_received: bool,
 }
 
 /// A summary of an entry, from which another replica finds the elements that differ.
@@ -58,7 +60,20 @@ impl Reconstruction {
     /// Starts from the local state of the key.
     pub fn new(mut entry: Entry) -> Self {
         entry.expand();
-        Self { entry, cells: CELLS_MIN, setbacks: 0 }
+        Self { entry, cells: CELLS_MIN, setbacks: 0, has_received: false }
+    }
+
+    /// Continues from the `current` local state, unless that would discard received data. Call this between rounds.
+    ///
+    /// An old copy of a busy key differs more in each round, so that the next sketch is too small again. It also keeps
+    /// every chunk in memory that the writes have replaced.
+    pub fn refresh(&mut self, current: impl FnOnce() -> Option<Entry>) {
+        if !self.has_received
+            && let Some(entry) = current()
+        {
+            self.entry = entry;
+            self.entry.expand();
+        }
     }
 
     /// Returns the request for the next round.
@@ -70,6 +85,7 @@ impl Reconstruction {
     /// Applies the answer to the latest sketch. Returns whether the copy now equals the entry that answered, or `None`
     /// if that entry must be transferred whole. Further rounds bring a complete copy up to date.
     pub fn apply(&mut self, Difference(answer): Difference) -> Option<bool> {
+        self.has_received |= !matches!(answer, Answer::Estimate(_));
         let mut cells = CELLS_MIN;
         match answer {
             Answer::Estimate(differing) => cells = cells_for(differing).max(self.cells * 3 / 2),
@@ -156,5 +172,42 @@ impl Entry {
 
     fn stamp_of_value(&self) -> Option<Stamp> {
         matches!(self.body, Body::Value(_)).then_some(self.stamp)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+    use crate::{ActorId, Contents, Data, Fields, Hlc, Kind, Origin};
+
+    fn set_of(members: Range<u64>) -> Entry {
+        let stamp = |seq| Stamp { time: Hlc::from_bits(seq), actor: ActorId::new(1), seq };
+        let mut contents = Contents::new(Kind::Set);
+        for member in members {
+            let origin = Origin { stamp: stamp(member + 2), unbroken_since: 0 };
+            if let Data::Set(set) = contents.data_mut(origin.stamp) {
+                set.put(&member.to_le_bytes(), (), None, origin, &mut Fields::delta());
+            }
+        }
+        Entry::from_parts(stamp(1), [], Body::Tombstone, None).with_contents(contents)
+    }
+
+    fn round(copy: &mut Reconstruction, theirs: &Entry) -> Option<bool> {
+        copy.apply(theirs.difference(copy.sketch(), usize::MAX)?)
+    }
+
+    #[test]
+    fn refreshed_copy_keeps_up_with_a_busy_key_and_keeps_received_data() {
+        let mut copy = Reconstruction::new(set_of(0..1_000));
+        assert_eq!(round(&mut copy, &set_of(0..1_300)), Some(false));
+
+        let theirs = set_of(0..2_200);
+        copy.refresh(|| Some(set_of(0..2_000)));
+        assert_eq!(round(&mut copy, &theirs), Some(true));
+
+        copy.refresh(|| Some(set_of(0..1)));
+        assert_eq!(copy.into_entry().version(), theirs.version());
     }
 }

@@ -66,6 +66,7 @@ impl ReadService {
             if is_complete && !replica.is_stale(clock) {
                 return Ok(PeerCopy { clock, positions, state: Some(copy.into_entry()) });
             }
+            worker::occupy(|| copy.refresh(|| snapshot(replica, key)));
         }
     }
 
