@@ -92,6 +92,20 @@ impl<P: Payload> Large<P> {
         (0..ordered).filter_map(|place| self.at(place)).chain(others)
     }
 
+    /// Iterates over the elements outside the chunks that `other` shares. Returns `None` if that would lose the
+    /// insertion order.
+    pub(super) fn unshared_with<'a>(
+        &'a self,
+        other: &Self,
+    ) -> Option<impl Iterator<Item = Member<'a, P>> + use<'a, P>> {
+        let chunks = self.order.is_none().then(|| self.tree.unshared_with(&other.tree))?;
+        Some(
+            chunks.into_iter().flat_map(move |ranks| {
+                self.tree.between(ranks, move |record| Member::of(record, &self.base))
+            }),
+        )
+    }
+
     /// Iterates over the elements whose hashes are at least `from`, with their hashes and in that order.
     pub(super) fn by_hash(&self, from: u64) -> impl Iterator<Item = (u64, Member<'_, P>)> {
         let ranks = self.tree.rank_of_key(from, false)..self.len();

@@ -6,13 +6,22 @@ use super::positions::field_of;
 use super::{Field, Fields, Member, Met, Name, OwnedName, Payload};
 use crate::{Counter, DotSet, Lattice};
 
+/// The number of elements from which a state is too large to be copied into a much smaller one.
+const ADOPTED_MIN: usize = 4096;
+
 impl<P: Payload> Fields<P> {
     /// Merges another state or delta, calling `meets` for each put that loses to a concurrent put. Returns
     /// whether anything changed.
     pub fn merge(&mut self, other: &Self, mut meets: impl FnMut(Met<P>)) -> bool {
+        if self.is_fragment_beside(other) {
+            // Merging is commutative, and in this direction the result shares the chunks of `other`.
+            let fragment = std::mem::replace(self, other.clone());
+            self.merge(&fragment, meets);
+            return true;
+        }
         let mut changed = false;
         let seen = std::mem::take(&mut self.seen);
-        for member in other.fields.members() {
+        for member in other.fields.unshared_with(&self.fields) {
             let name = member.name();
             let theirs = member.field();
             // Two states agree on most elements, whose chunks then need not be copied or changed.
@@ -35,6 +44,17 @@ impl<P: Payload> Fields<P> {
         }
         self.seen = seen;
         self.seen.join(&other.seen) | changed
+    }
+
+    /// Returns whether both are full states, and `other` is large, has most of the elements and has seen new writes.
+    fn is_fragment_beside(&self, other: &Self) -> bool {
+        other.len() >= ADOPTED_MIN
+            && other.len() / 2 > self.len()
+            && !other.delta
+            && !self.delta
+            && self.has_positions == other.has_positions
+            // A state that has seen all of `other` is small because of removals.
+            && self.seen.clone().join(&other.seen)
     }
 
     fn merge_element(
@@ -70,8 +90,10 @@ impl<P: Payload> Fields<P> {
             field.puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
                 || field.counter().is_some_and(|counter| counter.has_share_dropped_by(None, &other.seen))
         };
-        let in_table =
-            self.fields.members().filter(|member| !other.lists(&member.name()) && is_seen(&member.field()));
+        let in_table = self
+            .fields
+            .unshared_with(&other.fields)
+            .filter(|member| !other.lists(&member.name()) && is_seen(&member.field()));
         let only_ours = self.sequence().paired(other.sequence()).filter(|(_, theirs)| theirs.is_none());
         let plain = only_ours.map(|(ours, _)| ours).filter(|ours| {
             other.seen.contains(ours.stamp.dot())
@@ -117,5 +139,59 @@ impl<P: Payload> Lattice for Fields<P> {
 
     fn equivalent(&self, other: &Self) -> bool {
         self == other
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fields::tests::by;
+
+    fn large_set() -> Fields<()> {
+        let mut set = Fields::default();
+        for seq in 1..=ADOPTED_MIN as u64 {
+            set.put(&seq.to_le_bytes(), (), None, by(seq, 1, seq), &mut Fields::delta());
+        }
+        set
+    }
+
+    #[test]
+    fn changed_clones_merge_by_their_unshared_chunks() {
+        let mut ours = large_set();
+        let mut theirs = ours.clone();
+        let mut delta = Fields::delta();
+        ours.remove(&1_u64.to_le_bytes(), &mut Fields::delta());
+        theirs.remove(&2_u64.to_le_bytes(), &mut delta);
+        theirs.put(b"new", (), None, by(9_000, 2, 1), &mut delta);
+        assert!(theirs.fields.unshared_with(&ours.fields).count() < 512);
+
+        let mut expected = ours.clone();
+        expected.join(&delta);
+        assert!(ours.join(&theirs));
+        assert_eq!(ours, expected);
+        assert!(!ours.join(&theirs));
+    }
+
+    #[test]
+    fn fragment_shares_the_chunks_of_a_large_state_and_keeps_its_own_changes() {
+        let whole = large_set();
+        let mut fragment = Fields::default();
+        fragment.put(&1_u64.to_le_bytes(), (), None, by(1, 1, 1), &mut Fields::delta());
+        fragment.remove(&1_u64.to_le_bytes(), &mut Fields::delta());
+        fragment.put(&2_u64.to_le_bytes(), (), None, by(9_000, 2, 1), &mut Fields::delta());
+
+        let mut winners = Vec::new();
+        assert!(fragment.merge(&whole, |met| winners.push(met.winning)));
+        assert_eq!(winners, [by(9_000, 2, 1).stamp]);
+        assert_eq!(fragment.len(), whole.len() - 1);
+        assert!(fragment.fields.unshared_with(&whole.fields).count() < 512);
+    }
+
+    #[test]
+    fn emptied_state_is_unchanged_by_its_large_past() {
+        let past = large_set();
+        let mut emptied = Fields { seen: past.seen.clone(), ..Fields::default() };
+        assert!(!emptied.join(&past));
+        assert!(emptied.is_empty());
     }
 }

@@ -77,6 +77,21 @@ impl<P: Payload> Table<P> {
         })
     }
 
+    /// Like [`members`](Self::members), but may skip elements that are equal in `other`. For a changed clone, the
+    /// number of elements follows the changes.
+    pub(super) fn unshared_with<'a>(
+        &'a self,
+        other: &Self,
+    ) -> impl Iterator<Item = Member<'a, P>> + use<'a, P> {
+        let mut unshared =
+            self.large().zip(other.large()).and_then(|(ours, theirs)| ours.unshared_with(theirs));
+        let mut all = self.members();
+        std::iter::from_fn(move || match &mut unshared {
+            Some(members) => members.next(),
+            None => all.next(),
+        })
+    }
+
     /// Iterates over references to the elements, for which a large table keeps them decoded.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&FieldName, &Field<P>)> {
         self.members().map(Member::lend)

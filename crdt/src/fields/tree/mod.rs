@@ -84,6 +84,21 @@ impl<T> Tree<T> {
         }
     }
 
+    /// Returns the ranks of each chunk that this tree does not share with `other`.
+    pub(super) fn unshared_with(&self, other: &Self) -> Vec<Range<usize>> {
+        let mut unshared = Vec::new();
+        let mut start = 0;
+        while let Some(first) = self.at(start) {
+            let end = start + first.chunk.len();
+            let theirs = other.get(first.key(), &first.name());
+            if theirs.is_none_or(|theirs| !std::ptr::eq(theirs.chunk, first.chunk)) {
+                unshared.push(start..end);
+            }
+            start = end;
+        }
+        unshared
+    }
+
     /// Returns the number of records with a lower key, or with `inclusive` the same key.
     pub(super) fn rank_of_key(&self, key: u64, inclusive: bool) -> usize {
         key.checked_add(inclusive.into()).map_or(self.len(), |key| self.rank(key, &[], false))
