@@ -4,17 +4,20 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::vec;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use rumour_crdt::{ActorId, Entry, EntryRef, Hlc, Stamp};
 use rumour_transport::codec::{self, CodecError};
 
-use super::fragmentation::TRANSFER_BYTES_LIMIT;
+use super::fragmentation::{LARGE_BYTES, TRANSFER_BYTES_LIMIT};
 use super::log_frame::{Flags, LogHeader};
 use super::messages::Batch;
 use crate::replica::outbox::Records;
 
 /// The maximum number of pieces per batch, because even a short piece uses some memory.
 pub(super) const PIECES_LIMIT: usize = TRANSFER_BYTES_LIMIT / (16 * 1024);
+/// The size of the blocks that hold a large batch. From this size, glibc maps an allocation separately, so each block
+/// returns to the system as soon as it is decoded. Smaller ones stay with the thread that allocated them.
+const BLOCK_BYTES: usize = 32 * 1024 * 1024;
 
 /// An error from reassembling a batch. Nothing was applied, except for the entries before a malformed one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -35,6 +38,8 @@ pub(crate) enum JoinError {
 pub(crate) struct Reassembler {
     pieces: VecDeque<Bytes>,
     bytes: usize,
+    /// The unused rest of the latest block.
+    block: BytesMut,
     /// The contents of the `UNITS` frames before the batch, and their size.
     flags: Flags,
     attachments: Vec<Bytes>,
@@ -63,6 +68,20 @@ impl Reassembler {
         }
         self.flags = Flags(*flags);
         Ok(records.finish()?)
+    }
+
+    /// Like [`part`](Self::part), but releases the receive buffers of a large batch, which are up to twice as large
+    /// as their parts.
+    pub(super) fn compact_part(&mut self, piece: Bytes) -> Result<(), JoinError> {
+        if self.bytes < LARGE_BYTES {
+            return self.part(piece);
+        }
+        if self.block.capacity() < piece.len() {
+            self.block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        self.block.extend_from_slice(&piece);
+        let copy = self.block.split().freeze();
+        self.part(copy)
     }
 
     /// Buffers a part.

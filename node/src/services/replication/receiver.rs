@@ -23,8 +23,8 @@ use crate::replica::outbox::BatchId;
 
 /// The age above which a frame's clock is renewed if possible. A removal of tombstones makes no younger frame stale.
 const RENEWAL_AGE_MS: u64 = 2_000;
-/// How long an offered key waits for the copy that another peer is sending, whose link may be much slower.
-const OTHER_COPY_PATIENCE: Duration = Duration::from_secs(120);
+/// How long an offered key waits for the copy that another peer is sending. The channel's later writes wait too.
+const OTHER_COPY_PATIENCE: Duration = Duration::from_secs(1);
 
 struct Channel<'a> {
     replica: &'a Replica,
@@ -125,7 +125,7 @@ impl Channel<'_> {
                     self.is_renewable = resumable.is_some();
                 }
                 kind::PART => {
-                    arrival.joiner.part(frame.body).inspect_err(|_| arrival.id = None)?;
+                    arrival.joiner.compact_part(frame.body).inspect_err(|_| arrival.id = None)?;
                     arrival.parts += 1;
                     replica.counters.replication_parts_received.add(1);
                     self.tx.send(kind::PART_ACK, Bytes::new()).await?;
@@ -158,7 +158,12 @@ impl Channel<'_> {
         let mut is_delivered = false;
         if self.offered.is_none() && !is_served && !store.is_foreign(&key) {
             self.offered = timeout(OTHER_COPY_PATIENCE, lock.lock_owned()).await.ok();
-            is_delivered = self.offered.is_some() && store.version(&key).is_some();
+            // Sync makes up for another copy that fails. In a full cluster, that repair would come too late.
+            is_delivered = if self.offered.is_some() {
+                store.version(&key).is_some()
+            } else {
+                !store.has_evicted_keys()
+            };
         }
         Ok(self.tx.send(kind::OFFER, codec::encode(&is_delivered)?).await?)
     }

@@ -161,3 +161,20 @@ fn a_last_piece_that_is_too_short_is_refused() {
     joiner.part(Bytes::from_static(b"part")).unwrap();
     assert_eq!(joiner.last(Bytes::from_static(b"short")).err(), Some(JoinError::Incomplete));
 }
+
+#[test]
+fn large_batch_is_joined_without_keeping_its_receive_buffers() {
+    let sent = batch(&[b"abc".repeat(LARGE_BYTES / 3)]);
+    let mut cut = Cut::new(&outgoing(&sent), PIECE_BYTES_LIMIT, TRANSFER_BYTES_LIMIT).unwrap();
+    let mut joiner = Reassembler::default();
+    let last = loop {
+        match cut.next(later).unwrap() {
+            Piece::Part(piece) => {
+                joiner.compact_part(piece.clone()).unwrap();
+                assert_eq!(piece.is_unique(), joiner.bytes() > LARGE_BYTES);
+            }
+            Piece::Last(piece) => break piece,
+        }
+    };
+    assert_eq!(whole(joiner.last(last).unwrap()).unwrap().entries, sent.entries);
+}
