@@ -30,7 +30,6 @@ OUTAGE_S = 20
 LIMIT_S = 240
 # A periodic sync session runs within this time, so that late repair traffic is counted too.
 AFTERMATH_S = 15
-MEMBERS = 1_000_000
 
 
 class Load(threading.Thread):
@@ -115,36 +114,41 @@ def restart(sites: Sites) -> str:
     return f"{copies:.2f} copies, {western:.0%} from the west; answers after {took:.0f} s with {present} %; {sites.describe_memory(NEAR)}"
 
 
-def large_set(sites: Sites) -> str:
-    """A sorted set of a million members gets 400 writes a second. A server pauses for 20 s, and then restarts with a fifth of a core."""
+def large_set(members: int, sites: Sites) -> str:
+    """A sorted set gets 400 writes a second. A server pauses for 20 s, and then restarts with a fifth of a core."""
     client = sites.start_all()
-    for first in range(0, MEMBERS, 50_000):
+    for first in range(0, members, 50_000):
         send_all(client, (add_members(range(number, number + 500)) for number in range(first, first + 50_000, 500)))
         await_replication(sites)
     time.sleep(AFTERMATH_S)
 
-    def score(_: int) -> Command:
-        return add_members([random.randrange(MEMBERS)])
+    def has_all_members() -> bool:
+        time.sleep(0.5)
+        return sites.ask(NEAR, b"ZCARD", b"scores") == b":%d" % members
 
-    with Load(client, 400, score):
-        os.kill(sites.pid(NEAR), signal.SIGSTOP)
-        sites.link.bytes.clear()
-        time.sleep(OUTAGE_S)
-        os.kill(sites.pid(NEAR), signal.SIGCONT)
-        await_replication(sites)
-        time.sleep(AFTERMATH_S)
-        paused = f"pause: {sites.link.received(NEAR) / 1e6:.1f} MB"
-
+    with Load(client, 400, lambda _: add_members([random.randrange(1, members)])):
+        paused = pause(sites)
         sites.restart(NEAR)
         with starving(sites.pid(NEAR)):
-            took = wait(f"{paused}; the set arrives", LIMIT_S, lambda: has_all_members(sites))
+            took = wait(f"{paused}; the set arrives", LIMIT_S, has_all_members)
     time.sleep(AFTERMATH_S)
-    return f"{paused}; restart: {sites.link.received(NEAR) / 1e6:.0f} MB in {took:.0f} s, {sites.describe_memory(NEAR)}"
+    copy_bytes = sum(len(b"member:%d" % number) + sites.MEMBER_BYTES for number in range(members))
+    copies = sites.link.received(NEAR) / copy_bytes
+    return f"{paused}; restart: {copies:.2f} copies of {copy_bytes / 1e6:.1f} MB in {took:.0f} s, {sites.describe_memory(NEAR)}"
 
 
-def has_all_members(sites: Sites) -> bool:
-    time.sleep(0.5)
-    return sites.ask(NEAR, b"ZCARD", b"scores") == b":%d" % MEMBERS
+def pause(sites: Sites) -> str:
+    """Counts both directions, from the start of the pause until the server has its last write. Later traffic is shown separately."""
+    os.kill(sites.pid(NEAR), signal.SIGSTOP)
+    sites.link.bytes.clear()
+    time.sleep(OUTAGE_S)
+    sites.ask(WRITER, b"ZADD", b"scores", b"-1", b"member:0")
+    os.kill(sites.pid(NEAR), signal.SIGCONT)
+    wait("the server catches up", LIMIT_S, lambda: sites.ask(NEAR, b"ZSCORE", b"scores", b"member:0") == b"-1")
+    catch_up = sites.link.exchanged(NEAR)
+    time.sleep(AFTERMATH_S)
+    later = sites.link.exchanged(NEAR) - catch_up
+    return f"pause: {catch_up / 1e6:.2f} MB to catch up, then {later / 1e6:.2f} MB in {AFTERMATH_S} s of writes"
 
 
 @contextlib.contextmanager
@@ -223,7 +227,8 @@ ROWS: dict[str, Callable[[Sites], str]] = {
     "cut-4": partial(cut, 4),
     "cut-20": partial(cut, 20),
     "restart": restart,
-    "large-set": large_set,
+    "medium-set": partial(large_set, 100_000),
+    "large-set": partial(large_set, 1_000_000),
     "edits": edits,
     "large-requests": large_requests,
     "loss-cubic": partial(loss, "cubic"),

@@ -45,9 +45,15 @@ class Link:
     def received(self, target: int) -> int:
         return sum(self.bytes[source, target] for source in (WRITER, NEAR, FAR))
 
+    def exchanged(self, server: int) -> int:
+        return self.received(server) + sum(self.bytes[server, target] for target in (WRITER, NEAR, FAR))
+
 
 class Sites(ABC):
     """The servers of one product."""
+
+    # The size of a sorted set's member in a full transfer, without its name.
+    MEMBER_BYTES: int
 
     def __init__(self, regions: Sequence[Region], switch: Switch) -> None:
         self.regions = regions
@@ -98,6 +104,9 @@ class Sites(ABC):
 
 
 class Rumour(Sites):
+    # The score, a stamp of 23 bytes, and four lengths and flags.
+    MEMBER_BYTES = 35
+
     def start(self, server: int) -> None:
         zone = "west" if server == FAR else "east"
         self.regions[server].start(self.regions, ["--zone", zone, "--bootstrap-expect", "3", *self.flags])
@@ -112,6 +121,9 @@ class Rumour(Sites):
 
 class Valkey(Sites):
     """The writer is the primary. Its backlog is large enough for every cut."""
+
+    # The score and the length of the name.
+    MEMBER_BYTES = 9
 
     def start(self, server: int) -> None:
         command = ["valkey-server", "--protected-mode", "no", "--save", "", "--repl-backlog-size", "256mb"]
