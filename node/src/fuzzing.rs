@@ -109,6 +109,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<reads::ExportRequest>(),
     rpc::<forwarding::Execute>(),
     rpc::<forwarding::AwaitDelivery>(),
+    rpc::<reads::TransferQuery>(),
     [recode::<Traced>, recode::<Ack>],
 ]
 .as_flattened();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::Replica;
 use crate::base::consistency::{Consistency, Shortfalls, Tally};
@@ -17,17 +17,19 @@ const ROUTING_AGE_MAX: Duration = Duration::from_millis(250);
 
 impl Replica {
     /// Waits until as many owners hold the tracked writes as the tracker's level requires. Returns the slots in which
-    /// too few do, which the tracker then forgets. A slot fails at once if too many of its owners are down.
+    /// too few do when `overdue` completes, which the tracker then forgets. A slot fails at once if too many of its
+    /// owners are down.
     /// `reach_new_owners` is called at most once, if the writes may have been routed by the previous configuration.
     pub(crate) async fn await_acks<'a>(
         &self,
         tracker: &AckTracker,
+        overdue: impl Future<Output = ()>,
         reach_new_owners: impl Fn(ReroutedWrite) -> BoxFuture<'a, ()>,
     ) -> Shortfalls {
         let level = tracker.level();
         let began = Instant::now();
         let mut reaching = None;
-        let deadline = began + self.consistency_patience;
+        tokio::pin!(overdue);
         let mut shortfalls = Shortfalls::new();
         loop {
             let changed = self.progress_changed.notified();
@@ -45,17 +47,15 @@ impl Replica {
                 let rerouted = self.cluster.lock().find_rerouted(level, &acknowledged);
                 reaching = rerouted.map(|write| reach_new_owners(write).fuse());
             }
-            let news = async {
-                tokio::select! {
-                    biased;
-                    () = tracker.news() => {}
-                    () = changed => {}
-                    Some(()) = OptionFuture::from(reaching.as_mut()) => {}
+            tokio::select! {
+                biased;
+                () = tracker.news() => {}
+                () = changed => {}
+                Some(()) = OptionFuture::from(reaching.as_mut()) => {}
+                () = &mut overdue => {
+                    shortfalls.extend(self.abandon_slots(tracker, true));
+                    break;
                 }
-            };
-            if timeout_at(deadline, news).await.is_err() {
-                shortfalls.extend(self.abandon_slots(tracker, true));
-                break;
             }
         }
         self.confirms.store(shortfalls.is_empty(), Relaxed);

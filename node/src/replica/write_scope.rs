@@ -141,7 +141,14 @@ impl Replica {
         tracker: Option<&Arc<AckTracker>>,
     ) {
         if let Some(tracker) = tracker {
-            tracker.add(slot);
+            let bytes = match payload {
+                ChangePayload::Record(record) | ChangePayload::Unstored(record, _) => record.as_bytes().len(),
+                ChangePayload::Change(OutboundChange::Delta(delta)) => delta.payload_bytes(),
+                ChangePayload::Change(OutboundChange::Whole) => {
+                    self.store.peek(key, 0, Entry::payload_bytes).unwrap_or(0)
+                }
+            };
+            tracker.add_sized(slot, bytes);
         }
         if self.fanout.is_alone() && !matches!(payload, ChangePayload::Unstored(..)) {
             return;

@@ -38,7 +38,7 @@ use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::RateLimitCounts;
 use crate::services::reads::{
     CompareRequest, DifferenceRequest, ExportRequest, KeysRequest, ListRequest, PositionsRequest, Prompt,
-    PullRequest, ReadRequest,
+    PullRequest, ReadRequest, TransferQuery,
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
@@ -107,6 +107,7 @@ impl Runtime {
             Prompt::KIND => request.serve::<Prompt>(reads).await,
             CompareRequest::KIND => request.serve::<CompareRequest>(reads).await,
             PullRequest::KIND => request.serve::<PullRequest>(reads).await,
+            TransferQuery::KIND => request.serve::<TransferQuery>(reads).await,
             KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
             ListRequest::KIND => request.serve::<ListRequest>(reads).await,
             ExportRequest::KIND => request.serve::<ExportRequest>(reads).await,

@@ -4,8 +4,8 @@ use std::num::{NonZeroU16, NonZeroU64};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour::Tuning;
-use rumour::internals::LocalServer;
+use rumour::internals::{Access, LocalServer};
+use rumour::{CacheError, Consistency, Tuning};
 use rumour_sim::cluster::{Cluster, Writers};
 use rumour_sim::net::LinkFaults;
 use rumour_sim::runner::{Settings, run};
@@ -33,6 +33,23 @@ impl SlowCluster {
         assert_eq!(connection.exchange(format!("RUMOUR.ROUTE {route}\r\n").as_bytes()).await, "+OK\r\n");
         let bulks = Vec::from_iter(words.iter().map(|word| bulk(word)));
         connection.exchange(format!("*{}\r\n{}", words.len(), bulks.concat()).as_bytes()).await
+    }
+
+    fn slow_down(&self, one: usize, other: usize) {
+        let cluster = &self.cluster;
+        let bandwidth = NonZeroU64::new(self.bytes_per_second);
+        for (from, to) in [(one, other), (other, one)] {
+            cluster.slow_down(from, to, Some(DISTANT));
+            cluster.world().network().set_bandwidth(cluster.address(from), cluster.address(to), bandwidth);
+        }
+    }
+
+    /// Makes the link between the owners slow too, and returns the second owner.
+    async fn slow_down_owners(&self) -> usize {
+        let other = (self.owner + 1) % NODES;
+        self.slow_down(self.owner, other);
+        sleep(Duration::from_secs(5)).await;
+        other
     }
 
     /// Writes a value of this size at an owner, and returns it.
@@ -68,19 +85,11 @@ fn with_links(kbit_per_second: u64, test: impl AsyncFnOnce(&SlowCluster) + Send 
         sleep(Duration::from_secs(20)).await;
         let client = (0..NODES).find(|node| !cluster.engine(*node).unwrap().holds(KEY.as_bytes())).unwrap();
         let bytes_per_second = kbit_per_second * 125;
+        let slow = SlowCluster { cluster, client, owner: (client + 1) % NODES, bytes_per_second };
         for owner in (0..NODES).filter(|node| *node != client) {
-            for (from, to) in [(client, owner), (owner, client)] {
-                cluster.slow_down(from, to, Some(DISTANT));
-                let bandwidth = NonZeroU64::new(bytes_per_second);
-                cluster.world().network().set_bandwidth(
-                    cluster.address(from),
-                    cluster.address(to),
-                    bandwidth,
-                );
-            }
+            slow.slow_down(client, owner);
         }
         sleep(Duration::from_secs(5)).await;
-        let slow = SlowCluster { cluster, client, owner: (client + 1) % NODES, bytes_per_second };
         Box::pin(test(&slow)).await;
         slow.cluster.end().await;
     }));
@@ -149,5 +158,77 @@ fn abandoned_upload_is_never_executed() {
         assert!(timeout(Duration::from_secs(10), slow.call(slow.client, "all", &words)).await.is_err());
         sleep(Duration::from_secs(30)).await;
         assert_eq!(slow.call(slow.client, "all", &["EXISTS", KEY]).await, ":0\r\n");
+    });
+}
+
+#[test]
+fn fetch_outlasts_the_age_limit_of_its_reply() {
+    with_links(800, async |slow| {
+        slow.store(3 * MB).await;
+        let engine = slow.cluster.engine(slow.client).unwrap();
+        let began = Instant::now();
+        let fetched = slow.in_time(3 * MB, engine.recall([KEY.as_bytes()], Access::Read)).await;
+        fetched.check(KEY.as_bytes()).unwrap();
+        assert!(began.elapsed() > Duration::from_secs(30), "the value cannot have arrived yet");
+    });
+}
+
+#[test]
+fn quorum_read_waits_for_a_large_value() {
+    // The smaller value fits into a reply.
+    for bytes in [MB, 2 * MB] {
+        with_links(2_000, async move |slow| {
+            let other = slow.slow_down_owners().await;
+            let value = value_of(bytes);
+            slow.cluster.cache(slow.owner).unwrap().set(KEY, value.clone()).await.unwrap();
+            let quorum = slow.cluster.cache(other).unwrap().with(Consistency::Quorum);
+            // Replication sends a copy too.
+            let read = slow.in_time(2 * bytes, quorum.get(KEY)).await.unwrap().unwrap();
+            assert!(read == value, "the value has {} bytes", read.len());
+        });
+    }
+}
+
+#[test]
+fn quorum_write_waits_for_its_own_large_value_only() {
+    with_links(2_000, async |slow| {
+        slow.slow_down_owners().await;
+        let quorum = slow.cluster.cache(slow.owner).unwrap().with(Consistency::Quorum);
+        let large = slow.in_time(2 * MB, quorum.set(KEY, value_of(2 * MB)).into_future());
+        let small = async {
+            sleep(Duration::from_secs(1)).await;
+            timeout(Duration::from_secs(4), quorum.set(format!("{{{KEY}}}small"), "small")).await
+        };
+        let (large, small) = tokio::join!(large, small);
+        large.unwrap();
+        assert!(matches!(small, Ok(Err(CacheError::Unconfirmed { .. }))), "{small:?}");
+    });
+}
+
+#[test]
+fn large_quorum_operations_fail_once_their_transfer_stalls() {
+    with_links(2_000, async |slow| {
+        let other = slow.slow_down_owners().await;
+        let writer = slow.cluster.cache(slow.owner).unwrap().with(Consistency::Quorum);
+        let reader = slow.cluster.cache(other).unwrap().with(Consistency::Quorum);
+        let began = Instant::now();
+        let write = async {
+            writer.set(KEY, value_of(2 * MB)).await.unwrap_err();
+            began.elapsed()
+        };
+        let read = async {
+            sleep(Duration::from_secs(1)).await;
+            reader.get(KEY).await.map(drop).unwrap_err();
+            began.elapsed()
+        };
+        let stall = async {
+            sleep(Duration::from_secs(4)).await;
+            slow.cluster.stall(other);
+        };
+        let (write, read, ()) = tokio::join!(write, read, stall);
+        slow.cluster.resume(other);
+        for taken in [write, read] {
+            assert!((4..7).contains(&taken.as_secs()), "{taken:?}");
+        }
     });
 }

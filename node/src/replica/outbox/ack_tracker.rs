@@ -30,6 +30,7 @@ struct State {
     unshared: Vec<Bytes>,
     /// The changes by slot, because each slot has its own owners.
     changes: BTreeMap<u16, Changes>,
+    bytes: usize,
     /// This node's configuration progress when the next write was allowed to be blind, that is, to skip
     /// reading from other owners.
     unread: Option<ConfigProgress>,
@@ -123,7 +124,19 @@ impl AckTracker {
 
     /// Records one more change in `slot` that peers must acknowledge.
     pub(crate) fn add(&self, slot: u16) {
-        self.state.lock().changes.entry(slot).or_default().made += 1;
+        self.add_sized(slot, 0);
+    }
+
+    /// Like [`add`](Self::add), for a change of known size.
+    pub(crate) fn add_sized(&self, slot: u16, bytes: usize) {
+        let mut state = self.state.lock();
+        state.changes.entry(slot).or_default().made += 1;
+        state.bytes += bytes;
+    }
+
+    /// Returns the total size of the changes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.state.lock().bytes
     }
 
     /// Marks the next write as blind, with this node's configuration progress. `None` means that other owners

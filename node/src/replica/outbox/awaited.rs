@@ -65,6 +65,10 @@ impl Awaited {
         waiting.any(|waiter| waiter.changes.iter().any(|(_, other)| *other == hash))
     }
 
+    pub(super) fn has_tracker(&self, tracker: &AckTracker) -> bool {
+        self.waiters.iter().any(|waiter| std::ptr::eq(waiter.tracker.as_ptr(), tracker))
+    }
+
     /// Adds a change that lies within `offsets`, which must reach to the end of the log. `key` is `None` if the
     /// tracker waits for all those records.
     pub(super) fn add(

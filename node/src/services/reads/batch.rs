@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::request::LargeKeys;
-use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, Wanted};
+use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted};
 use crate::peers::PeerError;
 
 /// Number of in-flight requests to a peer at which further reads are queued.
@@ -79,8 +79,8 @@ pub(crate) async fn gather(size: impl Fn() -> usize) {
 
 impl ReadService {
     /// Fetches and merges a peer's state of keys, as part of the next request to that peer. The peer reads its
-    /// state after this call starts. The caller pins the keys that may be evicted or released, and enforces the
-    /// deadline.
+    /// state after this call starts. The caller pins the keys that may be evicted or released. Large keys
+    /// that make progress may exceed the deadline.
     pub(super) async fn fetch_batched(
         self: &Arc<Self>,
         peer: &Peer,
@@ -187,13 +187,16 @@ impl ReadService {
     /// the cause.
     async fn send_batch(&self, questions: Vec<Question>, wanted: Wanted) {
         let Some(last) = questions.last() else { return };
-        let mut until = questions.iter().fold(last.deadline, |latest, one| latest.max(one.deadline));
+        let mut until = questions.iter().fold(last.deadline, |first, one| first.min(one.deadline));
+        let mut grace = TRANSFER_GRACE;
         if questions.len() > 1 {
             until = until.min(Instant::now() + BATCH_TIMEOUT + 3 * last.peer.rtt());
+            grace = Duration::ZERO;
         }
         let mut keys = Vec::with_capacity(questions.iter().map(|question| question.keys.len()).sum());
         questions.iter().for_each(|question| keys.extend(question.keys.iter()));
-        let given = self.request_states(&last.peer, &keys, wanted, LargeKeys::ByPositions, until).await;
+        let given =
+            self.request_states(&last.peer, &keys, wanted, LargeKeys::ByPositions, until, grace).await;
         // A caller may already have enough answers.
         match (given, <[Question; 1]>::try_from(questions)) {
             (given, Ok([only])) => _ = only.answer.send(given),

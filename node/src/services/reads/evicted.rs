@@ -38,8 +38,6 @@ pub(super) struct RecallState {
     /// older.
     until: Hlc,
     fetched: Fetched,
-    /// How long a transfer that makes progress may exceed the deadline.
-    grace: Duration,
 }
 
 impl RecallState {
@@ -48,12 +46,7 @@ impl RecallState {
         keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         keys.dedup();
         let open = keys.into_iter().map(|key| (key, SmallVec::new())).collect();
-        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() }, grace: Duration::ZERO }
-    }
-
-    /// Lets large keys arrive after the deadline, which must not be one that the user has set.
-    pub(super) fn with_grace(self) -> Self {
-        Self { grace: TRANSFER_GRACE, ..self }
+        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
     }
 
     pub(super) fn take(&mut self, owner: ActorId, keys: &[ReadKey], given: &Given) {
@@ -179,10 +172,10 @@ impl ReadService {
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;
         let mut late: BTreeSet<usize> = (0..holders.len()).collect();
-        let limit = deadline + state.grace;
+        let limit = deadline + TRANSFER_GRACE;
         let ask = async |index: usize| {
             let (peer, keys) = &holders[index];
-            (index, self.fetch_batched(peer, keys, Wanted::Latest, limit).await)
+            (index, self.fetch_batched(peer, keys, Wanted::Latest, deadline).await)
         };
         let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
         let late_at = Instant::now() + patience;

@@ -15,7 +15,7 @@ use super::evicted::RecallState;
 use super::{Fetched, Intent, RECHECK_INTERVAL, ReadKey, ReadService, TRANSFER_GRACE, Wanted};
 use crate::caching::tracked_keys::Notices;
 
-/// How long a fetch may take, over all peers.
+/// How long a fetch may take, over all peers, unless large keys are arriving.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a fetch waits for this node to catch up if no other node answers. Catching up is quick in a new
 /// cluster.
@@ -112,10 +112,8 @@ impl ReadService {
                 (!foreign.is_empty())
                     .then(|| Box::pin(self.fetch_foreign(foreign, wanted, intent, asked, deadline))),
             );
-            let (foreign, mut fetched) = tokio::join!(
-                foreign,
-                self.recall(RecallState::new(served, asked).with_grace(), intent, deadline)
-            );
+            let (foreign, mut fetched) =
+                tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
             fetched.join(foreign.unwrap_or_default());
             let answer = asking.answer.clone();
             let others = std::mem::take(&mut asking.others);
@@ -184,7 +182,7 @@ impl ReadService {
         let (open, missing): (Vec<Bytes>, Vec<Bytes>) = evicted.into_iter().partition(is_open);
         fetched.absent.extend(missing);
         let state = RecallState::new(open.into_iter().map(|name| ReadKey::new(store, name)), asked);
-        fetched.join(self.recall(state.with_grace(), intent, deadline).await);
+        fetched.join(self.recall(state, intent, deadline).await);
         self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
         fetched
     }

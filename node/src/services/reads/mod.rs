@@ -27,6 +27,7 @@ mod request;
 mod respond;
 mod scan;
 mod search;
+mod transfers;
 mod unseen;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -61,13 +62,14 @@ pub(super) use owner::ForwardedUpdates;
 pub(crate) use positions::{CompareRequest, DifferenceRequest, PeerCopy, Positions, Prompt, PullRequest};
 pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
 pub(super) use search::Search;
+pub(crate) use transfers::TransferQuery;
 
 /// Maximum number of keys in one request.
 pub(super) const KEYS_LIMIT: usize = 1024;
 /// How long a peer may take to answer.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a fetch may exceed its deadline while large keys are in transit. A later reply would be too old to merge.
-const TRANSFER_GRACE: Duration = Duration::from_secs(20);
+/// How long an operation may exceed its deadline while its large keys [make progress](transfers).
+const TRANSFER_GRACE: Duration = Duration::from_secs(3600);
 /// Delay before a check or a request is repeated.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 

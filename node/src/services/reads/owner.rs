@@ -53,7 +53,7 @@ impl ReadService {
         let is_large = |key: &Bytes| wanted == Wanted::Small && self.is_large(key);
         let (large, keys) = keys.into_iter().partition(is_large);
         let mut fetched = Fetched { large, ..Fetched::default() };
-        let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline + TRANSFER_GRACE);
+        let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline);
         let mut evicted = BTreeSet::new();
         let take = |(source, keys, given), search: &mut Search| {
             self.record_answer(&source, keys, given, search, &mut fetched, &mut evicted);

@@ -13,7 +13,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Given, Intent, QuorumRead, ReadKey, ReadKeys, ReadService, Wanted};
+use super::{Fetched, Given, Intent, QuorumRead, ReadKey, ReadKeys, ReadService, TRANSFER_GRACE, Wanted};
 use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::configuration::ClusterConfig;
 use crate::store::PREFETCH_LIMIT;
@@ -64,7 +64,7 @@ impl ReadService {
         intent: Intent,
     ) -> BoxFuture<'a, Result<QuorumRead, Shortfalls>> {
         Box::pin(async move {
-            let deadline = Instant::now() + self.replica.consistency_patience;
+            let mut deadline = Instant::now() + self.replica.consistency_patience;
             let asked = self.replica.clock.send_time();
             let mut best = BTreeMap::new();
             let mut pause = RETRY_DELAY;
@@ -72,8 +72,14 @@ impl ReadService {
                 let (tally, answers) = self.ask_owners(keys, level, deadline, pause).await;
                 if tally.is_reached() {
                     let fetched = match self.doubtful_copies(keys, &answers, asked, intent) {
-                        // Boxed, so that it does not enlarge the future of every read.
-                        Some(state) => Box::pin(self.check_copies_current(state, intent, deadline)).await,
+                        Some(state) => {
+                            // The transfer of a large key may have used up the time.
+                            if Instant::now() > deadline {
+                                deadline = Instant::now() + self.replica.consistency_patience;
+                            }
+                            // Boxed, so that it does not enlarge the future of every read.
+                            Box::pin(self.check_copies_current(state, intent, deadline)).await
+                        }
                         None => Fetched { asked, ..Fetched::default() },
                     };
                     return Ok((self.repair(&answers), fetched));
@@ -214,9 +220,11 @@ impl ReadService {
         let mut asking: FuturesUnordered<_> = needed.into_iter().map(ask).collect();
         let first_asked = asking.len();
         let mut hedge_at = late_at;
+        // Each request ends at the deadline by itself, unless its large keys are arriving.
+        let limit = deadline + TRANSFER_GRACE;
         // If the level is out of reach, the answers serve only read repair and the error's tally.
         let mut until =
-            if self.can_reach_level(keys, level) { deadline } else { deadline.min(Instant::now() + pause) };
+            if self.can_reach_level(keys, level) { limit } else { deadline.min(Instant::now() + pause) };
         loop {
             match timeout_at(if spare.is_empty() { until } else { hedge_at.min(until) }, asking.next()).await
             {
@@ -231,10 +239,10 @@ impl ReadService {
                 Ok(Some(None)) if spare.is_empty() => {}
                 Err(_)
                     if spare.is_empty()
-                        && until < deadline
+                        && until < limit
                         && self.lacks_only_answers(keys, level, &answers, asking.len()) =>
                 {
-                    until = deadline;
+                    until = limit;
                 }
                 Ok(None) | Err(_) if spare.is_empty() => return (tally, answers),
                 Err(_) if hedge_at == late_at && replies.load(Relaxed) == first_asked => {

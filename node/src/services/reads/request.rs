@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::time::Duration;
 
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::Peer;
 use tokio::time::{Instant, timeout};
 
 use super::positions::Lag;
+use super::transfers::await_read_stall;
 use super::{
     ANSWER_TIMEOUT, KEYS_LIMIT, PositionsReply, PositionsRequest, ReadKey, ReadReply, ReadRequest,
-    ReadService, ReplierKeyState, RequestedKey, Wanted, is_transferring,
+    ReadService, ReplierKeyState, RequestedKey, Wanted,
 };
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{PeerError, actor_of};
@@ -68,50 +70,75 @@ impl Given {
 /// Awaits a reply for as long as a large message makes progress: the reply itself, or a key that must precede it.
 async fn unless_stalled<R>(
     peer: &Peer,
+    keys: &[&ReadKey],
+    deadline: Instant,
+    grace: Duration,
     mut call: impl Future<Output = Result<R, PeerError>> + Unpin,
 ) -> Result<R, PeerError> {
-    loop {
-        match timeout(ANSWER_TIMEOUT, &mut call).await {
-            Ok(reply) => return reply,
-            Err(_) if is_transferring(peer, ANSWER_TIMEOUT) => {}
-            Err(_) => return Err(PeerError::Timeout),
-        }
+    if grace.is_zero() {
+        return call.await;
+    }
+    let now = Instant::now();
+    let late_at = deadline.min(now + ANSWER_TIMEOUT);
+    if let Ok(reply) = timeout((late_at - now) / 4, &mut call).await {
+        return reply;
+    }
+    tokio::select! {
+        biased;
+        reply = call => reply,
+        () = Box::pin(await_read_stall(peer, keys, late_at, deadline)) => Err(PeerError::Timeout),
     }
 }
 
 impl ReadService {
     /// Fetches a peer's state of these keys where it differs from this node's, and merges it. An answer with a
-    /// [lag](KeyAnswer::lag) counts only after this node has [caught up](Self::catch_up).
+    /// [lag](KeyAnswer::lag) counts only after this node has [caught up](Self::catch_up). Large keys that
+    /// make progress may exceed the deadline by `grace`.
     pub(super) async fn request_states(
         &self,
         peer: &Peer,
         keys: &[&ReadKey],
         wanted: Wanted,
         large: LargeKeys,
-        deadline: Instant,
+        mut deadline: Instant,
+        grace: Duration,
     ) -> Result<Given, PeerError> {
         let mut given = Given { held: Vec::with_capacity(keys.len()), ..Given::default() };
         let takes_positions = large == LargeKeys::ByPositions;
+        let ends_at = deadline + grace;
+        let mut may_repeat = true;
         while given.held.len() < keys.len() {
             let open = &keys[given.held.len()..];
             let PositionsRequest { read, large } = self.next_request(open, wanted, takes_positions);
             let open = &open[..read.keys.len()];
-            let limit = deadline.saturating_duration_since(Instant::now());
+            let began = Instant::now();
+            let limit = ends_at - began;
             self.replica.counters.recall_requests.add(1);
             let traced = self.replica.tracer.iter().flat_map(|_| open).map(|key| key.name.clone());
             let traced = Vec::from_iter(traced);
-            if large.is_empty() {
-                let reply =
-                    unless_stalled(peer, pin!(self.peers.call_traced(peer, read, &traced, limit))).await?;
-                self.take_reply(reply, open, &mut given)?;
-                continue;
-            }
-            let asked = self.replica.store.compared.next_number();
+            let mut asked = 0;
+            let mut sent = Vec::new();
+            let PositionsReply { read, positions } = if large.is_empty() {
+                let call = pin!(self.peers.call_traced(peer, read, &traced, limit));
+                let read = unless_stalled(peer, open, deadline, grace, call).await?;
+                PositionsReply { read, positions: Vec::new() }
+            } else {
+                asked = self.replica.store.compared.next_number();
+                sent.extend(read.keys.iter().map(|key| key.held));
+                let call =
+                    pin!(self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit));
+                unless_stalled(peer, open, deadline, grace, call).await?
+            };
+
+            // A reply is progress, so the next request gets as much time as this one.
+            let taken = began.elapsed();
+            deadline += taken;
             let first = given.held.len();
-            let sent = Vec::from_iter(read.keys.iter().map(|key| key.held));
-            let call = pin!(self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit));
-            let PositionsReply { read, positions } = unless_stalled(peer, call).await?;
-            self.take_reply(read, open, &mut given)?;
+            match self.take_reply(read, open, &mut given) {
+                // The reply has aged while it waited for large keys. Those have arrived, so the next one is quick.
+                Err(_) if taken > ANSWER_TIMEOUT && std::mem::take(&mut may_repeat) => continue,
+                outcome => outcome?,
+            }
             for (index, positions) in positions {
                 let index = index as usize;
                 let answer = given.held[first..].get_mut(index).ok_or(MISMATCH)?;

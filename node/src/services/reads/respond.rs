@@ -35,22 +35,23 @@ type AddPositions<'a> = &'a mut (dyn FnMut(usize, Position) -> Option<u64> + Sen
 /// Answers a peer's read request. Waits until the peer has received the entries that are too large for the
 /// reply.
 async fn answer(
-    replica: &Replica,
+    service: &ReadService,
     peer: &PeerInfo,
     request: &ReadRequest,
     add_positions: AddPositions<'_>,
 ) -> Result<ReadReply, &'static str> {
+    let replica = &service.replica;
     let tracker = Arc::<AckTracker>::default();
     let mut reply = give(replica, &peer.node, request, &tracker, add_positions)?;
     if tracker.has_changes() {
-        let arrived = async {
-            while !tracker.is_held_by(peer.incarnation) {
-                tracker.news().await;
+        let patience = replica.clock.timeouts.message_age_limit;
+        tokio::select! {
+            biased;
+            () = tracker.held_by(peer.incarnation) => {}
+            () = Box::pin(service.await_send_stall(&tracker, patience)) => {
+                return Err("entries too large for a reply stopped arriving");
             }
-        };
-        timeout(replica.clock.timeouts.message_age_limit, arrived)
-            .await
-            .map_err(|_| "entries too large for a reply did not arrive in time")?;
+        }
     }
     if !reply.entries.is_empty() {
         let keys = Vec::from_iter(reply.entries.iter().map(|(key, _)| &key[..]));
@@ -186,7 +187,7 @@ impl ReadService {
         self.invalidation.send_before_reply(from).await?;
         let keys = request.keys.iter().map(|asked| &asked.key[..]);
         replica.subscriptions.lock().track(from.incarnation, keys);
-        answer(replica, from, &request, add_positions).await.map_err(unavailable)
+        answer(self, from, &request, add_positions).await.map_err(unavailable)
     }
 }
 

@@ -38,7 +38,8 @@ impl Rpc for IncludeWrite {
 impl SyncService {
     /// Waits until enough owners hold the tracked writes. Returns the slots in which too few do.
     pub(crate) async fn await_acks(&self, tracker: &AckTracker) -> Shortfalls {
-        self.replica.await_acks(tracker, |write| self.reach_new_owners(tracker, write).boxed()).await
+        let overdue = self.reads.write_timeout(tracker);
+        self.replica.await_acks(tracker, overdue, |write| self.reach_new_owners(tracker, write).boxed()).await
     }
 
     async fn reach_new_owners(&self, tracker: &AckTracker, write: ReroutedWrite) {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rumour_crdt::Hlc;
 use serde::{Deserialize, Serialize};
 
-use super::Outbox;
+use super::{AckTracker, Outbox};
 use crate::progress::Transfer;
 
 /// Identifies one encoding of a frame.
@@ -30,6 +30,11 @@ pub(crate) struct LargeBatch {
 }
 
 impl Outbox {
+    /// Returns whether changes of `tracker` are queued or in flight.
+    pub(crate) fn is_delivering(&self, tracker: &AckTracker) -> bool {
+        self.awaited.has_tracker(tracker)
+    }
+
     /// Records that the latest frame is sent as `batch`.
     pub(crate) fn mark_resumable(&mut self, link: u64, batch: &Arc<LargeBatch>) {
         if let Some(frame) = self.latest_frame(link) {

@@ -10,7 +10,7 @@ use crate::base::worker;
 use crate::peers::{PeerError, Rpc, actor_of};
 use crate::replica::Replica;
 use crate::services::reads::request::LargeKeys;
-use crate::services::reads::{ANSWER_TIMEOUT, ReadKey, ReadService, Wanted};
+use crate::services::reads::{ANSWER_TIMEOUT, ReadKey, ReadService, TRANSFER_GRACE, Wanted};
 use crate::store::Delivery;
 
 /// Returns a copy of a key's entry, which shares the members of a large collection with the store.
@@ -29,11 +29,11 @@ impl ReadService {
     ) -> Result<(), PeerError> {
         let replica = &self.replica;
         let asked = replica.store.compared.next_number();
-        let limit = || ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+        let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
         let PeerCopy { clock, positions, state } = if DifferenceRequest::is_supported_by(peer) {
-            self.reconstruct(&key.name, |request| async move { request.send(peer, limit()).await }).await?
+            self.reconstruct(&key.name, |request| async move { request.transfer(peer, limit).await }).await?
         } else {
-            self.reconstruct_by_ranges(peer, &key.name, limit()).await?
+            self.reconstruct_by_ranges(peer, &key.name, limit).await?
         };
         match (&positions, state) {
             (Some(positions), Some(theirs)) => {
@@ -52,8 +52,9 @@ impl ReadService {
                 }
             }
             _ => {
-                let given =
-                    self.request_states(peer, &[key], Wanted::Latest, LargeKeys::Whole, deadline).await?;
+                let given = self
+                    .request_states(peer, &[key], Wanted::Latest, LargeKeys::Whole, deadline, TRANSFER_GRACE)
+                    .await?;
                 if !given.held.iter().all(|answer| answer.whole && answer.version.is_some()) {
                     return Err(PeerError::Protocol("the owner no longer holds the key"));
                 }
