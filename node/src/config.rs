@@ -102,7 +102,8 @@ pub struct Tuning {
     /// Larger entries are sent in parts. Only tests need to lower it. Default 9 MiB.
     pub whole_entry_bytes: usize,
     /// How long a read or a write at a stronger consistency than [`One`](crate::Consistency::One) waits for other owners before it fails.
-    /// An operation on more than 64 KiB waits longer while its transfer makes progress. Default 2 s.
+    /// With the default of 2 s, an operation on more than 64 KiB waits longer while its transfer makes progress.
+    /// Any other value applies regardless of progress.
     pub consistency_patience: Duration,
     /// How long a starting node waits for its peers' clocks and data before it serves without them. If data
     /// is still arriving at that point, the node keeps waiting until it has all data or nothing has arrived

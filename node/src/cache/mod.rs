@@ -106,7 +106,7 @@ impl Cache {
     /// the key's [namespace](crate::Namespace). Use [`Levels`] to set separate levels for reads and writes.
     ///
     /// An operation waits up to [`consistency_patience`](crate::Tuning::consistency_patience) (2 s by
-    /// default) for the other owners of the key, and longer while the transfer of a large value makes progress.
+    /// default) for the other owners of the key. The default is extended while a large transfer makes progress.
     /// A write that first reads from them may wait twice, and a node
     /// that does not own the key tries once more if its owner finds no quorum. If too
     /// few owners respond in time, the operation fails with [`CacheError::NoQuorum`] (nothing was written) or

@@ -77,10 +77,14 @@ fn value_of(bytes: usize) -> String {
 }
 
 fn with_links(kbit_per_second: u64, test: impl AsyncFnOnce(&SlowCluster) + Send + 'static) {
+    with_tuning(Tuning::default(), kbit_per_second, test);
+}
+
+fn with_tuning(tuning: Tuning, kbit_per_second: u64, test: impl AsyncFnOnce(&SlowCluster) + Send + 'static) {
     let mut settings = Settings::new(1);
     settings.ownership.replicas = NonZeroU16::new(2);
     output_of(run(settings, move |world| async move {
-        let cluster = Cluster::new(world, NODES, Tuning::default(), Writers::Anyone);
+        let cluster = Cluster::new(world, NODES, tuning, Writers::Anyone);
         cluster.start_all().await;
         sleep(Duration::from_secs(20)).await;
         let client = (0..NODES).find(|node| !cluster.engine(*node).unwrap().holds(KEY.as_bytes())).unwrap();
@@ -230,5 +234,18 @@ fn large_quorum_operations_fail_once_their_transfer_stalls() {
         for taken in [write, read] {
             assert!((4..7).contains(&taken.as_secs()), "{taken:?}");
         }
+    });
+}
+
+#[test]
+fn configured_patience_ends_large_quorum_operations_despite_progress() {
+    let tuning = Tuning { consistency_patience: Duration::from_millis(1_500), ..Tuning::default() };
+    with_tuning(tuning, 2_000, async |slow| {
+        let other = slow.slow_down_owners().await;
+        let writer = slow.cluster.cache(slow.owner).unwrap().with(Consistency::Quorum);
+        let reader = slow.cluster.cache(other).unwrap().with(Consistency::Quorum);
+        let limit = Duration::from_secs(2);
+        timeout(limit, writer.set(KEY, value_of(2 * MB))).await.unwrap().unwrap_err();
+        timeout(limit, reader.get(KEY)).await.unwrap().map(drop).unwrap_err();
     });
 }

@@ -38,6 +38,8 @@ pub(super) struct RecallState {
     /// older.
     until: Hlc,
     fetched: Fetched,
+    /// How long a transfer that makes progress may exceed the deadline.
+    pub(super) grace: Duration,
 }
 
 impl RecallState {
@@ -46,7 +48,7 @@ impl RecallState {
         keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         keys.dedup();
         let open = keys.into_iter().map(|key| (key, SmallVec::new())).collect();
-        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
+        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() }, grace: TRANSFER_GRACE }
     }
 
     pub(super) fn take(&mut self, owner: ActorId, keys: &[ReadKey], given: &Given) {
@@ -172,7 +174,7 @@ impl ReadService {
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;
         let mut late: BTreeSet<usize> = (0..holders.len()).collect();
-        let limit = deadline + TRANSFER_GRACE;
+        let limit = deadline + state.grace;
         let ask = async |index: usize| {
             let (peer, keys) = &holders[index];
             (index, self.fetch_batched(peer, keys, Wanted::Latest, deadline).await)

@@ -13,7 +13,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Given, Intent, QuorumRead, ReadKey, ReadKeys, ReadService, TRANSFER_GRACE, Wanted};
+use super::{Fetched, Given, Intent, QuorumRead, ReadKey, ReadKeys, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::configuration::ClusterConfig;
 use crate::store::PREFETCH_LIMIT;
@@ -74,7 +74,7 @@ impl ReadService {
                     let fetched = match self.doubtful_copies(keys, &answers, asked, intent) {
                         Some(state) => {
                             // The transfer of a large key may have used up the time.
-                            if Instant::now() > deadline {
+                            if Instant::now() > deadline && !self.quorum_grace().is_zero() {
                                 deadline = Instant::now() + self.replica.consistency_patience;
                             }
                             // Boxed, so that it does not enlarge the future of every read.
@@ -160,6 +160,7 @@ impl ReadService {
         let mut doubtful = keys.iter().filter(is_doubtful).cloned().peekable();
         doubtful.peek()?;
         let mut state = RecallState::new(doubtful, asked);
+        state.grace = self.quorum_grace();
         answers
             .iter()
             .for_each(|answer| state.take(ActorId::new(answer.incarnation), &answer.keys, &answer.given));
@@ -221,7 +222,7 @@ impl ReadService {
         let first_asked = asking.len();
         let mut hedge_at = late_at;
         // Each request ends at the deadline by itself, unless its large keys are arriving.
-        let limit = deadline + TRANSFER_GRACE;
+        let limit = deadline + self.quorum_grace();
         // If the level is out of reach, the answers serve only read repair and the error's tally.
         let mut until =
             if self.can_reach_level(keys, level) { limit } else { deadline.min(Instant::now() + pause) };

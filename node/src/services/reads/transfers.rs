@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{ANSWER_TIMEOUT, KEYS_LIMIT, ReadKey, ReadService, TRANSFER_GRACE, is_transferring};
+use crate::config::Tuning;
 use crate::peers::{Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::outbox::AckTracker;
 
@@ -61,10 +62,16 @@ pub(super) async fn await_read_stall(peer: &Peer, keys: &[&ReadKey], late_at: In
 }
 
 impl ReadService {
+    /// Returns how long a large quorum operation may exceed its deadline. A deadline that the user has set is absolute.
+    pub(super) fn quorum_grace(&self) -> Duration {
+        let is_default = self.replica.consistency_patience == Tuning::default().consistency_patience;
+        if is_default { TRANSFER_GRACE } else { Duration::ZERO }
+    }
+
     /// Returns a future that completes when a write should stop waiting for its acknowledgements.
     pub(crate) fn write_timeout<'a>(&'a self, tracker: &'a AckTracker) -> impl Future<Output = ()> {
         let patience = self.replica.consistency_patience;
-        if tracker.bytes() > LARGE_BYTES {
+        if tracker.bytes() > LARGE_BYTES && !self.quorum_grace().is_zero() {
             self.await_send_stall(tracker, patience).boxed().left_future()
         } else {
             sleep(patience).right_future()
