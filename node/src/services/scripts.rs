@@ -146,7 +146,7 @@ impl ScriptService {
             return Some(source);
         }
         let mut replies =
-            FuturesUnordered::from_iter(peers.iter().map(|peer| request.send(peer, REQUEST_TIMEOUT)));
+            FuturesUnordered::from_iter(peers.iter().map(|peer| request.transfer(peer, REQUEST_TIMEOUT)));
         while let Some(reply) = replies.next().await {
             if let Ok(Some(source)) = reply
                 && digest(&SHA1_FOR_LEGACY_USE_ONLY, &source).as_ref() == id

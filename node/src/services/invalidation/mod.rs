@@ -218,7 +218,7 @@ impl InvalidationService {
         floors: Vec<Invalidation>,
     ) -> Result<InvalidationAck, PeerError> {
         let request = Invalidated { clock: self.replica.clock.send_time(), invalidations, floors };
-        let ack = request.send(peer, ANSWER_TIMEOUT).await?;
+        let ack = request.transfer(peer, ANSWER_TIMEOUT).await?;
         self.replica.follow(ack.clock, Stamp::ZERO);
         self.replica.reported(peer.info().incarnation, ack.progress, ack.clock);
         Ok(ack)

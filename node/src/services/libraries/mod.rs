@@ -19,7 +19,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
-use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
+use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
 pub(crate) use catalog::{Catalog, Library, Policy};
 use catalog::{Refusal, Summary};
 #[cfg(feature = "scripts")]
@@ -75,11 +75,13 @@ impl State {
 pub(crate) struct LibraryService {
     peers: Arc<Peers>,
     state: RwLock<State>,
+    /// The running offers by incarnation. Over a slow link, further ones would repeat the transfer.
+    offers: Jobs<u64>,
 }
 
 impl LibraryService {
     pub(super) fn new(peers: &Arc<Peers>) -> Self {
-        Self { peers: peers.clone(), state: RwLock::default() }
+        Self { peers: peers.clone(), state: RwLock::default(), offers: Jobs::default() }
     }
 
     /// Returns the number of libraries, and of the functions in them.
@@ -123,7 +125,8 @@ impl LibraryService {
         if has_any && self.peers.is_met(peer.node()) {
             let service = self.clone();
             let peer = peer.clone();
-            self.peers.spawn(async move { service.compare(&peer, false).await });
+            let incarnation = peer.info().incarnation;
+            self.offers.spawn(&self.peers, incarnation, async move { service.compare(&peer, false).await });
         }
     }
 
@@ -132,7 +135,7 @@ impl LibraryService {
         for _ in 0..ROUNDS_LIMIT {
             let has = self.state.read().catalog.summary();
             let request = LibraryExchange { has, news, is_passed_on };
-            let reply = request.send(peer, REQUEST_TIMEOUT).await;
+            let reply = request.transfer(peer, REQUEST_TIMEOUT).await;
             let (has_learned, theirs) =
                 match reply.and_then(|reply| Ok((self.accept(reply.news)?, reply.has))) {
                     Ok(step) => step,

@@ -47,7 +47,13 @@ impl Link {
         self.peer = self.peer.take().filter(Peer::is_open).or_else(|| self.peers.by_incarnation(self.to));
         let peer = self.peer.as_ref().ok_or_else(|| Unreachable::from_string("the peer is not connected"))?;
         let request = RaftRequest { group: self.group, to: self.to, message };
-        request.send(peer, timeout).await.map_err(Unreachable::from_string)
+        // No lease depends on the reply to a part, so it may take any time while it makes progress.
+        let response = if matches!(request.message, Message::SnapshotPart { .. }) {
+            Box::pin(request.transfer(peer, timeout)).await
+        } else {
+            request.send(peer, timeout).await
+        };
+        response.map_err(Unreachable::from_string)
     }
 
     async fn ask_for_vote(&mut self, message: Message) -> Result<VoteResponse<Types>, RPCError<Types>> {
