@@ -95,6 +95,12 @@ impl Peer {
         self.0.bulk.moved_at(self.0.connection.stats().frame_rx.acks)
     }
 
+    /// Returns the shortest round trip so far. Unlike [`rtt`](Self::rtt), it does not grow with queues or load.
+    #[must_use]
+    pub fn min_rtt(&self) -> Duration {
+        self.0.connection.stats().path.min_rtt
+    }
+
     /// Returns the packet counters of this connection.
     #[must_use]
     pub fn path_stats(&self) -> PathStats {

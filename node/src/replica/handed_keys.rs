@@ -3,16 +3,21 @@
 //!
 //! A large key that changes constantly differs in every sync session. Without this record, a node could never
 //! conclude that it has all of a peer's data.
+//!
+//! Also tracks the keys that a new node has requested whole from their writers, so that its fill need not copy them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc};
 
 /// Maximum number of tracked keys across all peers.
 const LIMIT: usize = 65_536;
+/// Maximum number of requested keys that are tracked.
+const REQUESTED_LIMIT: usize = 1024;
 /// Maximum delay between a peer announcing a handover and queueing the key. Anything that the peer reads
 /// later contains the whole key.
 const QUEUED_WITHIN_MS: u64 = 100;
@@ -21,6 +26,7 @@ const QUEUED_WITHIN_MS: u64 = 100;
 pub(crate) struct HandedKeys {
     any: AtomicBool,
     keys: Mutex<BTreeMap<(ActorId, Position), Handed>>,
+    requested: Mutex<BTreeMap<Position, Bytes>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -57,8 +63,25 @@ impl HandedKeys {
         }
     }
 
+    /// Records that a writer's log will deliver a whole key.
+    pub(crate) fn note_requested(&self, at: Position, key: &[u8]) {
+        let mut requested = self.requested.lock();
+        if requested.len() < REQUESTED_LIMIT {
+            requested.insert(at, Bytes::copy_from_slice(key));
+        }
+    }
+
+    pub(crate) fn requested_at(&self, at: Position) -> Option<Bytes> {
+        self.requested.lock().get(&at).cloned()
+    }
+
+    pub(crate) fn forget_requested(&self, at: Position) {
+        self.requested.lock().remove(&at);
+    }
+
     /// Forgets all keys. Called once this node holds all data that it should.
     pub(crate) fn clear(&self) {
+        self.requested.lock().clear();
         if self.any.swap(false, Relaxed) {
             self.keys.lock().clear();
         }

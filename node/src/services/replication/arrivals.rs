@@ -10,7 +10,9 @@ use tokio::sync::Mutex;
 
 use super::messages::Ack;
 use super::reassembly::{Incoming, Reassembler};
-use crate::replica::outbox::BatchId;
+use crate::replica::Replica;
+use crate::replica::outbox::{BatchId, PeerQueue};
+use crate::services::sync::LARGE_ENTRY_BYTES;
 
 /// How long both sides keep an interrupted batch. The sender delays the removal of tombstones meanwhile.
 pub(super) const RESUME_WITHIN: Duration = Duration::from_secs(60);
@@ -54,4 +56,27 @@ impl<K: Ord, T: Default> Locks<K, T> {
         locks.insert(key, Arc::downgrade(&lock));
         lock
     }
+}
+
+/// Declines a new peer's requests for large collections, and returns the other `wanted` keys. The peer's fill copies
+/// each collection from one near owner, and sync then adds the elements that were written meanwhile.
+pub(super) fn leave_to_fill(
+    replica: &Replica,
+    queue: &PeerQueue,
+    link: u64,
+    ack: &Ack,
+    wanted: &BTreeSet<Bytes>,
+) -> BTreeSet<Bytes> {
+    let store = &replica.store;
+    let mut wanted = wanted.clone();
+    // Sync delivers neither evicted nor foreign keys.
+    if ack.progress.caught_up.is_none() && !store.has_evicted_keys() {
+        let is_copied = |key: &[u8]| {
+            !store.is_foreign(key)
+                && store.message_bytes_at(store.position(key)) >= LARGE_ENTRY_BYTES
+                && store.peek(key, replica.clock.due_ms(), |entry| entry.contents().is_some()) == Some(true)
+        };
+        wanted.retain(|key| !(is_copied(key) && queue.outbox.lock().omit_wanted(link, key)));
+    }
+    wanted
 }

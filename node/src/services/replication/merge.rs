@@ -32,7 +32,7 @@ pub(super) fn apply(
     replica.follow(batch.clock, Stamp::ZERO);
     let caught_up = replica.cluster.lock().progress().caught_up;
     let has_entries = !batch.is_empty();
-    let mut merger = Merger::new(replica, from, &mut batch);
+    let mut merger = Merger::new(replica, from, &mut batch, caught_up.is_none());
     let is_admitted = match batch.records() {
         Some(records) => merger.merge_records(records)?,
         None => merger.merge_entries(&mut batch)?,
@@ -125,6 +125,8 @@ struct Merger<'a> {
     flags: Flags,
     flushed: Stamp,
     needs_bases: bool,
+    /// Whether this node has never caught up.
+    is_new_node: bool,
     /// The time through which this node is known to have the sender's writes. Repairs and access hints also send those.
     confirmed: Hlc,
     /// The time of the sender's oldest write that is new here, and the sequence number of its latest.
@@ -143,7 +145,7 @@ struct Merger<'a> {
 }
 
 impl<'a> Merger<'a> {
-    fn new(replica: &'a Replica, from: ActorId, batch: &mut Incoming) -> Self {
+    fn new(replica: &'a Replica, from: ActorId, batch: &mut Incoming, is_new_node: bool) -> Self {
         let confirmed = replica.progress().received_until(from);
         Self {
             replica,
@@ -151,6 +153,7 @@ impl<'a> Merger<'a> {
             flags: batch.flags,
             flushed: batch.flushed,
             needs_bases: replica.store.may_either_evict(from),
+            is_new_node,
             confirmed,
             oldest: Hlc::MAX,
             last_seq: 0,
@@ -335,7 +338,17 @@ impl<'a> Merger<'a> {
             // A patch may have waited in the log, so it shows the sender's state only at the time of its write.
             self.merge_as_of(key, entry, self.sender.read.min(newest.time), due_ms);
         } else {
-            self.wanted.insert(Bytes::copy_from_slice(key));
+            self.want(key, true);
+        }
+    }
+
+    /// Asks for a whole key. The sender may [leave a collection to the fill](super::arrivals::leave_to_fill), unless
+    /// it is awaited or part of a unit. Otherwise the fill leaves the key to the sender.
+    fn want(&mut self, key: &[u8], is_string: bool) {
+        let replica = self.replica;
+        let is_expected = is_string || self.flags.has(Flags::AWAITED) || self.flags.has(Flags::UNITS);
+        if self.wanted.insert(Bytes::copy_from_slice(key)) && is_expected && self.is_new_node {
+            replica.handed.note_requested(replica.store.position(key), key);
         }
     }
 
@@ -354,8 +367,7 @@ impl<'a> Merger<'a> {
         let newest = entry.newest();
         let whole = !entry.is_delta();
         if !whole && self.needs_bases && replica.store.lacks_base_of(key, &entry) {
-            self.wanted.insert(Bytes::copy_from_slice(key));
-            return;
+            return self.want(key, false);
         }
         self.note_write(newest);
         // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
@@ -371,8 +383,7 @@ impl<'a> Merger<'a> {
         let sender = EntrySender { actor: from, read };
         let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(sender));
         if applied == Applied::NeedsWhole {
-            self.wanted.insert(Bytes::copy_from_slice(key));
-            return;
+            return self.want(key, false);
         }
         if !matches!(&applied, Applied::Merged(merged) if !merged.overtaken && !has_won) {
             self.note_overtaken(key, newest);

@@ -60,6 +60,8 @@ pub(super) struct Exchange {
     handed: BTreeSet<Position>,
     /// The large keys that wait to be compared.
     pub(super) large: Vec<DifferingKey>,
+    /// The keys that were set aside because a writer is sending them. `None` unless the session copies for a fill.
+    pub(super) set_aside: Option<BTreeSet<Position>>,
     /// The large keys of which the peer's copy has nothing that this node needs.
     superseding: BTreeSet<Position>,
     /// Entries from the peer that are dead here, to be reported in the next request.
@@ -103,6 +105,7 @@ impl Exchange {
             awaits_handed: false,
             handed: BTreeSet::new(),
             large: Vec::new(),
+            set_aside: None,
             superseding: BTreeSet::new(),
             gone: Vec::new(),
             mine: Side::default(),
@@ -228,10 +231,23 @@ impl Exchange {
         self.want.extend(handed.iter().filter(|at| !self.superseding.contains(at)));
         let want_limit =
             replica.store.fault_points().limit(Limit::SyncWantedKeys, WANT_LIMIT >> self.halvings);
-        let want: Vec<_> = self.want.drain(..self.want.len().min(want_limit)).collect();
+        let mut want: Vec<_> = self.want.drain(..self.want.len().min(want_limit)).collect();
+        want.retain(|at| !self.try_set_aside(replica, *at));
         self.asked.insert(number, Asked { at: now, want: want.clone(), given });
         let gone = std::mem::take(&mut self.gone);
         SyncRequest::Exchange { clock, entries, halvings: self.halvings, want, gone }
+    }
+
+    /// Queues a key for comparison instead of copying it, if it was requested from its writer and may be large.
+    fn try_set_aside(&mut self, replica: &Replica, at: Position) -> bool {
+        let Some(set_aside) = &mut self.set_aside else { return false };
+        let Some(name) = replica.handed.requested_at(at) else { return false };
+        let is_small = (1..LARGE_ENTRY_BYTES).contains(&replica.store.message_bytes_at(at));
+        if is_small || !set_aside.insert(at) {
+            return false;
+        }
+        self.large.push(DifferingKey { key: ReadKey { name, at }, is_left_out: false });
+        true
     }
 
     /// Handles the reply to a request, or returns why it is invalid. Its entries must then be

@@ -184,6 +184,10 @@ impl SessionGate {
         self.copies.insert(source, RunningCopy { is_first, slot_changes, began: now, answered_at: now });
     }
 
+    pub(super) fn is_copying_from(&self, source: ActorId) -> bool {
+        self.copies.contains_key(&source)
+    }
+
     /// Records that a peer has too little data to be waited for.
     pub(super) fn pass_over(&mut self, peer: ActorId) {
         self.fill.done.insert(peer);

@@ -24,7 +24,7 @@ use crate::services::reads::{DifferenceRequest, PeerCopy, Positions, ReadKey};
 use crate::store::EntrySender;
 
 /// The size from which a key is compared before it is sent.
-pub(super) const LARGE_ENTRY_BYTES: usize = 32 * 1024;
+pub(crate) const LARGE_ENTRY_BYTES: usize = 32 * 1024;
 /// Maximum number of keys in one request for outlines.
 const OUTLINES_LIMIT: usize = 128;
 /// Maximum number of keys that a session compares at once.
@@ -126,6 +126,11 @@ impl Outline {
         Some(Self { is_confirmed, ..outline })
     }
 
+    /// Returns whether this copy equals or replaces the other.
+    fn covers(&self, other: &Self) -> bool {
+        self.version == other.version || self.epoch > other.latest
+    }
+
     /// Returns the copies to send, or `None` if each may have something that the other lacks.
     fn remainder(&self, theirs: &Self, replica: &Replica) -> Option<Remainder> {
         if self.version == theirs.version {
@@ -158,6 +163,9 @@ impl SyncService {
             self.compare_with_version_4(exchange, link, &keys).await;
             return Ok(0);
         }
+        let began = Instant::now();
+        let is_copy = exchange.set_aside.is_some();
+        let earlier = Vec::from_iter(keys.iter().map(|it| Outline::of(&self.replica, &it.key.name)));
         let request = OutlineRequest(keys.iter().map(|differing| differing.key.name.clone()).collect());
         let (outlines, bytes) = request.transfer_counted(link, STALL_TIMEOUT).await?;
         if outlines.len() != keys.len() {
@@ -167,12 +175,22 @@ impl SyncService {
         let bytes = &AtomicUsize::new(bytes);
         let turns = &Semaphore::new(COMPARISONS_LIMIT);
         let mut comparisons = Vec::new();
-        for (differing, (positions, theirs)) in keys.iter().zip(outlines) {
+        for ((differing, earlier), (positions, theirs)) in keys.iter().zip(earlier).zip(outlines) {
             comparisons.push(async move {
                 let _turn = turns.acquire().await;
-                let Some((mine, theirs)) = Outline::of(&self.replica, &differing.key.name).zip(theirs) else {
-                    return Ok(Remainder::Both);
+                let outline = || Outline::of(&self.replica, &differing.key.name);
+                if is_copy && let Some(theirs) = &theirs {
+                    let is_behind = || outline().is_none_or(|mine| theirs.epoch > mine.latest);
+                    self.await_requested(differing.key.at, began, is_behind).await;
+                }
+                let Some((mine, theirs)) = outline().zip(theirs) else {
+                    let is_absent = is_copy && earlier.is_none();
+                    return Ok(if is_absent { Remainder::Theirs } else { Remainder::Both });
                 };
+                // A session need not send the writes that were made during it.
+                if mine.covers(&theirs) && earlier.map_or(is_copy, |earlier| theirs.covers(&earlier)) {
+                    return Ok(Remainder::Neither);
+                }
                 if let Some(remainder) = mine.remainder(&theirs, &self.replica) {
                     return Ok(remainder);
                 }

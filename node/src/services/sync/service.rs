@@ -1,7 +1,7 @@
 //! Runs the sync sessions that this node starts, and answers those of its peers.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -207,6 +207,8 @@ impl SyncService {
         );
         if let Some(scope) = scope {
             session = session.with_scope(scope);
+        } else if self.is_copying_from(link) {
+            session.exchange.set_aside = Some(BTreeSet::new());
         }
         if !is_routine {
             // Keys that overflow from now on may come too late for this session.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rumour_crdt::ActorId;
+use rumour_crdt::reconcile::Position;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -32,6 +33,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 const NOTICE_DELAY: Duration = Duration::from_millis(100);
 /// How long a node that has returned waits for writers to reconnect and announce their backlogs.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a fill waits for the keys that writers are sending. Its own source may be much faster.
+const REQUESTED_PATIENCE: Duration = Duration::from_secs(30);
 /// How long an urgent request lasts. Its callers repeat it sooner.
 const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,6 +112,11 @@ enum Turn {
     Comparison,
 }
 
+/// Returns whether a peer is in another region. The average round trip would also count overloaded neighbours.
+fn is_far(link: &Peer) -> bool {
+    link.min_rtt() >= FAR
+}
+
 fn pause_since(began: Instant) -> Duration {
     (began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)
 }
@@ -142,7 +150,7 @@ impl SyncService {
     /// Waits until a session with `peer` would repeat no backlog, or until `may_wait` returns false.
     pub(crate) async fn await_backlogs(&self, peer: &NodeId, may_wait: impl Fn() -> bool) {
         let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else { return };
-        if !self.is_large() || self.replica.store.has_evicted_keys() && link.rtt() < FAR {
+        if !self.is_large() || self.replica.store.has_evicted_keys() && !is_far(&link) {
             return;
         }
         let began = Instant::now();
@@ -174,7 +182,7 @@ impl SyncService {
         let began = Instant::now();
         let mut known = None;
         // In a full cluster, a late repair costs keys. That is worse than traffic within a region.
-        while !self.replica.store.has_evicted_keys() || link.rtt() >= FAR {
+        while !self.replica.store.has_evicted_keys() || is_far(link) {
             let reply = match known {
                 Some(reply) => reply,
                 None => self.query(link).await?,
@@ -229,8 +237,11 @@ impl SyncService {
 
     async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
         let copy = async {
-            let report = self.try_session(link.node(), care, None).await?;
-            self.await_arrival(link, report.handed).await
+            let ended = self.try_session(link.node(), care, None).await;
+            // A failed session may have handed over keys, which the next copy would request again.
+            let unreported = u64::from(!self.replica.store.has_evicted_keys());
+            self.await_arrival(link, ended.as_ref().map_or(unreported, |report| report.handed)).await?;
+            ended.map(drop)
         };
         let watch = async {
             while link.is_open() {
@@ -282,6 +293,22 @@ impl SyncService {
         self.turns.gate.lock().is_copying(Instant::now())
     }
 
+    pub(super) fn is_copying_from(&self, link: &Peer) -> bool {
+        self.turns.gate.lock().is_copying_from(actor_of(link))
+    }
+
+    /// Waits while a key that was requested from its writer `is_behind`, and a log may still be delivering it.
+    pub(super) async fn await_requested(&self, at: Position, began: Instant, is_behind: impl Fn() -> bool) {
+        while self.replica.handed.requested_at(at).is_some() && is_behind() {
+            let has_backlog = self.turns.gate.lock().receives_backlog(Instant::now());
+            let patience = if has_backlog { REQUESTED_PATIENCE } else { NOTICE_PATIENCE };
+            if began.elapsed() >= patience {
+                return self.replica.handed.forget_requested(at);
+            }
+            sleep(pause_since(began)).await;
+        }
+    }
+
     /// Returns a number that rises while peers are being filled, also by other nodes.
     pub(crate) fn peer_copy_reports(&self) -> u64 {
         self.turns.peer_copy_reports.get()
@@ -323,13 +350,12 @@ impl SyncService {
         let cluster = self.replica.cluster.lock();
         let Some(configuration) = cluster.configuration() else { return Vec::new() };
         let zone_of = |node| cluster.share(node).map(|share| &share.zone);
-        let distance = (zone_of(link.node()) != zone_of(me), link.rtt() >= FAR);
+        let distance = (zone_of(link.node()) != zone_of(me), is_far(link));
         let others = configuration.members().iter().filter(|it| it.node != *me && it.node != *link.node());
         let nearer = others.filter(|member| {
             let peer = peers.iter().find(|peer| peer.info().incarnation == member.incarnation);
-            let is_far = peer.is_some_and(|peer| peer.rtt() >= FAR);
             peer.map_or(includes_unconnected, TurnQuery::is_supported_by)
-                && (Some(&member.zone) != zone_of(me), is_far) < distance
+                && (Some(&member.zone) != zone_of(me), peer.is_some_and(is_far)) < distance
         });
         nearer.map(|member| ActorId::new(member.incarnation)).collect()
     }

@@ -17,7 +17,11 @@ impl Outbox {
     /// Registers `tracker` to be acknowledged when the peer has acknowledged everything now queued or in
     /// flight.
     pub(crate) fn await_all(&mut self, tracker: &Arc<AckTracker>) -> Behind {
-        if self.is_all_queued() { self.await_queued(tracker) } else { Behind::Unknown }
+        if !self.is_all_queued() {
+            return Behind::Unknown;
+        }
+        self.all_awaited_until = self.log.end();
+        self.await_queued(tracker)
     }
 
     /// Like `await_all`, but ignores the writes that only sync can deliver.

@@ -64,7 +64,22 @@ impl Outbox {
         }
     }
 
-    /// Leaves a key of the latest frame to sync, because the peer has just received another node's copy. Returns
+    /// Leaves a key to sync that the peer wants whole after the oldest frame. Returns `false` if the log must send it:
+    /// a client may wait for it, it may belong to a unit, or it is already logged whole. The trackers of
+    /// [`await_queued`](Self::await_queued) do not count, because they ignore the writes that are left to sync.
+    pub(crate) fn omit_wanted(&mut self, link: u64, key: &[u8]) -> bool {
+        let may_omit = link == self.link
+            && !self.has_units()
+            && !self.awaited.contains(key)
+            && self.log.acknowledged() >= self.all_awaited_until
+            && self.whole.find(&self.log, key).is_none();
+        if may_omit {
+            self.leave_to_sync();
+        }
+        may_omit
+    }
+
+    /// Leaves a key of the latest frame to sync, because the peer receives another node's copy. Returns
     /// `false` if the key must be sent anyway, because a client may wait for it.
     pub(crate) fn omit_copy(&mut self, link: u64) -> bool {
         let may_omit = link == self.link && self.awaited.is_empty();

@@ -57,6 +57,8 @@ pub(crate) struct Outbox {
     refused: BTreeMap<Bytes, Instant>,
     refused_bytes: usize,
     awaited: Awaited,
+    /// The end of the log when a tracker last began to [wait for all writes](Self::await_all).
+    all_awaited_until: u64,
     /// The records before this offset are sent without delay.
     urgent_until: u64,
     units: OutboxUnits,

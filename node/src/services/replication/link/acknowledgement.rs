@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::cluster::slot::slot_of;
 use crate::replica::Replica;
 use crate::replica::outbox::{FrameAnswer, PeerQueue, Segment};
+use crate::services::replication::arrivals::leave_to_fill;
 use crate::services::replication::messages::{Ack, ChannelError};
 
 /// The minimum delay before a refused write is retried. The delay is longer if the write's stamp is further
@@ -32,7 +33,7 @@ pub(super) fn acknowledge(
         end: ack.number,
         is_complete,
         refused: &retries,
-        wanted,
+        wanted: &leave_to_fill(replica, queue, link, ack, wanted),
         overtaken: &ack.overtaken,
         progress: ack.progress,
     };

@@ -481,3 +481,17 @@ fn omitted_copy_is_left_to_sync_unless_a_client_waits() {
     assert!(outbox.omit_copy(outbox.link) && outbox.overflowed());
     assert_eq!(outbox.take_handoff_status(), HandoffStatus::Failed);
 }
+
+#[test]
+fn wanted_key_is_left_to_sync_unless_it_is_awaited_or_logged_whole() {
+    let mut outbox = holding(10, &[]);
+    let _tracker = outbox.write_awaited("a");
+    outbox.send();
+    assert!(!outbox.omit_wanted(outbox.link, b"a"));
+
+    let mut outbox = holding(10, &[]);
+    outbox.push_key(b"whole", Priority::Normal);
+    outbox.send();
+    assert!(!outbox.omit_wanted(outbox.link, b"whole") && !outbox.overflowed());
+    assert!(outbox.omit_wanted(outbox.link, b"other") && outbox.overflowed());
+}
