@@ -10,7 +10,7 @@ use rumour_crdt::ActorId;
 use tokio::time::Instant;
 
 /// A log has a backlog if it takes longer than this to deliver a change.
-const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
+pub(super) const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
 /// A backlog stops delaying sessions after this many rounds in which it has not shrunk.
 const STEADY_ROUNDS: u32 = 3;
 /// The longest time for which one backlog delays sessions. Another peer may have a far better link.

@@ -261,6 +261,7 @@ impl SyncService {
         let mut capacity = self.replica.capacity();
         let mut replies = FuturesUnordered::new();
         let mut owed = 0;
+        let mut is_first_check = true;
         loop {
             if !self.pace.try_acquire(owed) {
                 session.slow_down();
@@ -283,7 +284,8 @@ impl SyncService {
             session.shrink_messages(self.sizes.halvings(link));
             let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
             if scope.is_none() && replies.is_empty() && self.is_turn_check_due(link, &step) {
-                self.check_turn(link).await?;
+                self.check_turn(link, is_first_check).await?;
+                is_first_check = false;
             }
             let must_wait = matches!(step, Step::Wait);
             match step {

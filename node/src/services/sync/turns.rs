@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::gate::{BACKLOG_PATIENCE, SessionGate};
+use super::gate::{BACKLOG_LAG, BACKLOG_PATIENCE, SessionGate};
 use super::sending::STEP_TIMEOUT;
 use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, unavailable};
+use crate::services::reads::is_transferring;
 
 /// The reason why a session ends that should have waited.
 pub(super) const DEFERRED: &str = "a log or a copy is delivering the differences";
@@ -58,6 +59,8 @@ pub(crate) struct TurnReply {
     delivered: Option<u64>,
     /// The offset at which the asker has the large keys of its sessions.
     handed_until: u64,
+    /// The end of the log for the asker, if it is linked.
+    logged: Option<u64>,
 }
 
 impl Rpc for TurnQuery {
@@ -219,20 +222,38 @@ impl SyncService {
     }
 
     /// Fails if a running session should give way.
-    pub(super) async fn check_turn(&self, link: &Peer) -> Result<(), PeerError> {
-        let reply = self.query(link).await?;
-        if self.must_wait(link, &reply) { Err(PeerError::Protocol(DEFERRED)) } else { Ok(()) }
+    ///
+    /// A backlog is recognised only after [`BACKLOG_LAG`], and one request can repeat a whole large value. A session's
+    /// first check therefore waits until a large frame from the peer has arrived or counts as a backlog.
+    pub(super) async fn check_turn(&self, link: &Peer, is_first: bool) -> Result<(), PeerError> {
+        let began = Instant::now();
+        let mut reply = self.query(link).await?;
+        let logged = reply.logged;
+        while !self.must_wait(link, &reply) {
+            let is_arriving = reply.delivered < logged && is_transferring(link, BACKLOG_LAG);
+            let may_wait = is_first && !self.is_urgent() && began.elapsed() < 2 * BACKLOG_LAG;
+            if !is_arriving || !may_wait {
+                return Ok(());
+            }
+            sleep(pause_since(began)).await;
+            reply = self.query(link).await?;
+        }
+        Err(PeerError::Protocol(DEFERRED))
     }
 
     fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
+        let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
+        overlaps_fill || !self.is_urgent() && (reply.has_backlog || self.has_backlog(link))
+    }
+
+    /// Returns whether sessions must not wait for backlogs.
+    fn is_urgent(&self) -> bool {
         // Quorums and stops wait for a move, so one slow link must not delay it.
         let is_moving = {
             let cluster = self.replica.cluster.lock();
             !cluster.has_caught_up() || cluster.is_handing_over()
         };
-        let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
-        let is_urgent = is_moving || *self.turns.urgent_until.lock() > Some(Instant::now());
-        overlaps_fill || !is_urgent && (reply.has_backlog || self.has_backlog(link))
+        is_moving || *self.turns.urgent_until.lock() > Some(Instant::now())
     }
 
     async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -405,12 +426,14 @@ impl Serve<TurnQuery> for SyncService {
         let fanout = &self.replica.fanout;
         // The asker knows its own backlog better, and so gets the first turn after it.
         let has_others = self.turns.gate.lock().receives_backlog_besides(actor_of(&link), Instant::now());
+        let undelivered = fanout.undelivered(&from.node);
         Ok(TurnReply {
             is_large: self.is_large(),
             has_backlog: self.backlog_age(&link).is_some() || has_others,
             overlaps_fill: query.is_large && self.overlaps_fill(&link),
-            delivered: fanout.undelivered(&from.node).map(|offsets| offsets.start),
+            delivered: undelivered.as_ref().map(|offsets| offsets.start),
             handed_until: fanout.handed_until(&from.node),
+            logged: undelivered.map(|offsets| offsets.end),
         })
     }
 }
