@@ -186,9 +186,11 @@ impl RoutingService {
         for session in due {
             let service = self.clone();
             self.sessions.spawn(&self.peers, session.incarnation, async move {
+                let Some(link) = service.peers.by_name(&session.node) else { return };
                 let may_wait = || service.state.read().primaries.may_defer_sync();
-                service.sync.await_backlogs(&session.node, may_wait).await;
-                if service.catch_up_with(&session.node).await {
+                service.sync.await_backlogs(&link, may_wait).await;
+                // A new connection has its own backlog, for which the next attempt waits.
+                if link.is_open() && service.catch_up_with(&session.node).await {
                     service.update(|primaries| primaries.handle_synced(&session));
                     service.wake.notify_one();
                 }

@@ -150,16 +150,16 @@ impl SyncService {
         guard.is_complete
     }
 
-    /// Waits until a session with `peer` would repeat no backlog, or until `may_wait` returns false.
-    pub(crate) async fn await_backlogs(&self, peer: &NodeId, may_wait: impl Fn() -> bool) {
-        let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else { return };
-        if !self.is_large() || self.replica.store.has_evicted_keys() && !is_far(&link) {
+    /// Waits until a session over `link` would repeat no backlog, or until `may_wait` returns false.
+    pub(crate) async fn await_backlogs(&self, link: &Peer, may_wait: impl Fn() -> bool) {
+        let risks_keys = self.replica.store.has_evicted_keys() && !is_far(link);
+        if !TurnQuery::is_supported_by(link) || !self.is_large() || risks_keys {
             return;
         }
         let began = Instant::now();
         let mut until = began + NOTICE_PATIENCE;
         while Instant::now() < until && link.is_open() && may_wait() {
-            if began.elapsed() < BACKLOG_PATIENCE && self.has_backlog(&link) {
+            if began.elapsed() < BACKLOG_PATIENCE && self.has_backlog(link) {
                 until = Instant::now() + NOTICE_PATIENCE;
             }
             sleep(PAUSE_MIN).await;

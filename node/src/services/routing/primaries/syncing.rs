@@ -48,11 +48,13 @@ impl Primaries {
             .collect()
     }
 
-    /// Returns whether the due sessions can wait, because other nodes offer all slots meanwhile.
+    /// Returns whether the due sessions can wait, because other nodes offer all slots meanwhile. That is assumed
+    /// until the members that have just connected have announced their offers.
     pub(crate) fn may_defer_sync(&self) -> bool {
         // Commands that an older candidate cannot execute wait for this node.
         let are_capable = self.other_offers().all(|(node, _)| self.capability_of(node) >= self.capability);
-        self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && self.is_covered()
+        let may_be_covered = !self.knows_all() || self.is_covered();
+        self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && may_be_covered
     }
 
     fn is_covered(&self) -> bool {

@@ -206,6 +206,18 @@ fn the_receiver_executes_what_the_primary_cannot() {
 }
 
 #[test]
+fn resumed_node_defers_its_sync_before_it_knows_the_offers() {
+    let mut net = Net::three(Partition::Continue);
+    net.paused.insert(2);
+    net.run(2 * PAUSE_MS);
+    net.link(2, 0);
+    net.link(2, 1);
+    net.refresh(2);
+    assert_eq!(net.nodes[2].due_sessions().len(), 2);
+    assert!(net.nodes[2].may_defer_sync());
+}
+
+#[test]
 fn paused_primary_executes_and_answers_nothing_until_it_has_synced() {
     for partition in MODES {
         let mut net = Net::three(partition);
