@@ -409,7 +409,9 @@ impl SyncService {
             if has_backlog {
                 behind.insert(actor_of(&peer));
             }
-            if has_backlog || notified.contains(&actor_of(&peer)) {
+            // The repair of an overflow follows the backlog. The last notice stays valid until that has begun.
+            let has_more = self.is_large() && self.replica.fanout.lacks_unlogged(peer.node());
+            if has_backlog || notified.contains(&actor_of(&peer)) && !has_more {
                 self.peers.spawn(async move {
                     let _ = BacklogNotice(has_backlog).send(&peer, NOTICE_TIMEOUT).await;
                 });
