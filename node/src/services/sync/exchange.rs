@@ -37,6 +37,8 @@ pub(super) struct Exchange {
     /// The peer's incarnation.
     actor: ActorId,
     skip_young: bool,
+    /// Whether all local entries are left out.
+    pub(super) is_inbound: bool,
     /// How often the limits of a message's size are halved.
     pub(super) halvings: u8,
     /// This node's clock when the session began.
@@ -92,6 +94,7 @@ impl Exchange {
             peer,
             actor,
             skip_young,
+            is_inbound: false,
             halvings: 0,
             began: Hlc::ZERO,
             want: VecDeque::new(),
@@ -161,13 +164,14 @@ impl Exchange {
             return false;
         }
         let recent = lowest_if_recent(&newest, settled_before_ms).filter(|_| self.skip_young);
-        if let Some(stamp) = recent {
+        let left_out_from = if self.is_inbound { Some(Hlc::ZERO) } else { recent };
+        if let Some(stamp) = left_out_from {
             self.mine.leave_out(stamp);
             self.report.left_out = true;
         }
-        let is_left_out = recent.is_some();
+        let is_left_out = left_out_from.is_some();
         let is_just_replaced = |epoch: &Hlc| {
-            is_left_out && epoch.millis() > settled_before_ms && replica.cluster.lock().has_caught_up()
+            recent.is_some() && epoch.millis() > settled_before_ms && replica.cluster.lock().has_caught_up()
         };
         match large_key_at(replica, at) {
             Some(key) => match replica.store.epoch_of(&key.name).filter(is_just_replaced) {

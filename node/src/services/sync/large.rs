@@ -176,6 +176,8 @@ impl SyncService {
         let turns = &Semaphore::new(COMPARISONS_LIMIT);
         let mut comparisons = Vec::new();
         for ((differing, earlier), (positions, theirs)) in keys.iter().zip(earlier).zip(outlines) {
+            // An inbound session must also find the writes that no log has delivered.
+            let positions = positions.filter(|_| !exchange.is_inbound);
             comparisons.push(async move {
                 let _turn = turns.acquire().await;
                 let outline = || Outline::of(&self.replica, &differing.key.name);

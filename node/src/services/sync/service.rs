@@ -47,6 +47,8 @@ pub(crate) enum Thoroughness {
     Settled,
     /// Compares everything, because replication may not know what the peer lacks.
     Everything,
+    /// Like `Everything`, but need not send any entries, because the peer will fetch them itself.
+    Inbound,
 }
 
 /// The sessions that this node has started, and the time of the last successful one.
@@ -193,7 +195,7 @@ impl SyncService {
         let is_routine = matches!(scope, Some(SyncScope::Routine(_)));
         // Other sessions can add to the merged writes too, but that matters only while records are kept for lack of them.
         let inherits =
-            !is_routine && (care == Thoroughness::Everything || self.replica.store.kept_tombstones() > 0);
+            !is_routine && (care != Thoroughness::Settled || self.replica.store.kept_tombstones() > 0);
         let merged = if inherits {
             Some((self.replica.slot_changes(), MergedRequest::ask(&self.replica, link).await?))
         } else {
@@ -209,6 +211,8 @@ impl SyncService {
             session = session.with_scope(scope);
         } else if self.is_copying_from(link) {
             session.exchange.set_aside = Some(BTreeSet::new());
+        } else if care == Thoroughness::Inbound {
+            session.exchange.is_inbound = self.may_leave_to_logs(link);
         }
         if !is_routine {
             // Keys that overflow from now on may come too late for this session.
@@ -340,7 +344,7 @@ impl SyncService {
             self.peers.track_owners();
             return Ok(None);
         }
-        let is_repair = || care == Thoroughness::Everything || self.replica.progress().needs_repair(owner);
+        let is_repair = || care != Thoroughness::Settled || self.replica.progress().needs_repair(owner);
         let is_routine = !is_repair() && {
             self.settle_with(link, Stage::Routine).await?;
             // A purge may have come meanwhile.

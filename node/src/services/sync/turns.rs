@@ -335,6 +335,13 @@ impl SyncService {
         self.turns.peer_copy_reports.get()
     }
 
+    /// Returns whether a session may send nothing to a peer, because it has no overflow to repair.
+    pub(super) fn may_leave_to_logs(&self, link: &Peer) -> bool {
+        TurnQuery::is_supported_by(link)
+            && self.is_large()
+            && !self.replica.fanout.lacks_unlogged(link.node())
+    }
+
     fn is_large(&self) -> bool {
         self.replica.store.memory_use().used_bytes >= LARGE_BYTES
     }

@@ -57,6 +57,12 @@ impl Primaries {
         self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && may_be_covered
     }
 
+    /// Returns whether a session need only fetch a member's writes, because that member has to sync too.
+    pub(crate) fn may_only_fetch_from(&self, node: &NodeId) -> bool {
+        let will_sync = self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing);
+        will_sync && self.catch_up.is_some() && !self.needs_majority
+    }
+
     fn is_covered(&self) -> bool {
         self.other_offers().map(|(_, it)| it).fold(self.eligible.clone(), without).is_empty()
     }

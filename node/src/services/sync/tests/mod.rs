@@ -167,6 +167,22 @@ fn a_flush_spreads_before_anything_is_compared() {
 }
 
 #[test]
+fn inbound_session_fetches_entries_and_sends_none() {
+    let [a, b] = engines();
+    set(&a, "mine", "v");
+    set(&b, "theirs", "v");
+    let mut session = SyncSession::new(b.node.clone(), actor(&b), 99, false);
+    session.exchange.is_inbound = true;
+    while let Ok((number, request)) = next(&mut session, &a) {
+        let reply = answer(&b, &a, request).expect("valid request");
+        session.reply(&a, number, reply, Instant::now()).expect("valid reply");
+    }
+    let report = session.report();
+    assert_eq!((report.received, report.sent), (1, 0));
+    assert!(report.left_out && !report.shown);
+}
+
+#[test]
 fn young_entries_are_left_to_replication() {
     let [a, b] = engines();
     set(&a, "k", "v");
