@@ -48,12 +48,13 @@ impl Primaries {
             .collect()
     }
 
-    /// Returns whether the due sessions can wait, because other nodes offer all slots meanwhile. That is assumed
-    /// until the members that have just connected have announced their offers.
+    /// Returns whether the due sessions can wait, because other nodes offer all slots meanwhile. After a pause,
+    /// that is assumed until the members have announced their offers.
     pub(crate) fn may_defer_sync(&self) -> bool {
         // Commands that an older candidate cannot execute wait for this node.
         let are_capable = self.other_offers().all(|(node, _)| self.capability_of(node) >= self.capability);
-        let may_be_covered = !self.knows_all() || self.is_covered();
+        // Without a pause, a silent member could use up the time after which this node offers slots unsynced.
+        let may_be_covered = self.was_paused && !self.knows_all() || self.is_covered();
         self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && may_be_covered
     }
 
