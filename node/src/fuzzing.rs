@@ -110,6 +110,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<forwarding::Execute>(),
     rpc::<forwarding::AwaitDelivery>(),
     rpc::<reads::TransferQuery>(),
+    rpc::<crate::services::routing::CompressedAnnouncement>(),
     [recode::<Traced>, recode::<Ack>],
 ]
 .as_flattened();

@@ -42,7 +42,8 @@ use crate::services::reads::{
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
-    Announcement, AwaitHolders, Heartbeat, Job, JobKind, JobResult, PassReceipts, RoutedReply, RoutedRequest,
+    Announcement, AwaitHolders, CompressedAnnouncement, Heartbeat, Job, JobKind, JobResult, PassReceipts,
+    RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{
@@ -150,6 +151,7 @@ impl Runtime {
             HasMerged::KIND => request.serve::<HasMerged>(&self.services.forwarding).await,
             AwaitReplication::KIND => request.serve::<AwaitReplication>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
+            CompressedAnnouncement::KIND => request.serve::<CompressedAnnouncement>(routing).await,
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
             ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,

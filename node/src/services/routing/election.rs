@@ -208,7 +208,7 @@ impl RoutingService {
 
     pub(super) async fn announce_to(&self, peer: &Peer, is_claim: bool) -> Option<SlotSet> {
         let own = self.announcement(peer, is_claim);
-        match own.send(peer, SILENCE_LIMIT).await {
+        match own.exchange(peer).await {
             Ok(answer) => {
                 let keeps = answer.candidacy.keeps.clone();
                 self.receive(peer, answer);

@@ -4,6 +4,7 @@
 
 mod barrier;
 mod capability;
+mod compressed;
 mod election;
 mod failover;
 mod holders;
@@ -26,6 +27,7 @@ use super::invalidation::InvalidationService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
+pub(crate) use compressed::CompressedAnnouncement;
 pub(crate) use election::Announcement;
 pub(crate) use failover::PrimaryView;
 pub(crate) use holders::AwaitHolders;
