@@ -186,6 +186,7 @@ impl SyncService {
     }
 
     async fn session(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<Report, PeerError> {
+        let slot_changes = self.replica.slot_changes();
         self.invalidation.send_all(link).await?;
         let salt = self.peers.rng.lock().random();
         let node = &link.info().node;
@@ -201,6 +202,10 @@ impl SyncService {
         } else {
             None
         };
+        // Slots that this node has gained since its turn may have a nearer source.
+        if self.is_copying_from(link) && self.replica.slot_changes() != slot_changes {
+            return Err(PeerError::Protocol(DEFERRED));
+        }
         let mut session = SyncSession::new(
             node.clone(),
             owner,

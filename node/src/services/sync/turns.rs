@@ -171,7 +171,12 @@ impl SyncService {
         let mut recheck = (!self.replica.fanout.overflowed(link.node())).then_some(PAUSE_MAX);
         loop {
             if matches!(self.await_turn(link).await?, Turn::Copy) {
-                return self.copy_from(link, care).await;
+                let ended = self.copy_from(link, care).await;
+                if !matches!(ended, Err(PeerError::Protocol(DEFERRED))) {
+                    return ended;
+                }
+                self.turns.gate.lock().end_copy(actor_of(link), false, Instant::now());
+                continue;
             }
             // A session gives way only once, because its own traffic can cause a backlog.
             match self.try_session(link.node(), care, recheck.take()).await {
