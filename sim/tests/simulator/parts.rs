@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rumour::Tuning;
-use rumour::internals::{FaultPoint, Writer};
+use rumour::internals::{FaultPoint, LocalServer, Writer};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use rumour_sim::net::LinkFaults;
@@ -119,6 +119,23 @@ fn joining_node_has_large_entry_despite_crash_midway() {
         members(&cluster, 1)
     });
     assert_eq!(output_of(outcome), MEMBERS);
+}
+
+#[test]
+fn clients_of_a_joining_node_cause_no_second_copy() {
+    let outcome = simulation(6).run(|cluster| async move {
+        write_value(&cluster, VALUE_PARTS).await;
+        sleep(Duration::from_secs(5)).await;
+        cluster.crash(1);
+        cluster.world().network().set_faults(LinkFaults { latency_ms: 50, ..LinkFaults::NONE });
+        cluster.start(1).await.unwrap();
+        midway(&cluster, 1, 0).await;
+        let server = LocalServer::new(cluster.engine(1).unwrap());
+        let reply = server.connect().exchange(b"STRLEN value\r\n").await;
+        assert!(reply.starts_with(b"-LOADING"), "{reply:?}");
+        parts_of_value(&cluster).await
+    });
+    assert_eq!(output_of(outcome), VALUE_PARTS);
 }
 
 #[test]

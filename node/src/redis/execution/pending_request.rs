@@ -252,6 +252,11 @@ impl PendingRequest {
     /// Fetches the keys.
     pub(crate) async fn fetch(&mut self, engine: &Engine) {
         self.fetches += 1;
+        // Each retry of a request that is refused anyway would bring another copy of a large key.
+        if engine.check_serving() == Err(CacheError::Joining) {
+            self.fetched.pins = Some(Err(CacheError::Joining));
+            return;
+        }
         let keys = Vec::from_iter(self.keys.iter());
         let mut small = None;
         if self.size == SizeCheck::Due {
