@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from regions import Client, network, wait
-from sites import FAR, NEAR, WRITER, Rumour, Sites, Valkey
+from sites import FAR, NEAR, ONE_WAY_S, WRITER, Rumour, Sites, Valkey
 
 Command = list[bytes]
 VALUE_BYTES = 1_000
@@ -112,6 +112,48 @@ def restart(sites: Sites) -> str:
     copies = sites.link.received(NEAR) / keys / VALUE_BYTES
     western = sites.link.bytes[FAR, NEAR] / sites.link.received(NEAR)
     return f"{copies:.2f} copies, {western:.0%} from the west; answers after {took:.0f} s with {present} %; {sites.describe_memory(NEAR)}"
+
+
+def restart_full(sites: Sites) -> str:
+    """All servers are close to each other, and evict at 30 MB. One of them restarts."""
+    sites.link.one_way_s = 0
+    sites.limit_memory("30mb")
+    client = sites.start_all()
+    for first in range(0, 60_000, 2_000):
+        send_all(client, map(set_value, range(first, first + 2_000)))
+        await_replication(sites)
+    time.sleep(AFTERMATH_S)
+    sites.restart(NEAR)
+    wait("the server answers", LIMIT_S, lambda: sites.ask(NEAR, b"EXISTS", b"mark"))
+    time.sleep(2 * AFTERMATH_S)
+    keys = int((sites.ask(NEAR, b"DBSIZE") or b":0")[1:])
+    return f"{sites.link.received(NEAR) / max(keys, 1) / VALUE_BYTES:.2f} copies; {sites.describe_memory(NEAR)}"
+
+
+def restart_large(add: Callable[[int], Command], length: bytes, sites: Sites) -> str:
+    """A collection of 100 MB keeps growing while a server in the east restarts. `add` returns a command without its value."""
+    elements = 100_000
+    numbers = itertools.count()
+
+    def grow(_: int) -> Command:
+        return [*add(next(numbers)), os.urandom(VALUE_BYTES)]
+
+    def has_all_elements() -> bool:
+        time.sleep(0.5)
+        return int((sites.ask(NEAR, length, b"large") or b":0")[1:]) >= elements
+
+    # Lists and streams are routed, and their primary may be in the west.
+    sites.link.one_way_s = 0
+    client = sites.start_all()
+    for _ in range(0, elements, 10_000):
+        send_all(client, map(grow, range(10_000)))
+        await_replication(sites)
+    sites.link.one_way_s = ONE_WAY_S
+    with Load(client, 20, grow):
+        sites.restart(NEAR)
+        wait("the collection arrives", LIMIT_S, has_all_elements)
+        time.sleep(AFTERMATH_S)
+    return f"{sites.link.received(NEAR) / next(numbers) / VALUE_BYTES:.2f} copies; {sites.describe_memory(NEAR)}"
 
 
 def large_set(members: int, sites: Sites) -> str:
@@ -227,6 +269,10 @@ ROWS: dict[str, Callable[[Sites], str]] = {
     "cut-4": partial(cut, 4),
     "cut-20": partial(cut, 20),
     "restart": restart,
+    "restart-full": restart_full,
+    "restart-hash": partial(restart_large, lambda number: [b"HSET", b"large", b"%d" % number], b"HLEN"),
+    "restart-list": partial(restart_large, lambda _: [b"RPUSH", b"large"], b"LLEN"),
+    "restart-stream": partial(restart_large, lambda _: [b"XADD", b"large", b"*", b"field"], b"XLEN"),
     "medium-set": partial(large_set, 100_000),
     "large-set": partial(large_set, 1_000_000),
     "edits": edits,

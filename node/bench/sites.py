@@ -22,6 +22,7 @@ class Link:
 
     def __init__(self) -> None:
         self.bytes_per_s = float("inf")
+        self.one_way_s = ONE_WAY_S
         self.loss = 0.0
         self.random = random.Random(7)
         self.free_at = {True: 0.0, False: 0.0}
@@ -38,7 +39,7 @@ class Link:
             if begins - at > QUEUE_S or self.random.random() < self.loss:
                 return None
             self.free_at[is_westward] = begins + size / self.bytes_per_s
-            at = self.free_at[is_westward] + ONE_WAY_S
+            at = self.free_at[is_westward] + self.one_way_s
         self.bytes[source, target] += size
         return at
 
@@ -70,6 +71,9 @@ class Sites(ABC):
 
     @abstractmethod
     def use_congestion_control(self, name: str) -> None: ...
+
+    @abstractmethod
+    def limit_memory(self, size: str) -> None: ...
 
     def start_all(self) -> Client:
         """Returns a client of the writer."""
@@ -118,6 +122,9 @@ class Rumour(Sites):
     def use_congestion_control(self, name: str) -> None:
         self.flags += ["--congestion-control", name]
 
+    def limit_memory(self, size: str) -> None:
+        self.flags += ["--max-memory", size]
+
 
 class Valkey(Sites):
     """The writer is the primary. Its backlog is large enough for every cut."""
@@ -130,7 +137,10 @@ class Valkey(Sites):
         command += ["--repl-diskless-sync-delay", "0", "--repl-diskless-load", "swapdb", "--replica-serve-stale-data", "no"]
         if server != WRITER:
             command += ["--replicaof", self.regions[WRITER].peer_ip, "6379"]
-        self.regions[server].spawn(command)
+        self.regions[server].spawn(command + self.flags)
+
+    def limit_memory(self, size: str) -> None:
+        self.flags += ["--maxmemory", size, "--maxmemory-policy", "allkeys-lfu", "--repl-backlog-size", "1mb"]
 
     def is_complete(self) -> bool:
         return (self.ask(WRITER, b"INFO", b"replication") or b"").count(b"state=online") == 2
