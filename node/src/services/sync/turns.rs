@@ -152,8 +152,7 @@ impl SyncService {
 
     /// Waits until a session over `link` would repeat no backlog, or until `may_wait` returns false.
     pub(crate) async fn await_backlogs(&self, link: &Peer, may_wait: impl Fn() -> bool) {
-        let risks_keys = self.replica.store.has_evicted_keys() && !is_far(link);
-        if !TurnQuery::is_supported_by(link) || !self.is_large() || risks_keys {
+        if !TurnQuery::is_supported_by(link) || !self.is_large() || self.is_repair_urgent(link) {
             return;
         }
         let began = Instant::now();
@@ -189,8 +188,7 @@ impl SyncService {
     async fn await_turn(&self, link: &Peer) -> Result<Turn, PeerError> {
         let began = Instant::now();
         let mut known = None;
-        // In a full cluster, a late repair costs keys. That is worse than traffic within a region.
-        while !self.replica.store.has_evicted_keys() || is_far(link) {
+        loop {
             let reply = match known {
                 Some(reply) => reply,
                 None => self.query(link).await?,
@@ -201,11 +199,6 @@ impl SyncService {
             }
             known = timeout(pause_since(began), ended).await.is_ok().then_some(reply);
         }
-        if self.fill_age().is_none() {
-            return Ok(Turn::Comparison);
-        }
-        self.turns.gate.lock().begin_copy(actor_of(link), Instant::now());
-        Ok(Turn::Copy)
     }
 
     fn try_turn(&self, link: &Peer, reply: &TurnReply) -> Option<Turn> {
@@ -248,7 +241,8 @@ impl SyncService {
 
     fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
         let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
-        overlaps_fill || !self.is_urgent() && (reply.has_backlog || self.has_backlog(link))
+        let is_urgent = self.is_urgent() || self.is_repair_urgent(link);
+        overlaps_fill || !is_urgent && (reply.has_backlog || self.has_backlog(link))
     }
 
     /// Returns whether sessions must not wait for backlogs.
@@ -259,6 +253,11 @@ impl SyncService {
             !cluster.has_caught_up() || cluster.is_handing_over()
         };
         is_moving || *self.turns.urgent_until.lock() > Some(Instant::now())
+    }
+
+    /// In a full cluster, a late repair costs keys. That is worse than a backlog that crosses a region twice.
+    fn is_repair_urgent(&self, link: &Peer) -> bool {
+        self.replica.store.has_evicted_keys() && !is_far(link)
     }
 
     async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
