@@ -54,6 +54,8 @@ pub(crate) struct TurnQuery {
 pub(crate) struct TurnReply {
     is_large: bool,
     has_backlog: bool,
+    /// Whether that backlog is in the log for the asker.
+    sends_backlog: bool,
     overlaps_fill: bool,
     /// The offset that the log for the asker has delivered, if it is linked.
     delivered: Option<u64>,
@@ -162,6 +164,18 @@ impl SyncService {
                 until = Instant::now() + NOTICE_PATIENCE;
             }
             sleep(PAUSE_MIN).await;
+        }
+    }
+
+    /// Waits while the peer's own log has a backlog for this node. A session would share the link with it, and could
+    /// not overtake its units.
+    pub(crate) async fn await_log_of(&self, link: &Peer) {
+        let began = Instant::now();
+        while self.may_leave_to_logs(link)
+            && !self.is_repair_urgent(link)
+            && self.query(link).await.is_ok_and(|reply| reply.sends_backlog)
+        {
+            sleep(pause_since(began)).await;
         }
     }
 
@@ -443,6 +457,7 @@ impl Serve<TurnQuery> for SyncService {
         Ok(TurnReply {
             is_large: self.is_large(),
             has_backlog: self.backlog_age(&link).is_some() || has_others,
+            sends_backlog: self.backlog_age(&link).is_some(),
             overlaps_fill: query.is_large && self.overlaps_fill(&link),
             delivered: undelivered.as_ref().map(|offsets| offsets.start),
             handed_until: fanout.handed_until(&from.node),

@@ -130,6 +130,9 @@ impl RoutingService {
         let Some(member) = self.peers.by_name(node) else { return false };
         let only_fetches = self.state.read().primaries.may_only_fetch_from(node);
         let care = if only_fetches { Thoroughness::Inbound } else { Thoroughness::Everything };
+        if only_fetches {
+            self.sync.await_log_of(&member).await;
+        }
         // The receipts come first, so that the session covers all their writes.
         let passed = PassReceipts.send(&member, SILENCE_LIMIT).await;
         let has_synced = self.sync.sync_with(node, care).await;
