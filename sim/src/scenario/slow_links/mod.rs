@@ -37,8 +37,10 @@ const SECOND: Duration = Duration::from_secs(1);
 const REPAIR_PERCENT: u64 = 130;
 /// The most that a small change of a large key may cost.
 const EDIT_BYTES: u64 = 1_000;
-/// The most that each peer may send for handshakes, configurations and the first comparison of digests.
-const RECONNECTION_BYTES: u64 = 30_000;
+/// The most that each peer may send for handshakes, configurations, elections and the first comparison of digests.
+const RECONNECTION_BYTES: u64 = 80_000;
+/// A size from which the transfer of a value is resumed.
+const RESUMED_BYTES: u64 = 2_200_000;
 /// The most that an idle link carries.
 const BACKGROUND_BYTES_PER_S: u64 = 3_000;
 /// The longest pause between two dials, plus the handshake and a few gossip rounds.
@@ -172,7 +174,7 @@ impl Run<'_> {
         let outage = Duration::from_secs(plan.outage_s);
         let mut connected = Duration::ZERO;
         if plan.situation == Situation::BrokenTransfer {
-            load.set("transferred", 16 * plan.bandwidth).await?;
+            load.set("transferred", RESUMED_BYTES.max(16 * plan.bandwidth)).await?;
             connected = 12 * SECOND;
             sleep(connected).await;
         }
