@@ -245,6 +245,7 @@ impl Runtime {
                     runtime.services.libraries.offer(&link);
                     runtime.services.routing.handle_members_changed();
                     runtime.services.pubsub.handle_connected(&link);
+                    runtime.services.sync.handle_connected();
                     runtime.replicate_to(&link).await;
                 }
                 Ok(ConfigOutcome::Forgotten) => {}

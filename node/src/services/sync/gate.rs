@@ -17,6 +17,10 @@ const STEADY_ROUNDS: u32 = 3;
 pub(super) const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a writer's notice of its backlog is valid.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+/// After a partition, the members reconnect within this time of each other.
+const RECONNECTION_SPREAD: Duration = Duration::from_secs(6);
+/// A longer gap between two ticks shows that this node was paused.
+const PAUSE_MIN: Duration = Duration::from_secs(3);
 /// How long a source may be silent before another peer takes its place.
 const SOURCE_STALL: Duration = Duration::from_secs(5);
 /// How long a fill counts as running without progress. It leaves time to replace a source.
@@ -35,6 +39,9 @@ pub(super) struct SessionGate {
     notices: BTreeMap<ActorId, Instant>,
     /// Since when some notice has always been valid.
     notified_since: Option<Instant>,
+    connected_at: Option<Instant>,
+    /// `None` if this node had too little data at the latest tick to wait after a pause.
+    ticked_at: Option<Instant>,
     copies: BTreeMap<ActorId, RunningCopy>,
     fill: Fill,
 }
@@ -111,9 +118,33 @@ impl SessionGate {
         (is_behind && log.steady_rounds < STEADY_ROUNDS && age < BACKLOG_PATIENCE).then_some(age)
     }
 
-    pub(super) fn retain_peers(&mut self, connected: &BTreeSet<ActorId>) {
+    /// Forgets former peers. After a pause, assumes that each peer has a backlog, because its notice may be late.
+    pub(super) fn tick(&mut self, connected: &BTreeSet<ActorId>, is_large: bool, now: Instant) {
+        if self.was_paused(now) {
+            for peer in connected {
+                self.handle_notice(*peer, true, now);
+            }
+        }
+        self.ticked_at = is_large.then_some(now);
         self.logs.retain(|peer, _| connected.contains(peer));
-        self.notices.retain(|peer, _| connected.contains(peer));
+        self.notices.retain(|_, at| now - *at < NOTICE_LIFETIME);
+    }
+
+    fn was_paused(&self, now: Instant) -> bool {
+        self.ticked_at.is_some_and(|at| now - at > PAUSE_MIN)
+    }
+
+    pub(super) fn handle_connection(&mut self, now: Instant) {
+        self.connected_at = Some(now);
+    }
+
+    /// Assumes that the `absent` members are about to return with backlogs, if another peer has just connected.
+    pub(super) fn expect_returns(&mut self, absent: &[ActorId], now: Instant) {
+        if self.connected_at.is_some_and(|at| now - at < RECONNECTION_SPREAD) {
+            for member in absent {
+                self.handle_notice(*member, true, now);
+            }
+        }
     }
 
     pub(super) fn handle_notice(&mut self, writer: ActorId, has_backlog: bool, now: Instant) {
@@ -129,13 +160,15 @@ impl SessionGate {
 
     /// Returns whether any writer is delivering a backlog to this node. Backlogs that overlap share one patience.
     pub(super) fn receives_backlog(&self, now: Instant) -> bool {
-        self.has_notice(now) && self.notified_since.is_some_and(|since| now - since < BACKLOG_PATIENCE)
+        self.was_paused(now)
+            || self.has_notice(now) && self.notified_since.is_some_and(|since| now - since < BACKLOG_PATIENCE)
     }
 
     /// Like [`receives_backlog`](Self::receives_backlog), but ignores the notice of `writer`.
     pub(super) fn receives_backlog_besides(&self, writer: ActorId, now: Instant) -> bool {
-        self.receives_backlog(now)
-            && self.notices.iter().any(|(other, at)| *other != writer && now - *at < NOTICE_LIFETIME)
+        self.was_paused(now)
+            || self.receives_backlog(now)
+                && self.notices.iter().any(|(other, at)| *other != writer && now - *at < NOTICE_LIFETIME)
     }
 
     fn has_notice(&self, now: Instant) -> bool {
@@ -261,6 +294,33 @@ mod tests {
         assert!(!gate.receives_backlog(now + NOTICE_LIFETIME));
         gate.handle_notice(ActorId::new(1), false, now);
         assert!(!gate.receives_backlog(now));
+    }
+
+    #[test]
+    fn absent_member_is_expected_only_shortly_after_a_connection() {
+        let mut gate = SessionGate::default();
+        let start = Instant::now();
+        gate.handle_connection(start);
+        let is_open = |second: &u32| {
+            let now = start + *second * SECOND;
+            gate.expect_returns(&[ActorId::new(1)], now);
+            !gate.receives_backlog(now)
+        };
+        assert_eq!((0..60).find(is_open), Some(8));
+    }
+
+    #[test]
+    fn backlogs_are_expected_after_a_pause() {
+        let mut gate = SessionGate::default();
+        let peers = BTreeSet::from([ActorId::new(1)]);
+        let mut now = Instant::now();
+        gate.tick(&peers, true, now);
+        assert!(!gate.receives_backlog(now + SECOND));
+        now += 9 * SECOND;
+        assert!(gate.receives_backlog(now));
+        gate.tick(&peers, true, now);
+        assert!(gate.receives_backlog(now + SECOND));
+        assert!(!gate.receives_backlog(now + NOTICE_LIFETIME));
     }
 
     #[test]

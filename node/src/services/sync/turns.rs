@@ -54,7 +54,7 @@ pub(crate) struct TurnQuery {
 pub(crate) struct TurnReply {
     is_large: bool,
     has_backlog: bool,
-    /// Whether that backlog is in the log for the asker.
+    /// Whether the log for the asker has a backlog, or an overflow that the replier will repair.
     sends_backlog: bool,
     overlaps_fill: bool,
     /// The offset that the log for the asker has delivered, if it is linked.
@@ -172,11 +172,17 @@ impl SyncService {
     pub(crate) async fn await_log_of(&self, link: &Peer) {
         let began = Instant::now();
         while self.may_leave_to_logs(link)
+            && began.elapsed() < BACKLOG_PATIENCE
             && !self.is_repair_urgent(link)
             && self.query(link).await.is_ok_and(|reply| reply.sends_backlog)
         {
             sleep(pause_since(began)).await;
         }
+    }
+
+    /// Returns whether a backlog is on its way to or from a peer.
+    pub(crate) async fn is_peer_behind(&self, link: &Peer) -> bool {
+        self.may_leave_to_logs(link) && self.query(link).await.is_ok_and(|reply| reply.has_backlog)
     }
 
     async fn run_in_turn(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -422,11 +428,28 @@ impl SyncService {
         self.turns.gate.lock().sample_log(actor_of(link), &undelivered, Instant::now())
     }
 
+    /// Handles a new connection, which may be the first after a partition.
+    pub(crate) fn handle_connected(&self) {
+        self.turns.gate.lock().handle_connection(Instant::now());
+        self.expect_returns();
+    }
+
+    fn expect_returns(&self) {
+        let mut members = self.replica.cluster.lock().other_members();
+        members.retain(|(member, is_dead)| !is_dead && self.peers.by_incarnation(*member).is_none());
+        if !members.is_empty() && self.is_large() {
+            let absent = Vec::from_iter(members.iter().map(|(member, _)| ActorId::new(*member)));
+            self.turns.gate.lock().expect_returns(&absent, Instant::now());
+        }
+    }
+
     /// Notifies the peers for which this node has a backlog, or had one when they were `notified`. Returns the former.
     /// Must be called twice a second.
     pub(crate) fn announce_backlogs(&self, notified: &BTreeSet<ActorId>) -> BTreeSet<ActorId> {
         let peers = self.peers.met();
-        self.turns.gate.lock().retain_peers(&peers.iter().map(actor_of).collect());
+        let is_large = self.is_large();
+        self.turns.gate.lock().tick(&peers.iter().map(actor_of).collect(), is_large, Instant::now());
+        self.expect_returns();
         let mut behind = BTreeSet::new();
         for peer in peers.into_iter().filter(BacklogNotice::is_supported_by) {
             let has_backlog =
@@ -435,7 +458,7 @@ impl SyncService {
                 behind.insert(actor_of(&peer));
             }
             // The repair of an overflow follows the backlog. The last notice stays valid until that has begun.
-            let has_more = self.is_large() && self.replica.fanout.lacks_unlogged(peer.node());
+            let has_more = is_large && self.replica.fanout.lacks_unlogged(peer.node());
             if has_backlog || notified.contains(&actor_of(&peer)) && !has_more {
                 self.peers.spawn(async move {
                     let _ = BacklogNotice(has_backlog).send(&peer, NOTICE_TIMEOUT).await;
@@ -454,10 +477,12 @@ impl Serve<TurnQuery> for SyncService {
         // The asker knows its own backlog better, and so gets the first turn after it.
         let has_others = self.turns.gate.lock().receives_backlog_besides(actor_of(&link), Instant::now());
         let undelivered = fanout.undelivered(&from.node);
+        let repairs_overflow =
+            self.is_repairing_overflow(&from.node) || fanout.has_drained(&from.node) && !has_others;
         Ok(TurnReply {
             is_large: self.is_large(),
             has_backlog: self.backlog_age(&link).is_some() || has_others,
-            sends_backlog: self.backlog_age(&link).is_some(),
+            sends_backlog: self.backlog_age(&link).is_some() || repairs_overflow,
             overlaps_fill: query.is_large && self.overlaps_fill(&link),
             delivered: undelivered.as_ref().map(|offsets| offsets.start),
             handed_until: fanout.handed_until(&from.node),

@@ -58,10 +58,14 @@ impl Primaries {
         self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && may_be_covered
     }
 
-    /// Returns whether a session need only fetch a member's writes, because that member has to sync too.
-    pub(crate) fn may_only_fetch_from(&self, node: &NodeId) -> bool {
-        let will_sync = self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing);
-        will_sync && self.catch_up.is_some() && !self.needs_majority
+    /// Returns whether the due sessions need only fetch the members' writes.
+    pub(crate) fn may_only_fetch(&self) -> bool {
+        self.catch_up.is_some() && !self.needs_majority
+    }
+
+    /// Returns whether a member has returned, and has to sync too.
+    pub(crate) fn will_sync(&self, node: &NodeId) -> bool {
+        self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing)
     }
 
     fn is_covered(&self) -> bool {

@@ -128,13 +128,16 @@ impl RoutingService {
     /// Copies a member's writes with their receipts. Returns whether that succeeded.
     pub(super) async fn catch_up_with(&self, node: &NodeId) -> bool {
         let Some(member) = self.peers.by_name(node) else { return false };
-        let only_fetches = self.state.read().primaries.may_only_fetch_from(node);
-        let care = if only_fetches { Thoroughness::Inbound } else { Thoroughness::Everything };
-        if only_fetches {
+        let may_only_fetch = self.state.read().primaries.may_only_fetch();
+        let has_returned = may_only_fetch && self.state.read().primaries.will_sync(node);
+        if has_returned {
             self.sync.await_log_of(&member).await;
         }
+        let only_fetches =
+            async { has_returned || may_only_fetch && self.sync.is_peer_behind(&member).await };
         // The receipts come first, so that the session covers all their writes.
-        let passed = PassReceipts.send(&member, SILENCE_LIMIT).await;
+        let (passed, only_fetches) = tokio::join!(PassReceipts.send(&member, SILENCE_LIMIT), only_fetches);
+        let care = if only_fetches { Thoroughness::Inbound } else { Thoroughness::Everything };
         let has_synced = self.sync.sync_with(node, care).await;
         if let Ok(passed) = passed {
             self.receipts.table.lock().adopt(member.info().incarnation, passed, has_synced, Instant::now());
