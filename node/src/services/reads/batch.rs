@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use rumour_transport::Peer;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::request::LargeKeys;
 use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted};
@@ -74,6 +74,14 @@ pub(crate) async fn gather(size: impl Fn() -> usize) {
         }
         before = present;
         tokio::task::yield_now().await;
+    }
+}
+
+/// Completes once a question is overdue, and its caller no longer waits.
+async fn await_abandoned(question: &Question) {
+    sleep_until(question.deadline).await;
+    while !question.answer.is_closed() {
+        sleep(BATCH_TIMEOUT).await;
     }
 }
 
@@ -195,8 +203,11 @@ impl ReadService {
         }
         let mut keys = Vec::with_capacity(questions.iter().map(|question| question.keys.len()).sum());
         questions.iter().for_each(|question| keys.extend(question.keys.iter()));
-        let given =
-            self.request_states(&last.peer, &keys, wanted, LargeKeys::ByPositions, until, grace).await;
+        let given = tokio::select! {
+            biased;
+            given = self.request_states(&last.peer, &keys, wanted, LargeKeys::ByPositions, until, grace) => given,
+            () = await_abandoned(last), if !grace.is_zero() => Err(PeerError::Timeout),
+        };
         // A caller may already have enough answers.
         match (given, <[Question; 1]>::try_from(questions)) {
             (given, Ok([only])) => _ = only.answer.send(given),
