@@ -24,8 +24,8 @@ const MEMBER_BYTES: u64 = 200;
 const METADATA_BYTES: u64 = 16;
 
 /// Small changes of the large keys. `V` stands for new random text, and `N` for a new number.
-const COLLECTION_EDITS: [&str; 5] =
-    ["HSET hash N V", "SADD set V", "ZADD sorted N V", "RPUSH list V", "XADD stream * field V"];
+const COLLECTION_EDITS: [&str; 3] = ["HSET hash N V", "SADD set V", "ZADD sorted N V"];
+const ROUTED_EDITS: [&str; 2] = ["RPUSH list V", "XADD stream * field V"];
 const STRING_EDITS: [&str; 4] =
     ["APPEND string V", "EXPIRE string N", "SETRANGE string 5000 V", "GETEX string EX N"];
 
@@ -54,12 +54,16 @@ impl<'a> Load<'a> {
         self.set(QUIET_KEY, 10).await?;
         self.set("string", self.plan.large_key_bytes).await?;
         let mut client = self.connect().await?;
-        for edit in COLLECTION_EDITS {
+        for edit in self.collection_edits() {
             let members = 0..self.plan.large_key_bytes / MEMBER_BYTES;
             self.send(&mut client, &Vec::from_iter(members.map(|_| self.command(edit, MEMBER_BYTES))))
                 .await?;
         }
         Ok(())
+    }
+
+    fn collection_edits(&self) -> impl Iterator<Item = &'static str> {
+        COLLECTION_EDITS.into_iter().chain(ROUTED_EDITS.into_iter().filter(|_| self.plan.routes))
     }
 
     pub(super) async fn set(&self, key: &str, bytes: u64) -> Checked {
@@ -81,11 +85,11 @@ impl<'a> Load<'a> {
         // A tenth is left for keys, metadata and headers.
         let tick_bytes = wire_bytes_per_s * 9 / 10 / EDITS_PER_S - MEMBER_BYTES;
         let values = tick_bytes.div_ceil(VALUE_BYTES);
-        let string_edits = STRING_EDITS.iter().filter(|_| self.plan.edits_string);
+        let string_edits = STRING_EDITS.into_iter().filter(|_| self.plan.edits_string);
         let mut client = self.connect().await?;
         let mut ticks = interval(Duration::from_millis(1_000 / EDITS_PER_S));
         loop {
-            for edit in COLLECTION_EDITS.iter().chain(string_edits.clone()) {
+            for edit in self.collection_edits().chain(string_edits.clone()) {
                 ticks.tick().await;
                 let mut commands = vec![self.command(edit, MEMBER_BYTES)];
                 commands.extend((0..values).map(|_| self.command("SET N V", tick_bytes / values)));

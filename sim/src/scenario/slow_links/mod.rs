@@ -116,7 +116,9 @@ impl Run<'_> {
 
         let missed_edits = if plan.starts_empty() { 0 } else { EDITS_PER_S * plan.outage_s };
         let fixed = RECONNECTION_BYTES * (cluster.len() as u64 - 1) + EDIT_BYTES * missed_edits;
-        let allowed = missing * REPAIR_PERCENT / 100 + fixed;
+        // A successor must fetch the other owners' writes within seconds, so it cannot wait for a slow log.
+        let takeover = if plan.has_takeovers() { missing * (cluster.owners() as u64 - 1) } else { 0 };
+        let allowed = missing * REPAIR_PERCENT / 100 + fixed + takeover;
         self.bound("repair traffic is bounded by what was missing", "repair_bytes", repair, allowed);
         if plan.starts_empty() && near.len() > 1 && cluster.owners() == cluster.len() {
             let crossed = from_far.saturating_sub(usual);

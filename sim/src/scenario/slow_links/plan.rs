@@ -42,6 +42,8 @@ pub(super) struct Plan {
     pub(super) large_key_bytes: u64,
     pub(super) edits_string: bool,
     whole_entry_bytes: usize,
+    /// Whether the load has a list and a stream, whose commands need primaries.
+    pub(super) routes: bool,
 }
 
 impl Plan {
@@ -75,6 +77,7 @@ impl Plan {
             large_key_bytes: bandwidth * rng.random_range(1..=4),
             edits_string: rng.random(),
             whole_entry_bytes: if rng.random() { 64 * 1024 } else { Tuning::default().whole_entry_bytes },
+            routes: rng.random(),
         }
     }
 
@@ -90,6 +93,11 @@ impl Plan {
 
     pub(super) fn starts_empty(&self) -> bool {
         matches!(self.situation, Situation::Restart | Situation::Join)
+    }
+
+    /// Returns whether both sides of a partition elect primaries, which change again when it heals.
+    pub(super) fn has_takeovers(&self) -> bool {
+        self.routes && !self.starts_empty() && self.situation != Situation::Pause
     }
 
     /// Creates the cluster. It is not watched, because the models compare every member after every change.
