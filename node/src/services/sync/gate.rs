@@ -19,6 +19,8 @@ pub(super) const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 /// After a partition, the members reconnect within this time of each other.
 const RECONNECTION_SPREAD: Duration = Duration::from_secs(6);
+/// A writer announces its backlog within this time of connecting.
+const FIRST_NOTICE_WITHIN: Duration = Duration::from_millis(1_500);
 /// A longer gap between two ticks shows that this node was paused.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 /// How long a source may be silent before another peer takes its place.
@@ -40,7 +42,7 @@ pub(super) struct SessionGate {
     /// Since when some notice has always been valid.
     notified_since: Option<Instant>,
     connected_at: Option<Instant>,
-    /// `None` if this node had too little data at the latest tick to wait after a pause.
+    /// `None` if this node had too little data at the latest tick to wait for late notices.
     ticked_at: Option<Instant>,
     copies: BTreeMap<ActorId, RunningCopy>,
     fill: Fill,
@@ -134,8 +136,17 @@ impl SessionGate {
         self.ticked_at.is_some_and(|at| now - at > PAUSE_MIN)
     }
 
+    /// Returns whether writers may have backlogs that they could not announce yet.
+    fn awaits_notices(&self, now: Instant) -> bool {
+        let has_just_connected = self.connected_at.is_some_and(|at| now - at < FIRST_NOTICE_WITHIN);
+        self.was_paused(now) || has_just_connected && self.ticked_at.is_some()
+    }
+
     pub(super) fn handle_connection(&mut self, now: Instant) {
-        self.connected_at = Some(now);
+        // A peer that keeps reconnecting must not keep sessions waiting.
+        if self.connected_at.is_none_or(|at| now - at > 3 * RECONNECTION_SPREAD) {
+            self.connected_at = Some(now);
+        }
     }
 
     /// Assumes that the `absent` members are about to return with backlogs, if another peer has just connected.
@@ -160,13 +171,13 @@ impl SessionGate {
 
     /// Returns whether any writer is delivering a backlog to this node. Backlogs that overlap share one patience.
     pub(super) fn receives_backlog(&self, now: Instant) -> bool {
-        self.was_paused(now)
+        self.awaits_notices(now)
             || self.has_notice(now) && self.notified_since.is_some_and(|since| now - since < BACKLOG_PATIENCE)
     }
 
     /// Like [`receives_backlog`](Self::receives_backlog), but ignores the notice of `writer`.
     pub(super) fn receives_backlog_besides(&self, writer: ActorId, now: Instant) -> bool {
-        self.was_paused(now)
+        self.awaits_notices(now)
             || self.receives_backlog(now)
                 && self.notices.iter().any(|(other, at)| *other != writer && now - *at < NOTICE_LIFETIME)
     }

@@ -271,6 +271,7 @@ impl SyncService {
         let mut replies = FuturesUnordered::new();
         let mut owed = 0;
         let mut is_first_check = true;
+        let mut has_exchanged = false;
         loop {
             if !self.pace.try_acquire(owed) {
                 session.slow_down();
@@ -292,7 +293,12 @@ impl SyncService {
             }
             session.shrink_messages(self.sizes.halvings(link));
             let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
-            if scope.is_none() && replies.is_empty() && self.is_turn_check_due(link, &step) {
+            // A backlog may have been announced while the keys were listed.
+            let begins_exchange =
+                !has_exchanged && matches!(step, Step::Send(_, SyncRequest::Exchange { .. }));
+            has_exchanged |= begins_exchange;
+            let may_check = scope.is_none() && (begins_exchange || replies.is_empty());
+            if may_check && self.is_turn_check_due(link, &step, begins_exchange) {
                 self.check_turn(link, is_first_check).await?;
                 is_first_check = false;
             }
@@ -328,7 +334,7 @@ impl SyncService {
     }
 
     /// Returns whether a session must check its turn before `step`. One that finds no differences never does.
-    fn is_turn_check_due(&self, link: &Peer, step: &Step) -> bool {
+    fn is_turn_check_due(&self, link: &Peer, step: &Step, begins_exchange: bool) -> bool {
         let is_bulk_request = matches!(step, Step::Send(_, request) if is_bulk(request));
         if !is_bulk_request && !matches!(step, Step::CompareLarge) {
             return false;
@@ -336,7 +342,7 @@ impl SyncService {
         let now = Instant::now();
         let mut syncing = self.syncing.lock();
         let check_at = syncing.under_way.get_mut(link.node()).and_then(|session| session.check_at.as_mut());
-        let Some(check_at) = check_at.filter(|at| **at <= now) else { return false };
+        let Some(check_at) = check_at.filter(|at| begins_exchange || **at <= now) else { return false };
         *check_at = now + TURN_CHECK + 4 * link.rtt();
         true
     }

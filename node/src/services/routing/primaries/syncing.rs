@@ -60,12 +60,12 @@ impl Primaries {
 
     /// Returns whether the due sessions need only fetch the members' writes.
     pub(crate) fn may_only_fetch(&self) -> bool {
-        self.catch_up.is_some() && !self.needs_majority
+        !self.needs_majority
     }
 
-    /// Returns whether a member has returned, and has to sync too.
+    /// Returns whether this node is catching up with a member that has returned, and has to sync too.
     pub(crate) fn will_sync(&self, node: &NodeId) -> bool {
-        self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing)
+        self.catch_up.is_some() && self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing)
     }
 
     fn is_covered(&self) -> bool {
