@@ -25,6 +25,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
 /// seconds.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
+/// How long stranded keys are counted again. The count is too high while the queues are being rerouted.
+const RECOUNT_PATIENCE: Duration = Duration::from_millis(500);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 /// The longest wait for the answers to the last notice, and again for those to the goodbye.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -230,6 +232,7 @@ impl Runtime {
         let _ = timeout_at(Instant::now() + DRAIN_STALL, self.replica.await_logged()).await;
         let mut stalls = Instant::now() + DRAIN_STALL;
         let mut least = usize::MAX;
+        let mut emptied_at = None;
         let counters = &self.replica.counters;
         // The number of queued keys does not fall while the many records of a few keys are sent.
         let progress = || {
@@ -262,7 +265,11 @@ impl Runtime {
             let foreign_copies = self.replica.store.foreign_len();
             if most == 0 && foreign_copies == 0 && !self.replica.store.has_former_slots() {
                 // The connected peers may not be the ones that share this node's slots.
-                return fanout.stranded(&peers);
+                let stranded = fanout.stranded(&peers);
+                if stranded == 0 || emptied_at.get_or_insert_with(Instant::now).elapsed() >= RECOUNT_PATIENCE
+                {
+                    return stranded;
+                }
             }
             let overflowed: Vec<&NodeId> = peers.iter().filter(|peer| fanout.overflowed(peer)).collect();
             if Instant::now() >= deadline.min(stalls) {
