@@ -77,11 +77,18 @@ fn node_that_has_not_caught_up_updates_the_keys_that_it_has_evicted() {
             cluster.cache(1).unwrap().set(format!("filler-{number}"), vec![b'v'; 1_000]).await.unwrap();
         }
         sleep(Duration::from_secs(5)).await;
-        cluster.crash(0);
         cluster.slow_down(2, 0, Some(LinkFaults { latency_ms: 200, ..LinkFaults::NONE }));
-        cluster.start(0).await.unwrap();
-        cluster.wait_until_serving(0).await;
-        let is_behind = cluster.engine(0).unwrap().check_caught_up().is_err();
+        // A node serves once it has synced with a random peer. It is still behind only if that is the near one.
+        let mut is_behind = false;
+        for _ in 0..8 {
+            cluster.crash(0);
+            cluster.start(0).await.unwrap();
+            cluster.wait_until_serving(0).await;
+            is_behind = cluster.engine(0).unwrap().check_caught_up().is_err();
+            if is_behind {
+                break;
+            }
+        }
         let totals = add_to_all(cluster.cache(0).unwrap(), 1).await;
         cluster.heal();
         cluster.end().await;
