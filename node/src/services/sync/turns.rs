@@ -226,6 +226,10 @@ impl SyncService {
             return None;
         }
         if let Some(age) = self.fill_age() {
+            if reply.is_large && self.copies_in_parallel(link) {
+                self.turns.gate.lock().begin_copy(actor_of(link), Instant::now());
+                return Some(Turn::Copy);
+            }
             if reply.is_large {
                 // A copy ignores the peer's own fill, or two nodes would wait for each other.
                 let nearer = self.nearer_than(link, age < CONNECT_PATIENCE);
@@ -278,6 +282,11 @@ impl SyncService {
     /// In a full cluster, a late repair costs keys. That is worse than a backlog that crosses a region twice.
     fn is_repair_urgent(&self, link: &Peer) -> bool {
         self.replica.store.has_evicted_keys() && !is_far(link)
+    }
+
+    /// Each repair waits for confirmations, so one after another would delay the moves that stops and quorums wait for.
+    fn copies_in_parallel(&self, link: &Peer) -> bool {
+        self.is_repair_urgent(link) && self.replica.phase.is_serving()
     }
 
     async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -377,7 +386,7 @@ impl SyncService {
     }
 
     fn overlaps_fill(&self, link: &Peer) -> bool {
-        if self.fill_age().is_none() {
+        if self.fill_age().is_none() || self.copies_in_parallel(link) {
             return false;
         }
         self.request_copy(&[actor_of(link)]);
