@@ -12,8 +12,9 @@ use super::messages::Ack;
 use super::reassembly::{Incoming, Reassembler};
 use crate::replica::Replica;
 use crate::replica::outbox::{BatchId, PeerQueue};
-use crate::services::sync::LARGE_ENTRY_BYTES;
 
+/// The size from which sync compares a key before it sends it.
+pub(crate) const LARGE_ENTRY_BYTES: usize = 32 * 1024;
 /// How long both sides keep an interrupted batch. The sender delays the removal of tombstones meanwhile.
 pub(super) const RESUME_WITHIN: Duration = Duration::from_secs(60);
 

@@ -16,7 +16,7 @@ mod messages;
 mod reassembly;
 mod receiver;
 
-pub(crate) use arrivals::Arrivals;
+pub(crate) use arrivals::{Arrivals, LARGE_ENTRY_BYTES};
 pub(crate) use link::send;
 #[cfg(test)]
 pub(crate) use link::testing;

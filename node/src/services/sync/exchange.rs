@@ -9,7 +9,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::large::{DifferingKey, LARGE_ENTRY_BYTES, Remainder};
+use super::large::{DifferingKey, Remainder};
 use super::messages::SyncReply;
 use super::side::Side;
 use super::{
@@ -20,6 +20,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::services::reads::ReadKey;
+use crate::services::replication::LARGE_ENTRY_BYTES;
 use crate::store::{Copies, EntrySender, Found};
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the

@@ -21,10 +21,9 @@ use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, malformed, unavailable};
 use crate::replica::Replica;
 use crate::services::reads::{DifferenceRequest, PeerCopy, Positions, ReadKey};
+use crate::services::replication::LARGE_ENTRY_BYTES;
 use crate::store::EntrySender;
 
-/// The size from which a key is compared before it is sent.
-pub(crate) const LARGE_ENTRY_BYTES: usize = 32 * 1024;
 /// Maximum number of keys in one request for outlines.
 const OUTLINES_LIMIT: usize = 128;
 /// Maximum number of keys that a session compares at once.

@@ -49,7 +49,7 @@ use crate::replica::Replica;
 use crate::replica::outbox::{OutboundChange, Priority};
 use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT};
 
-pub(crate) use large::{LARGE_ENTRY_BYTES, OutlineRequest, PullDifference, SyncDifference};
+pub(crate) use large::{OutlineRequest, PullDifference, SyncDifference};
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
 pub(crate) use rerouted::IncludeWrite;
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
