@@ -74,7 +74,7 @@ impl Rpc for OutlineRequest {
     type Reply = Vec<(Option<Positions>, Option<Outline>)>;
 }
 
-/// A request whose reply, like all of a session, does not overtake a unit of the log.
+/// A sync session's request for a difference. Its reply waits until the log has delivered earlier transactions.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SyncDifference(DifferenceRequest);
 

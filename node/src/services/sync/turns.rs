@@ -279,12 +279,12 @@ impl SyncService {
         is_moving || *self.turns.urgent_until.lock() > Some(Instant::now())
     }
 
-    /// In a full cluster, a late repair costs keys. That is worse than a backlog that crosses a region twice.
+    /// Returns whether keys are evicted and the peer is near. A late repair then loses keys, and duplicates are cheap.
     fn is_repair_urgent(&self, link: &Peer) -> bool {
         self.replica.store.has_evicted_keys() && !is_far(link)
     }
 
-    /// Each repair waits for confirmations, so one after another would delay the moves that stops and quorums wait for.
+    /// Returns whether a copy need not wait for the others. In a full cluster, taking turns would delay slot moves.
     fn copies_in_parallel(&self, link: &Peer) -> bool {
         self.is_repair_urgent(link) && self.replica.phase.is_serving()
     }

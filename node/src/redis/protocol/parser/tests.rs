@@ -14,7 +14,9 @@ fn parse<'a>(
     chunks: impl IntoIterator<Item = &'a [u8]>,
     authenticated: bool,
 ) -> (Vec<Request>, Option<ProtocolError>) {
-    let (mut parser, mut buffer, mut requests) = (Parser::new(&Arc::default()), BytesMut::new(), Vec::new());
+    let mut parser = Parser::new(&Arc::default());
+    let mut buffer = BytesMut::new();
+    let mut requests = Vec::new();
     for chunk in chunks {
         buffer.extend_from_slice(chunk);
         loop {
@@ -249,7 +251,8 @@ fn oversized_request_is_skipped_and_parsing_continues() {
 
 #[test]
 fn memory_grows_with_input_and_is_released() {
-    let (mut parser, mut buffer) = (Parser::new(&Arc::default()), BytesMut::new());
+    let mut parser = Parser::new(&Arc::default());
+    let mut buffer = BytesMut::new();
     buffer.extend_from_slice(b"*1048576\r\n");
     assert!(parser.next(&mut buffer, true).unwrap().is_none());
     assert!(parser.spans.capacity() < 16, "an announced length reserved memory");
