@@ -58,8 +58,12 @@ impl Runtime {
             }
             sleep(JOIN_TICK).await;
         }
-        let overdue = self.joining.lock().is_overdue(Instant::now());
-        if overdue {
+        let has_timed_out = {
+            let joining = self.joining.lock();
+            let is_complete = joining.has_all_clocks() && joining.is_filled();
+            joining.is_overdue(Instant::now()) && !is_complete
+        };
+        if has_timed_out {
             tracing::warn!(
                 "joining timed out: serving before all peers have responded or the store is filled"
             );
