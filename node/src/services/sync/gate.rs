@@ -29,6 +29,49 @@ const SOURCE_STALL: Duration = Duration::from_secs(5);
 const FILL_STALL: Duration = SOURCE_STALL.saturating_mul(2);
 /// Once this many copies of a fill have failed midway, a source that fails is passed over.
 const FAILURES_LIMIT: u32 = 8;
+/// How long an urgent request lasts. Its callers repeat it sooner.
+const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
+
+/// The state of this node and its link to one peer, at the time of a decision.
+pub(super) struct SessionFacts {
+    pub(super) peer: ActorId,
+    /// Whether the peer has a gate too, and this node has enough data to make waiting worthwhile.
+    pub(super) takes_turns: bool,
+    pub(super) is_far: bool,
+    /// Whether this node is gaining or handing over slots.
+    pub(super) is_moving: bool,
+    pub(super) is_serving: bool,
+    pub(super) has_evicted_keys: bool,
+    /// Whether the peer lacks writes that are not in its log.
+    pub(super) lacks_unlogged: bool,
+    /// The offsets of the log that the peer lacks, if it is linked.
+    pub(super) undelivered: Option<Range<u64>>,
+}
+
+impl SessionFacts {
+    /// Returns whether keys are evicted and the peer is near. A late repair then loses keys, and duplicates are cheap.
+    fn is_repair_urgent(&self) -> bool {
+        self.has_evicted_keys && !self.is_far
+    }
+
+    /// Returns whether a copy need not wait for the others. In a full cluster, taking turns would delay slot moves.
+    pub(super) fn copies_in_parallel(&self) -> bool {
+        self.is_repair_urgent() && self.is_serving
+    }
+
+    /// Returns whether a session may send nothing to the peer, because it has no overflow to repair.
+    pub(super) fn may_leave_to_logs(&self) -> bool {
+        self.takes_turns && !self.lacks_unlogged
+    }
+
+    pub(super) fn may_await_backlogs(&self) -> bool {
+        self.takes_turns && !self.is_repair_urgent()
+    }
+
+    pub(super) fn may_await_peer_log(&self) -> bool {
+        self.may_leave_to_logs() && !self.is_repair_urgent()
+    }
+}
 
 /// The deliveries that sessions wait for. Does no I/O: `now` is passed in.
 ///
@@ -46,6 +89,8 @@ pub(super) struct SessionGate {
     ticked_at: Option<Instant>,
     copies: BTreeMap<ActorId, RunningCopy>,
     fill: Fill,
+    /// Until this time, sessions do not wait for backlogs.
+    urgent_until: Option<Instant>,
 }
 
 /// Measures a log in rounds. A round ends when the peer has all that was logged at its start.
@@ -103,6 +148,35 @@ impl LogRounds {
 }
 
 impl SessionGate {
+    /// Returns whether a session must wait for a backlog that this node knows of, or that `is_reported` by the peer.
+    pub(super) fn must_await_backlog(
+        &mut self,
+        facts: &SessionFacts,
+        is_reported: bool,
+        now: Instant,
+    ) -> bool {
+        if self.is_urgent(facts, now) || facts.is_repair_urgent() {
+            return false;
+        }
+        is_reported || self.has_backlog(facts, now)
+    }
+
+    /// Returns whether a backlog is on its way from this node to the peer, or from any writer to this node.
+    pub(super) fn has_backlog(&mut self, facts: &SessionFacts, now: Instant) -> bool {
+        let age = facts.undelivered.as_ref().and_then(|offsets| self.sample_log(facts.peer, offsets, now));
+        age.is_some() || self.receives_backlog(now)
+    }
+
+    /// Returns whether sessions must not wait for backlogs.
+    pub(super) fn is_urgent(&self, facts: &SessionFacts, now: Instant) -> bool {
+        // Quorums and stops wait for a move, so one slow link must not delay it.
+        facts.is_moving || self.urgent_until > Some(now)
+    }
+
+    pub(super) fn handle_urgent_request(&mut self, now: Instant) {
+        self.urgent_until = Some(now + URGENCY_LIFETIME);
+    }
+
     /// Takes the offsets that a linked peer lacks. Returns the age of the backlog, if sessions should wait for one.
     pub(super) fn sample_log(
         &mut self,
@@ -318,6 +392,28 @@ mod tests {
             !gate.receives_backlog(now)
         };
         assert_eq!((0..60).find(is_open), Some(8));
+    }
+
+    #[test]
+    fn urgent_sessions_do_not_wait_for_a_backlog() {
+        let mut gate = SessionGate::default();
+        let now = Instant::now();
+        let facts = || SessionFacts {
+            peer: ActorId::new(1),
+            takes_turns: true,
+            is_far: true,
+            is_moving: false,
+            is_serving: true,
+            has_evicted_keys: true,
+            lacks_unlogged: false,
+            undelivered: Some(0..100),
+        };
+        assert!(gate.must_await_backlog(&facts(), false, now));
+        assert!(!gate.must_await_backlog(&SessionFacts { is_moving: true, ..facts() }, true, now));
+        assert!(!gate.must_await_backlog(&SessionFacts { is_far: false, ..facts() }, true, now));
+        gate.handle_urgent_request(now);
+        assert!(!gate.must_await_backlog(&facts(), true, now));
+        assert!(gate.must_await_backlog(&facts(), false, now + URGENCY_LIFETIME));
     }
 
     #[test]

@@ -217,7 +217,7 @@ impl SyncService {
         } else if self.is_copying_from(link) {
             session.exchange.set_aside = Some(BTreeSet::new());
         } else if care == Thoroughness::Inbound {
-            session.exchange.is_inbound = self.may_leave_to_logs(link);
+            session.exchange.is_inbound = self.facts(link).may_leave_to_logs();
         }
         if !is_routine {
             // Keys that overflow from now on may come too late for this session.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::gate::{BACKLOG_LAG, BACKLOG_PATIENCE, SessionGate};
+use super::gate::{BACKLOG_LAG, BACKLOG_PATIENCE, SessionFacts, SessionGate};
 use super::sending::STEP_TIMEOUT;
 use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
@@ -36,8 +36,6 @@ const NOTICE_DELAY: Duration = Duration::from_millis(100);
 const NOTICE_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a fill waits for the keys that writers are sending. Its own source may be much faster.
 const REQUESTED_PATIENCE: Duration = Duration::from_secs(30);
-/// How long an urgent request lasts. Its callers repeat it sooner.
-const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a session's large keys may make no progress. One may wait for another peer's copy, and then be decoded.
 const ARRIVAL_STALL: Duration = Duration::from_secs(300);
@@ -88,8 +86,6 @@ pub(super) struct Turns {
     gate: Mutex<SessionGate>,
     /// The peers with which a session waits for its turn or has it.
     requested: Mutex<BTreeSet<ActorId>>,
-    /// Until this time, sessions do not wait for backlogs.
-    urgent_until: Mutex<Option<Instant>>,
     ended: Notify,
     peer_copy_reports: Counter,
 }
@@ -129,7 +125,7 @@ fn pause_since(began: Instant) -> Duration {
 impl SyncService {
     /// Like [`request_sync`](Self::request_sync), for work that must not wait for a backlog.
     pub(crate) fn request_urgent_sync(&self, peer: &NodeId) {
-        *self.turns.urgent_until.lock() = Some(Instant::now() + URGENCY_LIFETIME);
+        self.turns.gate.lock().handle_urgent_request(Instant::now());
         self.request_sync(peer);
     }
 
@@ -154,13 +150,16 @@ impl SyncService {
 
     /// Waits until a session over `link` would repeat no backlog, or until `may_wait` returns false.
     pub(crate) async fn await_backlogs(&self, link: &Peer, may_wait: impl Fn() -> bool) {
-        if !TurnQuery::is_supported_by(link) || !self.is_large() || self.is_repair_urgent(link) {
+        if !self.facts(link).may_await_backlogs() {
             return;
         }
         let began = Instant::now();
         let mut until = began + NOTICE_PATIENCE;
         while Instant::now() < until && link.is_open() && may_wait() {
-            if began.elapsed() < BACKLOG_PATIENCE && self.has_backlog(link) {
+            let facts = self.facts(link);
+            if began.elapsed() < BACKLOG_PATIENCE
+                && self.turns.gate.lock().has_backlog(&facts, Instant::now())
+            {
                 until = Instant::now() + NOTICE_PATIENCE;
             }
             sleep(PAUSE_MIN).await;
@@ -171,9 +170,8 @@ impl SyncService {
     /// not overtake its units.
     pub(crate) async fn await_log_of(&self, link: &Peer) {
         let began = Instant::now();
-        while self.may_leave_to_logs(link)
+        while self.facts(link).may_await_peer_log()
             && began.elapsed() < BACKLOG_PATIENCE
-            && !self.is_repair_urgent(link)
             && self.query(link).await.is_ok_and(|reply| reply.sends_backlog)
         {
             sleep(pause_since(began)).await;
@@ -182,7 +180,7 @@ impl SyncService {
 
     /// Returns whether a backlog is on its way to or from a peer.
     pub(crate) async fn is_peer_behind(&self, link: &Peer) -> bool {
-        self.may_leave_to_logs(link) && self.query(link).await.is_ok_and(|reply| reply.has_backlog)
+        self.facts(link).may_leave_to_logs() && self.query(link).await.is_ok_and(|reply| reply.has_backlog)
     }
 
     async fn run_in_turn(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -226,7 +224,7 @@ impl SyncService {
             return None;
         }
         if let Some(age) = self.fill_age() {
-            if reply.is_large && self.copies_in_parallel(link) {
+            if reply.is_large && self.facts(link).copies_in_parallel() {
                 self.turns.gate.lock().begin_copy(actor_of(link), Instant::now());
                 return Some(Turn::Copy);
             }
@@ -253,7 +251,9 @@ impl SyncService {
         let logged = reply.logged;
         while !self.must_wait(link, &reply) {
             let is_arriving = reply.delivered < logged && is_transferring(link, BACKLOG_LAG);
-            let may_wait = is_first && !self.is_urgent() && began.elapsed() < 2 * BACKLOG_LAG;
+            let facts = self.facts(link);
+            let is_urgent = self.turns.gate.lock().is_urgent(&facts, Instant::now());
+            let may_wait = is_first && !is_urgent && began.elapsed() < 2 * BACKLOG_LAG;
             if !is_arriving || !may_wait {
                 return Ok(());
             }
@@ -265,28 +265,26 @@ impl SyncService {
 
     fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
         let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
-        let is_urgent = self.is_urgent() || self.is_repair_urgent(link);
-        overlaps_fill || !is_urgent && (reply.has_backlog || self.has_backlog(link))
+        let facts = self.facts(link);
+        overlaps_fill || self.turns.gate.lock().must_await_backlog(&facts, reply.has_backlog, Instant::now())
     }
 
-    /// Returns whether sessions must not wait for backlogs.
-    fn is_urgent(&self) -> bool {
-        // Quorums and stops wait for a move, so one slow link must not delay it.
+    /// Collects the inputs of the gate's decisions. Takes other locks, so call it before locking the gate.
+    pub(super) fn facts(&self, link: &Peer) -> SessionFacts {
         let is_moving = {
             let cluster = self.replica.cluster.lock();
             !cluster.has_caught_up() || cluster.is_handing_over()
         };
-        is_moving || *self.turns.urgent_until.lock() > Some(Instant::now())
-    }
-
-    /// Returns whether keys are evicted and the peer is near. A late repair then loses keys, and duplicates are cheap.
-    fn is_repair_urgent(&self, link: &Peer) -> bool {
-        self.replica.store.has_evicted_keys() && !is_far(link)
-    }
-
-    /// Returns whether a copy need not wait for the others. In a full cluster, taking turns would delay slot moves.
-    fn copies_in_parallel(&self, link: &Peer) -> bool {
-        self.is_repair_urgent(link) && self.replica.phase.is_serving()
+        SessionFacts {
+            peer: actor_of(link),
+            takes_turns: TurnQuery::is_supported_by(link) && self.is_large(),
+            is_far: is_far(link),
+            is_moving,
+            is_serving: self.replica.phase.is_serving(),
+            has_evicted_keys: self.replica.store.has_evicted_keys(),
+            lacks_unlogged: self.replica.fanout.lacks_unlogged(link.node()),
+            undelivered: self.replica.fanout.undelivered(link.node()),
+        }
     }
 
     async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -368,13 +366,6 @@ impl SyncService {
         self.turns.peer_copy_reports.get()
     }
 
-    /// Returns whether a session may send nothing to a peer, because it has no overflow to repair.
-    pub(super) fn may_leave_to_logs(&self, link: &Peer) -> bool {
-        TurnQuery::is_supported_by(link)
-            && self.is_large()
-            && !self.replica.fanout.lacks_unlogged(link.node())
-    }
-
     fn is_large(&self) -> bool {
         self.replica.store.memory_use().used_bytes >= LARGE_BYTES
     }
@@ -386,7 +377,7 @@ impl SyncService {
     }
 
     fn overlaps_fill(&self, link: &Peer) -> bool {
-        if self.fill_age().is_none() || self.copies_in_parallel(link) {
+        if self.fill_age().is_none() || self.facts(link).copies_in_parallel() {
             return false;
         }
         self.request_copy(&[actor_of(link)]);
@@ -419,11 +410,6 @@ impl SyncService {
                 && (Some(&member.zone) != zone_of(me), peer.is_some_and(is_far)) < distance
         });
         nearer.map(|member| ActorId::new(member.incarnation)).collect()
-    }
-
-    /// Returns whether a backlog is on its way from this node to the peer, or from any writer to this node.
-    fn has_backlog(&self, link: &Peer) -> bool {
-        self.backlog_age(link).is_some() || self.turns.gate.lock().receives_backlog(Instant::now())
     }
 
     /// Returns whether a session is sending what the log has dropped. One that waits does not count, or two writers
