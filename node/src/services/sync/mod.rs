@@ -16,7 +16,10 @@
 //! Only a repair in a cluster that evicts waits for those entries, because the receiver may evict them before
 //! the next session.
 
+mod backlogs;
+mod drive;
 mod exchange;
+mod fill;
 mod gate;
 mod large;
 mod listing;
@@ -24,6 +27,7 @@ mod messages;
 mod rerouted;
 mod respond;
 mod sending;
+mod serve;
 mod service;
 mod session;
 mod settlement;
@@ -49,11 +53,12 @@ use crate::replica::Replica;
 use crate::replica::outbox::{OutboundChange, Priority};
 use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT};
 
+pub(crate) use backlogs::BacklogNotice;
 pub(crate) use large::{OutlineRequest, PullDifference, SyncDifference};
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
 pub(crate) use rerouted::IncludeWrite;
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
-pub(crate) use turns::{BacklogNotice, TurnQuery};
+pub(crate) use turns::TurnQuery;
 
 pub(crate) use respond::{SyncAnswer, respond};
 pub(crate) use session::{Report, Step, SyncScope, SyncSession};

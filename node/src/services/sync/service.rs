@@ -1,35 +1,31 @@
-//! Runs the sync sessions that this node starts, and answers those of its peers.
+//! Starts sync sessions, chooses their scope and records their results.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use leaky_bucket::RateLimiter;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rumour_crdt::{ActorId, Hlc};
-use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
+use rumour_transport::{NodeId, Peer};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
 use super::large::OFFERS_LIMIT;
-use super::messages::{Stage, SyncReply};
-use super::sending::{Answered, ask, await_units, is_bulk};
+use super::messages::Stage;
+use super::sending::is_bulk;
 use super::sizing::MessageSizes;
 use super::turns::{DEFERRED, Turns};
-use super::{Report, STALE, Step, SyncRequest, SyncScope};
-use crate::base::worker;
+use super::{Report, Step, SyncScope, SyncSession};
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{PeerError, Peers, Serve, actor_of, malformed, unavailable};
+use crate::peers::{PeerError, Peers, actor_of};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
 use crate::services::progress::MergedRequest;
 use crate::services::reads::ReadService;
-use crate::services::sync::{SyncAnswer, SyncSession, respond};
 
 /// Interval at which a running session checks whether it should give way to a log or a copy.
 const TURN_CHECK: Duration = Duration::from_secs(1);
@@ -80,17 +76,17 @@ fn pace(bytes_a_second: usize) -> RateLimiter {
 pub(crate) struct SyncService {
     pub(super) peers: Arc<Peers>,
     pub(super) replica: Arc<Replica>,
-    invalidation: Arc<InvalidationService>,
+    pub(super) invalidation: Arc<InvalidationService>,
     pub(super) reads: Arc<ReadService>,
     pub(super) turns: Turns,
     pub(super) offers: Arc<Semaphore>,
-    sizes: MessageSizes,
+    pub(super) sizes: MessageSizes,
     syncing: Mutex<SyncState>,
     /// The peers with which the scheduler is to start a session soon.
     kicks: mpsc::Sender<NodeId>,
     permits: Semaphore,
     /// Limits the bytes that sessions transfer.
-    pace: RateLimiter,
+    pub(super) pace: RateLimiter,
 }
 
 impl SyncService {
@@ -259,82 +255,8 @@ impl SyncService {
         is_complete
     }
 
-    /// Sends a session's requests and hands it the replies until it is over. It started at the local time `began`.
-    async fn drive(
-        &self,
-        session: &mut SyncSession,
-        link: &Peer,
-        scope: Option<SyncScope>,
-        began: Hlc,
-    ) -> Result<Report, PeerError> {
-        let mut capacity = self.replica.capacity();
-        let mut replies = FuturesUnordered::new();
-        let mut owed = 0;
-        let mut is_first_check = true;
-        let mut has_exchanged = false;
-        loop {
-            if !self.pace.try_acquire(owed) {
-                session.slow_down();
-                // Merge received and in-flight replies before pausing, or they become too old to merge.
-                loop {
-                    while session.merge(&self.replica) {
-                        worker::yield_between_steps().await;
-                    }
-                    let Some(reply) = replies.next().await else { break };
-                    owed += self.take(session, link, reply?).await?;
-                }
-                self.pace.acquire(owed).await;
-            }
-            owed = 0;
-            // Without settlements, the session would count keys as delivered that were evicted before their turn.
-            if scope.is_none() && self.replica.store.has_evicted_keys() {
-                self.request_sync(link.node());
-                return Err(PeerError::Protocol("eviction began during the session"));
-            }
-            session.shrink_messages(self.sizes.halvings(link));
-            let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
-            // A backlog may have been announced while the keys were listed.
-            let begins_exchange =
-                !has_exchanged && matches!(step, Step::Send(_, SyncRequest::Exchange { .. }));
-            has_exchanged |= begins_exchange;
-            let may_check = scope.is_none() && (begins_exchange || replies.is_empty());
-            if may_check && self.is_turn_check_due(link, &step, begins_exchange) {
-                self.check_turn(link, is_first_check).await?;
-                is_first_check = false;
-            }
-            let must_wait = matches!(step, Step::Wait);
-            match step {
-                Step::Working | Step::Wait => {}
-                Step::Send(number, request) => {
-                    replies.push(self.sizes.measure(link, ask(&self.replica, link, number, request)));
-                }
-                Step::CompareLarge => owed = self.compare_large(session, link).await?,
-                Step::Settle => {
-                    self.await_arrival(link, session.report().handed).await?;
-                    self.settle_with(link, Stage::Repaired).await?;
-                    // Settling has waited for the entries that were left to replication.
-                    self.note_repaired(link, Report { handed: 0, ..session.report() }, began);
-                }
-                Step::Done(report) => return Ok(report),
-            }
-            // A node that has run out of room must not be sent the rest of a larger peer's keys.
-            if scope.is_some()
-                && std::mem::replace(&mut capacity, self.replica.capacity()) != capacity
-                && capacity.is_full
-            {
-                self.settle_with(link, Stage::Routine).await?;
-            }
-            tokio::select! {
-                biased;
-                Some(reply) = replies.next() => owed = self.take(session, link, reply?).await?,
-                () = worker::yield_between_steps(), if !must_wait => {}
-                else => return Err(PeerError::Protocol("the session waits, but no request is in flight")),
-            }
-        }
-    }
-
     /// Returns whether a session must check its turn before `step`. One that finds no differences never does.
-    fn is_turn_check_due(&self, link: &Peer, step: &Step, begins_exchange: bool) -> bool {
+    pub(super) fn is_turn_check_due(&self, link: &Peer, step: &Step, begins_exchange: bool) -> bool {
         let is_bulk_request = matches!(step, Step::Send(_, request) if is_bulk(request));
         if !is_bulk_request && !matches!(step, Step::CompareLarge) {
             return false;
@@ -345,6 +267,12 @@ impl SyncService {
         let Some(check_at) = check_at.filter(|at| begins_exchange || **at <= now) else { return false };
         *check_at = now + TURN_CHECK + 4 * link.rtt();
         true
+    }
+
+    pub(super) fn note_reply(&self, link: &Peer) {
+        if let Some(session) = self.syncing.lock().under_way.get_mut(&link.info().node) {
+            session.last_reply_at = Instant::now();
+        }
     }
 
     /// Settles with the peer if either may evict. Returns the scope of the session if any node has evicted.
@@ -409,96 +337,13 @@ impl SyncService {
     }
 
     /// Records that a session that started at `began` has compared everything.
-    fn note_repaired(&self, link: &Peer, report: Report, began: Hlc) {
+    pub(super) fn note_repaired(&self, link: &Peer, report: Report, began: Hlc) {
         if !report.left_out {
             self.replica.finish_repair(link.node());
         }
         if !report.left_out && report.handed == 0 {
             self.peers.trace_progress(format_args!("has repaired {}", link.node()));
             self.replica.progress().handle_repaired(actor_of(link), began);
-        }
-    }
-
-    async fn next_step(&self, session: &mut SyncSession) -> Result<Step, &'static str> {
-        let mut _pinned = None;
-        if self.replica.store.disk().is_some() {
-            let mut keys = session.next_keys_to_send();
-            _pinned = self.replica.load_for_peer(&mut keys, |at| *at).await;
-            session.limit_next_send(keys.len());
-        }
-        session.step(&self.replica, Instant::now())
-    }
-
-    /// Processes a reply. Returns the combined size of the request and the reply in bytes.
-    async fn take(
-        &self,
-        session: &mut SyncSession,
-        link: &Peer,
-        answered: Answered,
-    ) -> Result<usize, PeerError> {
-        let Answered { number, reply, bytes } = answered;
-        if let Some(session) = self.syncing.lock().under_way.get_mut(&link.info().node) {
-            session.last_reply_at = Instant::now();
-        }
-        let pinned = match &reply {
-            SyncReply::Exchange { entries, .. } => {
-                if !entries.is_empty() {
-                    self.replica.await_growth().await;
-                }
-                self.replica.units.await_writers(actor_of(link), entries).await;
-                self.replica.load_for_merge(entries).await
-            }
-            _ => None,
-        };
-        session.reply(&self.replica, number, reply, Instant::now()).map_err(PeerError::Protocol)?;
-        while pinned.is_some() && session.merge(&self.replica) {
-            worker::yield_between_steps().await;
-        }
-        Ok(bytes)
-    }
-}
-
-impl Serve<SyncRequest> for SyncService {
-    async fn serve(
-        self: &Arc<Self>,
-        from: &PeerInfo,
-        mut request: SyncRequest,
-    ) -> Result<SyncReply, RequestRefused> {
-        let _pinned = match &mut request {
-            SyncRequest::Exchange { entries, want, .. } => {
-                if !entries.is_empty() {
-                    self.replica.await_growth().await;
-                }
-                self.replica.units.await_writers(ActorId::new(from.incarnation), entries).await;
-                [self.replica.load_for_merge(entries).await, self.replica.load_for_peer(want, |at| *at).await]
-            }
-            _ => [None, None],
-        };
-        if matches!(request, SyncRequest::Root { .. }) {
-            self.invalidation.send_before_reply(from).await?;
-        }
-        let shows_state = request.shows_state();
-        self.peers.timer("sync-step");
-        let actor = ActorId::new(from.incarnation);
-        let refuse = |reason| if reason == STALE { unavailable(reason) } else { malformed(reason) };
-        let mut answer =
-            respond(&self.replica, &from.node, actor, request, Instant::now()).map_err(refuse)?;
-        loop {
-            match answer {
-                SyncAnswer::Ready(reply) => {
-                    if shows_state {
-                        let link = self.peers.sender(from);
-                        await_units(&self.replica, &from.node, link.as_ref().ok())
-                            .await
-                            .map_err(unavailable)?;
-                    }
-                    return Ok(reply);
-                }
-                SyncAnswer::Working(comparing) => {
-                    worker::yield_between_steps().await;
-                    answer = comparing.step(&self.replica);
-                }
-            }
         }
     }
 }

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rumour_crdt::ActorId;
-use rumour_crdt::reconcile::Position;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::gate::{BACKLOG_LAG, BACKLOG_PATIENCE, SessionFacts, SessionGate};
+use super::gate::{BACKLOG_LAG, SessionFacts, SessionGate};
 use super::sending::STEP_TIMEOUT;
 use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
@@ -28,15 +27,8 @@ const FAR: Duration = Duration::from_millis(30);
 /// How long a fill waits for a member of its own zone to connect.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
 /// The bounds of the pause between two queries, which grows with the wait.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// A backlog that ends sooner than this is not announced.
-const NOTICE_DELAY: Duration = Duration::from_millis(100);
-/// How long a node that has returned waits for writers to reconnect and announce their backlogs.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a fill waits for the keys that writers are sending. Its own source may be much faster.
-const REQUESTED_PATIENCE: Duration = Duration::from_secs(30);
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long a session's large keys may make no progress. One may wait for another peer's copy, and then be decoded.
 const ARRIVAL_STALL: Duration = Duration::from_secs(300);
 
@@ -51,9 +43,9 @@ pub(crate) struct TurnQuery {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TurnReply {
     is_large: bool,
-    has_backlog: bool,
+    pub(super) has_backlog: bool,
     /// Whether the log for the asker has a backlog, or an overflow that the replier will repair.
-    sends_backlog: bool,
+    pub(super) sends_backlog: bool,
     overlaps_fill: bool,
     /// The offset that the log for the asker has delivered, if it is linked.
     delivered: Option<u64>,
@@ -70,22 +62,12 @@ impl Rpc for TurnQuery {
     type Reply = TurnReply;
 }
 
-/// Says whether the sender's log has a backlog for the receiver, which no other peer should send too.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct BacklogNotice(bool);
-
-impl Rpc for BacklogNotice {
-    const KIND: u8 = 156;
-    const SINCE: u16 = VERSION_5;
-    type Reply = ();
-}
-
 /// The gate and the sessions that use it. No other lock is taken under its locks.
 #[derive(Default)]
 pub(super) struct Turns {
-    gate: Mutex<SessionGate>,
+    pub(super) gate: Mutex<SessionGate>,
     /// The peers with which a session waits for its turn or has it.
-    requested: Mutex<BTreeSet<ActorId>>,
+    pub(super) requested: Mutex<BTreeSet<ActorId>>,
     ended: Notify,
     peer_copy_reports: Counter,
 }
@@ -114,11 +96,11 @@ enum Turn {
 }
 
 /// Returns whether a peer is in another region. The average round trip would also count overloaded neighbours.
-fn is_far(link: &Peer) -> bool {
+pub(super) fn is_far(link: &Peer) -> bool {
     link.min_rtt() >= FAR
 }
 
-fn pause_since(began: Instant) -> Duration {
+pub(super) fn pause_since(began: Instant) -> Duration {
     (began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
@@ -146,41 +128,6 @@ impl SyncService {
         let mut guard = TurnGuard { turns: &self.turns, peer: actor, is_complete: false };
         guard.is_complete = self.run_in_turn(&link, care).await.is_ok();
         guard.is_complete
-    }
-
-    /// Waits until a session over `link` would repeat no backlog, or until `may_wait` returns false.
-    pub(crate) async fn await_backlogs(&self, link: &Peer, may_wait: impl Fn() -> bool) {
-        if !self.facts(link).may_await_backlogs() {
-            return;
-        }
-        let began = Instant::now();
-        let mut until = began + NOTICE_PATIENCE;
-        while Instant::now() < until && link.is_open() && may_wait() {
-            let facts = self.facts(link);
-            if began.elapsed() < BACKLOG_PATIENCE
-                && self.turns.gate.lock().has_backlog(&facts, Instant::now())
-            {
-                until = Instant::now() + NOTICE_PATIENCE;
-            }
-            sleep(PAUSE_MIN).await;
-        }
-    }
-
-    /// Waits while the peer's own log has a backlog for this node. A session would share the link with it, and could
-    /// not overtake its units.
-    pub(crate) async fn await_log_of(&self, link: &Peer) {
-        let began = Instant::now();
-        while self.facts(link).may_await_peer_log()
-            && began.elapsed() < BACKLOG_PATIENCE
-            && self.query(link).await.is_ok_and(|reply| reply.sends_backlog)
-        {
-            sleep(pause_since(began)).await;
-        }
-    }
-
-    /// Returns whether a backlog is on its way to or from a peer.
-    pub(crate) async fn is_peer_behind(&self, link: &Peer) -> bool {
-        self.facts(link).may_leave_to_logs() && self.query(link).await.is_ok_and(|reply| reply.has_backlog)
     }
 
     async fn run_in_turn(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
@@ -287,29 +234,6 @@ impl SyncService {
         }
     }
 
-    async fn copy_from(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<(), PeerError> {
-        let copy = async {
-            let ended = self.try_session(link.node(), care, None).await;
-            // A failed session may have handed over keys, which the next copy would request again.
-            let unreported = u64::from(!self.replica.store.has_evicted_keys());
-            self.await_arrival(link, ended.as_ref().map_or(unreported, |report| report.handed)).await?;
-            ended.map(drop)
-        };
-        let watch = async {
-            while link.is_open() {
-                sleep(PAUSE_MAX).await;
-                if self.query(link).await.is_ok() {
-                    self.turns.gate.lock().handle_answer(actor_of(link), Instant::now());
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            ended = copy => ended,
-            () = watch => Err(PeerError::Disconnected),
-        }
-    }
-
     /// Waits until the peer's log has delivered the large keys of a session, if that has `handed` over any.
     pub(super) async fn await_arrival(&self, link: &Peer, handed: u64) -> Result<(), PeerError> {
         if handed == 0 || !TurnQuery::is_supported_by(link) {
@@ -335,30 +259,9 @@ impl SyncService {
         Ok(())
     }
 
-    async fn query(&self, link: &Peer) -> Result<TurnReply, PeerError> {
+    pub(super) async fn query(&self, link: &Peer) -> Result<TurnReply, PeerError> {
         let query = TurnQuery { is_large: self.is_large(), is_copying: self.is_copying() };
         query.send(link, STEP_TIMEOUT).await
-    }
-
-    /// Returns whether this node's fill makes progress.
-    pub(crate) fn is_copying(&self) -> bool {
-        self.turns.gate.lock().is_copying(Instant::now())
-    }
-
-    pub(super) fn is_copying_from(&self, link: &Peer) -> bool {
-        self.turns.gate.lock().is_copying_from(actor_of(link))
-    }
-
-    /// Waits while a key that was requested from its writer `is_behind`, and a log may still be delivering it.
-    pub(super) async fn await_requested(&self, at: Position, began: Instant, is_behind: impl Fn() -> bool) {
-        while self.replica.handed.requested_at(at).is_some() && is_behind() {
-            let has_backlog = self.turns.gate.lock().receives_backlog(Instant::now());
-            let patience = if has_backlog { REQUESTED_PATIENCE } else { NOTICE_PATIENCE };
-            if began.elapsed() >= patience {
-                return self.replica.handed.forget_requested(at);
-            }
-            sleep(pause_since(began)).await;
-        }
     }
 
     /// Returns a number that rises while peers are being filled, also by other nodes.
@@ -366,101 +269,8 @@ impl SyncService {
         self.turns.peer_copy_reports.get()
     }
 
-    fn is_large(&self) -> bool {
+    pub(super) fn is_large(&self) -> bool {
         self.replica.store.memory_use().used_bytes >= LARGE_BYTES
-    }
-
-    /// Returns `None` unless this node is being filled.
-    fn fill_age(&self) -> Option<Duration> {
-        let slot_changes = self.replica.slot_changes();
-        self.replica.is_filling().then(|| self.turns.gate.lock().follow_fill(slot_changes, Instant::now()))
-    }
-
-    fn overlaps_fill(&self, link: &Peer) -> bool {
-        if self.fill_age().is_none() || self.facts(link).copies_in_parallel() {
-            return false;
-        }
-        self.request_copy(&[actor_of(link)]);
-        self.turns.gate.lock().overlaps_fill(actor_of(link), Instant::now())
-    }
-
-    /// Requests sessions with those `sources` that the fill still expects.
-    fn request_copy(&self, sources: &[ActorId]) {
-        for source in sources {
-            let is_expected = self.turns.gate.lock().expects_copy_from(*source, Instant::now());
-            let is_due = is_expected && !self.turns.requested.lock().contains(source);
-            if is_due && let Some(link) = self.peers.by_incarnation(source.get()) {
-                self.request_sync(link.node());
-            }
-        }
-    }
-
-    /// Returns the members that are better sources than `link`: by their zone first, then by their round trip.
-    fn nearer_than(&self, link: &Peer, includes_unconnected: bool) -> Vec<ActorId> {
-        let peers = self.peers.connected();
-        let me = &self.peers.me.node;
-        let cluster = self.replica.cluster.lock();
-        let Some(configuration) = cluster.configuration() else { return Vec::new() };
-        let zone_of = |node| cluster.share(node).map(|share| &share.zone);
-        let distance = (zone_of(link.node()) != zone_of(me), is_far(link));
-        let others = configuration.members().iter().filter(|it| it.node != *me && it.node != *link.node());
-        let nearer = others.filter(|member| {
-            let peer = peers.iter().find(|peer| peer.info().incarnation == member.incarnation);
-            peer.map_or(includes_unconnected, TurnQuery::is_supported_by)
-                && (Some(&member.zone) != zone_of(me), peer.is_some_and(is_far)) < distance
-        });
-        nearer.map(|member| ActorId::new(member.incarnation)).collect()
-    }
-
-    /// Returns whether a session is sending what the log has dropped. One that waits does not count, or two writers
-    /// would wait for each other.
-    fn is_repairing_overflow(&self, peer: &NodeId) -> bool {
-        self.replica.fanout.overflowed(peer) && self.is_syncing(peer) && self.is_large()
-    }
-
-    fn backlog_age(&self, link: &Peer) -> Option<Duration> {
-        let undelivered = self.replica.fanout.undelivered(link.node())?;
-        self.turns.gate.lock().sample_log(actor_of(link), &undelivered, Instant::now())
-    }
-
-    /// Handles a new connection, which may be the first after a partition.
-    pub(crate) fn handle_connected(&self) {
-        self.turns.gate.lock().handle_connection(Instant::now());
-        self.expect_returns();
-    }
-
-    fn expect_returns(&self) {
-        let mut members = self.replica.cluster.lock().other_members();
-        members.retain(|(member, is_dead)| !is_dead && self.peers.by_incarnation(*member).is_none());
-        if !members.is_empty() && self.is_large() {
-            let absent = Vec::from_iter(members.iter().map(|(member, _)| ActorId::new(*member)));
-            self.turns.gate.lock().expect_returns(&absent, Instant::now());
-        }
-    }
-
-    /// Notifies the peers for which this node has a backlog, or had one when they were `notified`. Returns the former.
-    /// Must be called twice a second.
-    pub(crate) fn announce_backlogs(&self, notified: &BTreeSet<ActorId>) -> BTreeSet<ActorId> {
-        let peers = self.peers.met();
-        let is_large = self.is_large();
-        self.turns.gate.lock().tick(&peers.iter().map(actor_of).collect(), is_large, Instant::now());
-        self.expect_returns();
-        let mut behind = BTreeSet::new();
-        for peer in peers.into_iter().filter(BacklogNotice::is_supported_by) {
-            let has_backlog =
-                self.backlog_age(&peer) >= Some(NOTICE_DELAY) || self.is_repairing_overflow(peer.node());
-            if has_backlog {
-                behind.insert(actor_of(&peer));
-            }
-            // The repair of an overflow follows the backlog. The last notice stays valid until that has begun.
-            let has_more = is_large && self.replica.fanout.lacks_unlogged(peer.node());
-            if has_backlog || notified.contains(&actor_of(&peer)) && !has_more {
-                self.peers.spawn(async move {
-                    let _ = BacklogNotice(has_backlog).send(&peer, NOTICE_TIMEOUT).await;
-                });
-            }
-        }
-        behind
     }
 }
 
@@ -483,12 +293,5 @@ impl Serve<TurnQuery> for SyncService {
             handed_until: fanout.handed_until(&from.node),
             logged: undelivered.map(|offsets| offsets.end),
         })
-    }
-}
-
-impl Serve<BacklogNotice> for SyncService {
-    async fn serve(self: &Arc<Self>, from: &PeerInfo, notice: BacklogNotice) -> Result<(), RequestRefused> {
-        self.turns.gate.lock().handle_notice(ActorId::new(from.incarnation), notice.0, Instant::now());
-        Ok(())
     }
 }
