@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::SyncService;
-use super::gate::BACKLOG_PATIENCE;
+use super::gate::{BACKLOG_PATIENCE, BACKLOG_WAIT_LIMIT};
 use super::turns::{PAUSE_MIN, pause_since};
 use crate::peers::{Rpc, Serve, VERSION_5, actor_of};
 
@@ -40,7 +40,7 @@ impl SyncService {
         let mut until = began + NOTICE_PATIENCE;
         while Instant::now() < until && link.is_open() && may_wait() {
             let facts = self.facts(link);
-            if began.elapsed() < BACKLOG_PATIENCE
+            if began.elapsed() < BACKLOG_WAIT_LIMIT
                 && self.turns.gate.lock().has_backlog(&facts, Instant::now())
             {
                 until = Instant::now() + NOTICE_PATIENCE;
@@ -54,7 +54,7 @@ impl SyncService {
     pub(crate) async fn await_log_of(&self, link: &Peer) {
         let began = Instant::now();
         while self.facts(link).may_await_peer_log()
-            && began.elapsed() < BACKLOG_PATIENCE
+            && began.elapsed() < BACKLOG_WAIT_LIMIT
             && self.query(link).await.is_ok_and(|reply| reply.sends_backlog)
         {
             sleep(pause_since(began)).await;
@@ -67,9 +67,11 @@ impl SyncService {
     }
 
     /// Returns whether a session is sending what the log has dropped. One that waits does not count, or two writers
-    /// would wait for each other.
+    /// would wait for each other. Nor does a long one, because its remaining size is unknown.
     pub(super) fn is_repairing_overflow(&self, peer: &NodeId) -> bool {
-        self.replica.fanout.overflowed(peer) && self.is_syncing(peer) && self.is_large()
+        self.replica.fanout.overflowed(peer)
+            && self.session_age(peer).is_some_and(|age| age < BACKLOG_PATIENCE)
+            && self.is_large()
     }
 
     pub(super) fn backlog_age(&self, link: &Peer) -> Option<Duration> {

@@ -13,8 +13,10 @@ use tokio::time::Instant;
 pub(super) const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
 /// A backlog stops delaying sessions after this many rounds in which it has not shrunk.
 const STEADY_ROUNDS: u32 = 3;
-/// The longest time for which one backlog delays sessions. Another peer may have a far better link.
+/// How long a backlog delays sessions unless a round leaves it smaller. Another peer may have a far better link.
 pub(super) const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
+/// The longest wait for backlogs. Each one that shrinks is finite, but those of several writers can overlap forever.
+pub(super) const BACKLOG_WAIT_LIMIT: Duration = Duration::from_secs(1_800);
 /// How long a writer's notice of its backlog is valid.
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 /// After a partition, the members reconnect within this time of each other.
@@ -96,7 +98,10 @@ pub(super) struct SessionGate {
 /// Measures a log in rounds. A round ends when the peer has all that was logged at its start.
 struct LogRounds {
     round_began: Instant,
-    round_end: u64,
+    /// The offsets that the peer lacked when the round began.
+    round: Range<u64>,
+    /// When a round last left less to deliver than it began with.
+    shrunk_at: Instant,
     /// When the log last kept up, or was linked.
     level_at: Instant,
     /// The shortest round of the backlog, if there is one.
@@ -126,14 +131,14 @@ struct Fill {
 }
 
 impl LogRounds {
-    fn new(round_end: u64, shortest: Option<Duration>, now: Instant) -> Self {
-        Self { round_began: now, round_end, level_at: now, shortest, steady_rounds: 0 }
+    fn new(round: Range<u64>, shortest: Option<Duration>, now: Instant) -> Self {
+        Self { round_began: now, round, shrunk_at: now, level_at: now, shortest, steady_rounds: 0 }
     }
 
     fn end_round(&mut self, undelivered: &Range<u64>, now: Instant) {
         let took = now - self.round_began;
         if took <= BACKLOG_LAG || undelivered.is_empty() {
-            *self = Self::new(undelivered.end, None, now);
+            *self = Self::new(undelivered.clone(), None, now);
             return;
         }
         if self.shortest.is_none_or(|shortest| took < shortest.saturating_sub(shortest / 20)) {
@@ -142,8 +147,12 @@ impl LogRounds {
         } else {
             self.steady_rounds += 1;
         }
+        if undelivered.end.saturating_sub(undelivered.start) < self.round.end.saturating_sub(self.round.start)
+        {
+            self.shrunk_at = now;
+        }
         self.round_began = now;
-        self.round_end = undelivered.end;
+        self.round = undelivered.clone();
     }
 }
 
@@ -185,13 +194,15 @@ impl SessionGate {
         now: Instant,
     ) -> Option<Duration> {
         // The records that a new link finds may have any age.
-        let log = self.logs.entry(peer).or_insert(LogRounds::new(undelivered.end, Some(Duration::MAX), now));
-        if undelivered.start >= log.round_end {
+        let log =
+            self.logs.entry(peer).or_insert(LogRounds::new(undelivered.clone(), Some(Duration::MAX), now));
+        if undelivered.start >= log.round.end {
             log.end_round(undelivered, now);
         }
         let is_behind = log.shortest.is_some() || now - log.round_began > BACKLOG_LAG;
         let age = now - log.level_at;
-        (is_behind && log.steady_rounds < STEADY_ROUNDS && age < BACKLOG_PATIENCE).then_some(age)
+        let is_shrinking = log.steady_rounds < STEADY_ROUNDS && now - log.shrunk_at < BACKLOG_PATIENCE;
+        (is_behind && is_shrinking && age < BACKLOG_WAIT_LIMIT).then_some(age)
     }
 
     /// Forgets former peers. After a pause, assumes that each peer has a backlog, because its notice may be late.
@@ -243,10 +254,11 @@ impl SessionGate {
         }
     }
 
-    /// Returns whether any writer is delivering a backlog to this node. Backlogs that overlap share one patience.
+    /// Returns whether any writer is delivering a backlog to this node. Each writer judges its own progress.
     pub(super) fn receives_backlog(&self, now: Instant) -> bool {
         self.awaits_notices(now)
-            || self.has_notice(now) && self.notified_since.is_some_and(|since| now - since < BACKLOG_PATIENCE)
+            || self.has_notice(now)
+                && self.notified_since.is_some_and(|since| now - since < BACKLOG_WAIT_LIMIT)
     }
 
     /// Like [`receives_backlog`](Self::receives_backlog), but ignores the notice of `writer`.
@@ -356,7 +368,7 @@ mod tests {
             let undelivered = end.min(100 * second)..end;
             gate.sample_log(ActorId::new(1), &undelivered, start + Duration::from_secs(*second)).is_none()
         };
-        (0..1_000).find(is_open).expect("every wait ends")
+        (0..2_000).find(is_open).expect("every wait ends")
     }
 
     #[test]
@@ -366,6 +378,13 @@ mod tests {
         assert!((65..=80).contains(&wait_s(1_600, 80)));
         assert_eq!(wait_s(300, 100), 12);
         assert_eq!(wait_s(1_000_000, 0), BACKLOG_PATIENCE.as_secs());
+    }
+
+    #[test]
+    fn shrinking_backlog_extends_the_wait_up_to_a_limit() {
+        assert!((380..=400).contains(&wait_s(8_000, 80)));
+        assert_eq!(wait_s(20_000, 100), BACKLOG_PATIENCE.as_secs());
+        assert_eq!(wait_s(25_000, 90), BACKLOG_WAIT_LIMIT.as_secs());
     }
 
     #[test]

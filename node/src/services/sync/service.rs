@@ -120,6 +120,10 @@ impl SyncService {
         self.syncing.lock().under_way.contains_key(peer)
     }
 
+    pub(super) fn session_age(&self, peer: &NodeId) -> Option<Duration> {
+        self.syncing.lock().under_way.get(peer).map(|session| session.begun.elapsed())
+    }
+
     /// Returns whether any running session passes a test.
     pub(crate) fn any_session(&self, test: impl Fn(&UnderWay) -> bool) -> bool {
         self.syncing.lock().under_way.values().any(test)
