@@ -178,6 +178,24 @@ fn fetch_outlasts_the_age_limit_of_its_reply() {
 }
 
 #[test]
+fn quorum_read_compares_a_collection_after_a_slow_transfer() {
+    with_links(2_000, async |slow| {
+        let hash = format!("{{{KEY}}}hash");
+        for field in 0..200 {
+            slow.call(slow.owner, "local", &["HSET", &hash, &field.to_string(), &value_of(100)]).await;
+        }
+        let other = slow.slow_down_owners().await;
+        slow.cluster.cache(slow.owner).unwrap().set(KEY, value_of(MB)).await.unwrap();
+        assert_eq!(slow.call(slow.owner, "local", &["HSET", &hash, "late", "1"]).await, ":1\r\n");
+
+        let server = LocalServer::new(slow.cluster.engine(other).unwrap());
+        let mut connection = server.connect();
+        assert_eq!(connection.exchange(b"RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM\r\n").await, "+OK\r\n");
+        assert_eq!(connection.exchange(format!("EXISTS {hash} {KEY}\r\n").as_bytes()).await, ":2\r\n");
+    });
+}
+
+#[test]
 fn quorum_read_waits_for_a_large_value() {
     // The smaller value fits into a reply.
     for bytes in [MB, 2 * MB] {

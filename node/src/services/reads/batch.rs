@@ -13,7 +13,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::request::LargeKeys;
-use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted};
+use super::{
+    ANSWER_TIMEOUT, Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted, is_transferring,
+};
 use crate::peers::PeerError;
 
 /// Number of in-flight requests to a peer at which further reads are queued.
@@ -126,8 +128,12 @@ impl ReadService {
         peer: &Peer,
         keys: &ReadKeys,
         given: &Given,
-        deadline: Instant,
+        mut deadline: Instant,
     ) -> Result<(), PeerError> {
+        // The transfer of another key may have used up the time. Callers enforce absolute deadlines themselves.
+        if given.held.iter().any(|answer| answer.lag.is_some()) && is_transferring(peer, ANSWER_TIMEOUT) {
+            deadline = deadline.max(Instant::now() + ANSWER_TIMEOUT);
+        }
         let answers = || keys.iter().zip(&given.held);
         // Each read waits by itself, so that a large key does not delay the rest of its batch.
         let mut lags = Vec::new();
