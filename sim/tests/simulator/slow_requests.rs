@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour::internals::{Access, LocalServer};
-use rumour::{CacheError, Consistency, Tuning};
+use rumour::{Consistency, Tuning};
 use rumour_sim::cluster::{Cluster, Writers};
 use rumour_sim::net::LinkFaults;
 use rumour_sim::runner::{Settings, run};
@@ -212,18 +212,18 @@ fn quorum_read_waits_for_a_large_value() {
 }
 
 #[test]
-fn quorum_write_waits_for_its_own_large_value_only() {
+fn quorum_write_waits_for_its_own_large_value_or_one_ahead_of_it() {
     with_links(2_000, async |slow| {
         slow.slow_down_owners().await;
         let quorum = slow.cluster.cache(slow.owner).unwrap().with(Consistency::Quorum);
         let large = slow.in_time(2 * MB, quorum.set(KEY, value_of(2 * MB)).into_future());
         let small = async {
             sleep(Duration::from_secs(1)).await;
-            timeout(Duration::from_secs(4), quorum.set(format!("{{{KEY}}}small"), "small")).await
+            slow.in_time(2 * MB, quorum.set(format!("{{{KEY}}}small"), "small").into_future()).await
         };
         let (large, small) = tokio::join!(large, small);
         large.unwrap();
-        assert!(matches!(small, Ok(Err(CacheError::Unconfirmed { .. }))), "{small:?}");
+        small.unwrap();
     });
 }
 
@@ -243,13 +243,18 @@ fn large_quorum_operations_fail_once_their_transfer_stalls() {
             reader.get(KEY).await.map(drop).unwrap_err();
             began.elapsed()
         };
+        let queued = async {
+            sleep(Duration::from_secs(1)).await;
+            writer.set(format!("{{{KEY}}}small"), "small").await.unwrap_err();
+            began.elapsed()
+        };
         let stall = async {
             sleep(Duration::from_secs(4)).await;
             slow.cluster.stall(other);
         };
-        let (write, read, ()) = tokio::join!(write, read, stall);
+        let (write, read, queued, ()) = tokio::join!(write, read, queued, stall);
         slow.cluster.resume(other);
-        for taken in [write, read] {
+        for taken in [write, read, queued] {
             assert!((4..7).contains(&taken.as_secs()), "{taken:?}");
         }
     });
@@ -264,6 +269,7 @@ fn configured_patience_ends_large_quorum_operations_despite_progress() {
         let reader = slow.cluster.cache(other).unwrap().with(Consistency::Quorum);
         let limit = Duration::from_secs(2);
         timeout(limit, writer.set(KEY, value_of(2 * MB))).await.unwrap().unwrap_err();
+        timeout(limit, writer.set(format!("{{{KEY}}}small"), "small")).await.unwrap().unwrap_err();
         timeout(limit, reader.get(KEY)).await.unwrap().map(drop).unwrap_err();
     });
 }

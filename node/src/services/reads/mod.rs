@@ -95,6 +95,7 @@ pub(crate) struct ReadService {
     prompts: Jobs<ActorId>,
     turns: Mutex<positions::ComparisonLocks>,
     scans: scan::Scans,
+    transfers: Mutex<transfers::Reports>,
 }
 
 impl ReadService {
@@ -115,12 +116,14 @@ impl ReadService {
             prompts: Default::default(),
             turns: Default::default(),
             scans: scan::Scans::default(),
+            transfers: Mutex::default(),
         }
     }
 
     /// Forgets the response times of a peer whose connection has closed.
     pub(crate) fn disconnected(&self, peer: &NodeId) {
         self.paces.lock().forget(peer);
+        self.transfers.lock().remove(peer);
         // Positions no longer list its deltas, and it may miss writes that they leave out later.
         self.replica.store.compared.clear();
     }

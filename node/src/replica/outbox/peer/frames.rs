@@ -33,6 +33,7 @@ pub(super) struct Flight {
     /// Its flush watermark, if that is new to the peer.
     flushed: Stamp,
     pub(super) batch: Weak<LargeBatch>,
+    pub(super) has_large_entry: bool,
 }
 
 /// The change of the log that must wake the link.
@@ -189,6 +190,7 @@ impl Outbox {
             repeated: 0,
             flushed: Stamp::ZERO,
             batch: Weak::new(),
+            has_large_entry: false,
         });
         let taken = self.take_segment();
         self.announce = false;

@@ -35,6 +35,18 @@ impl Outbox {
         self.awaited.has_tracker(tracker)
     }
 
+    /// Records that the latest frame has a large entry.
+    pub(crate) fn mark_large(&mut self, link: u64) {
+        if let Some(frame) = self.latest_frame(link) {
+            frame.has_large_entry = true;
+        }
+    }
+
+    /// Returns whether a large entry is in flight, which delays all later changes.
+    pub(crate) fn is_sending_large(&self) -> bool {
+        self.frames.iter().any(|frame| frame.has_large_entry)
+    }
+
     /// Records that the latest frame is sent as `batch`.
     pub(crate) fn mark_resumable(&mut self, link: u64, batch: &Arc<LargeBatch>) {
         if let Some(frame) = self.latest_frame(link) {

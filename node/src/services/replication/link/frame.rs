@@ -32,6 +32,8 @@ const EXTENDED_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 const UNIT_BYTES_LIMIT: usize = 2 * EXTENDED_BYTES_LIMIT;
 /// The size of each buffer into which a frame's values are copied, so that they need no allocations of their own.
 const VALUES_CHUNK_BYTES: usize = 16 * 1024;
+/// The size above which an entry extends the timeouts of the quorum writes behind it.
+const LARGE_ENTRY_BYTES: usize = 64 * 1024;
 /// The age up to which a record is fresh. It is far below the maximum message age.
 pub(super) const FRESH_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -197,7 +199,12 @@ impl<'a> Builder<'a> {
         }
         let Self { replica, queue, link, clock, items, bytes, flushed, logged_until, log_end, due, .. } =
             self;
+        let is_large = |item: &Item| matches!(item, Item::Entry(..)) && item.bytes() > LARGE_ENTRY_BYTES;
+        let has_large_entry = bytes > LARGE_ENTRY_BYTES && items.iter().any(is_large);
         let mut outbox = queue.outbox.lock();
+        if has_large_entry {
+            outbox.mark_large(link);
+        }
         if self.has_flush {
             outbox.add_flush(link, flushed);
         }
