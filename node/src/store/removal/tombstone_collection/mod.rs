@@ -14,13 +14,15 @@ use crate::store::eviction::DEAD_SHARE;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::record::{Held, Record};
 use crate::store::layout::shard::Shard;
-use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::store::{EvictionPolicy, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory limit.
 const TOMBSTONES_SHARE: usize = 4;
 /// In a nearly full store, deletes of absent keys wait beyond this share. It is small, because the other owners may
 /// remove the same tombstones several rounds later.
 const CROWDED_SHARE: usize = 64;
+/// The number of rounds of another node's tombstones that must fit beside the live keys, if those can be evicted.
+const ROUNDS_BEHIND: usize = 4;
 /// Maximum number of queued tombstones examined per acquisition of a shard's lock.
 const TOMBSTONES_PER_LOCK: usize = 256;
 /// Maximum number of records that are kept for absent members, beyond the limit of tombstones.
@@ -263,15 +265,16 @@ impl Store {
         let kept = self.kept_tombstones();
         let cost = self.memory.dead_cost();
         let room = self.memory.bytes_limit() / TOMBSTONES_SHARE;
+        let paced_room = self.paced_room();
         let is_short =
-            cost > room || self.memory.is_nearly_full() && cost > room / 64 || self.memory.exceeded();
+            cost > paced_room || self.memory.is_nearly_full() && cost > room / 64 || self.memory.exceeded();
         if kept > limit.saturating_add(KEPT_LIMIT)
             || self.memory.exceeded() && cost / dead.max(1) * kept > room
         {
             Pressure::Overfull
         } else if dead - kept > limit || is_short && dead > kept {
             Pressure::High
-        } else if dead - kept > limit / 2 || cost > room / 2 && dead > kept {
+        } else if dead - kept > limit / 2 || cost > paced_room / 2 && dead > kept {
             Pressure::Rising
         } else {
             Pressure::Low
@@ -291,7 +294,7 @@ impl Store {
     pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
         let limit = self.memory.bytes_limit();
         if !self.evicts_any() {
-            let room = limit / if self.memory.is_nearly_full() { CROWDED_SHARE } else { TOMBSTONES_SHARE };
+            let room = if self.memory.is_nearly_full() { limit / CROWDED_SHARE } else { self.paced_room() };
             // Waiting does not help against the records that are kept for an absent member.
             let removable = || self.tombstones().saturating_sub(self.kept_tombstones());
             let cost = self.memory.dead_cost();
@@ -309,6 +312,16 @@ impl Store {
     pub(crate) fn ended_values(&self, key: &[u8]) -> u32 {
         let (slot, _) = self.place_of(key);
         self.shard(slot).tombstone_queue.ended_values()
+    }
+
+    /// Returns the memory that dead records may take before deletes of absent keys wait for their removal.
+    fn paced_room(&self) -> usize {
+        let limit = self.memory.bytes_limit();
+        if self.memory.limit.policy == EvictionPolicy::NoEviction {
+            return limit / TOMBSTONES_SHARE;
+        }
+        let live_bytes = self.memory.used().saturating_sub(self.memory.dead_cost());
+        (limit.saturating_sub(live_bytes) / ROUNDS_BEHIND).max(limit / CROWDED_SHARE)
     }
 
     fn is_full_of_dead(&self) -> bool {

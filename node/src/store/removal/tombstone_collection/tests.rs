@@ -220,6 +220,21 @@ fn tombstones_beyond_the_limit_delay_writes_but_do_not_refuse_them() {
 }
 
 #[test]
+fn deletes_wait_while_an_owner_that_is_three_rounds_behind_has_room() {
+    let store = limited(EvictionPolicy::VolatileTtl, 4_000_000);
+    let mut minter = Minter::new(ActorId::new(1));
+    for number in 0..1_400 {
+        write(&store, &mut minter, format!("live:{number}").as_bytes(), Some(&"v".repeat(1_500)));
+    }
+    let live_bytes = store.memory.used();
+    for number in (0..4_000).take_while(|_| !store.lacks_room_for_tombstones()) {
+        write(&store, &mut minter, format!("{number:01000}").as_bytes(), None);
+    }
+    assert!(live_bytes + 3 * (store.memory.used() - live_bytes) < store.bytes_limit());
+    assert_eq!(store.pressure(usize::MAX), Pressure::High);
+}
+
+#[test]
 fn remove_gone_requires_a_matching_version() {
     let (store, mut minter) = new();
     write(&store, &mut minter, b"k", Some("old"));
