@@ -73,6 +73,7 @@ fn patient_client(node: &Node) -> Client {
 
 /// Waits until the node itself stores this many bytes, because it could answer reads through its peer.
 fn wait_stored(node: &Node, bytes: usize) {
+    node.wait_ready(TRANSFER_TIME);
     node.wait_status(TRANSFER_TIME, |status| {
         is_caught_up(status, 2) && status["memory"]["used_bytes"].as_u64() >= Some(bytes as u64)
     });
