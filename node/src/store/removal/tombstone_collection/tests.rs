@@ -221,8 +221,7 @@ fn tombstones_beyond_the_limit_delay_writes_but_do_not_refuse_them() {
 
 #[test]
 fn deletes_wait_while_an_owner_that_is_three_rounds_behind_has_room() {
-    let store = limited(EvictionPolicy::VolatileTtl, 4_000_000);
-    let mut minter = Minter::new(ActorId::new(1));
+    let (store, mut minter) = limited(EvictionPolicy::VolatileTtl, 4_000_000);
     for number in 0..1_400 {
         write(&store, &mut minter, format!("live:{number}").as_bytes(), Some(&"v".repeat(1_500)));
     }
