@@ -2,6 +2,7 @@
 
 #[cfg(feature = "admin")]
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rumour_transport::NodeId;
@@ -11,7 +12,7 @@ use crate::cluster::configuration::Coverage;
 use crate::cluster::membership::MemberState;
 use crate::error::MaintenanceError;
 #[cfg(feature = "admin")]
-use crate::report::status::Figures;
+use crate::report::status::{Figures, Margins};
 
 /// A member's placement and status in the configuration.
 #[cfg(feature = "admin")]
@@ -38,11 +39,22 @@ impl Engine {
     /// Returns how many replicas of the slots are reachable, or `None` while no cluster is known.
     #[must_use]
     pub fn coverage(&self) -> Option<Coverage> {
-        let mut up = self.members();
-        up.retain(|member| !matches!(member.state, MemberState::Suspect | MemberState::Down));
-        let is_up = |incarnation| up.iter().any(|member| member.incarnation == incarnation);
+        let up = self.incarnations_up();
+        let is_up = |incarnation: u64| up.contains(&incarnation);
         let holders = self.inner.cluster.lock().holders(is_up);
         holders.map(|holders| holders.coverage())
+    }
+
+    #[cfg(feature = "admin")]
+    pub(crate) fn margins(&self) -> Margins {
+        let up = self.incarnations_up();
+        self.inner.cluster.lock().margins(&up)
+    }
+
+    fn incarnations_up(&self) -> BTreeSet<u64> {
+        let mut up = self.members();
+        up.retain(|member| !matches!(member.state, MemberState::Suspect | MemberState::Down));
+        up.iter().map(|member| member.incarnation).collect()
     }
 
     #[cfg(feature = "admin")]

@@ -112,13 +112,14 @@ pub(super) fn overview(engine: &Engine, history: &Mutex<History>) -> Overview {
 fn overview_of(status: Status, engine: &Engine, history: &Mutex<History>) -> Overview {
     let at_ms = engine.now_ms();
     let slots = engine.coverage().unwrap_or(Coverage::UNKNOWN);
+    let margins = engine.margins();
     let history = history.lock().clone();
     let mut members = verdict::members(&status, &history, |node| engine.place_of(node));
     let findings = [membership::suspension(&status, at_ms), membership::blocker(&status, at_ms)];
     let mut findings: Vec<Warning> = findings.into_iter().flatten().collect();
     let not_ready = engine.check_ready().err();
     let latest = history.samples.back();
-    let verdict = verdict::judge(&status, not_ready, findings.first(), &members, slots, latest);
+    let verdict = verdict::judge(&status, not_ready, findings.first(), &members, slots, margins, latest);
     findings.retain(|finding| verdict.cause.as_ref() != Some(&finding.cause));
     members.sort_by_key(|(ailment, _)| *ailment);
     let events = engine.recent_events();

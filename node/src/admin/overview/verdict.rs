@@ -11,7 +11,7 @@ use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::membership::MemberState;
 use crate::engine::MemberPlace;
 use crate::error::NotReady;
-use crate::report::status::{Coverage, Status, Warning};
+use crate::report::status::{Coverage, Margins, Status, Warning};
 
 /// Thresholds for lag and failure rate. They match those of the alert rules.
 const LAG_S: f64 = 10.0;
@@ -50,6 +50,9 @@ pub struct Verdict {
     /// How many more nodes may fail before some key has no copy left, or before the majority is lost if
     /// routed commands need one.
     pub may_fail: u64,
+    /// How many more failures quorums and locks survive. Nodes before 0.5.0 do not report it.
+    #[serde(default)]
+    pub margins: Option<Margins>,
     /// The most severe problem.
     pub cause: Option<String>,
     /// The recommended action for that problem.
@@ -124,6 +127,7 @@ pub(super) fn judge(
     membership: Option<&Warning>,
     members: &[(MemberProblem, MemberOverview)],
     slots: Coverage,
+    margins: Margins,
     latest: Option<&Sample>,
 ) -> Verdict {
     let ailing = |wanted: &[MemberProblem]| -> Vec<&NodeId> {
@@ -155,6 +159,7 @@ pub(super) fn judge(
     let verdict = |health, cause: String, action: &str| Verdict {
         health,
         may_fail,
+        margins: Some(margins),
         cause: Some(cause),
         action: Some(action.to_owned()),
     };
@@ -217,7 +222,7 @@ pub(super) fn judge(
         let action = "Wait: a new node is admitted after 30 seconds, and then receives its data.";
         degraded(format!("{} waiting to be admitted", are(&waiting)), action)
     } else {
-        Verdict { health: Health::Healthy, may_fail, cause: None, action: None }
+        Verdict { health: Health::Healthy, may_fail, margins: Some(margins), cause: None, action: None }
     }
 }
 
@@ -313,7 +318,7 @@ mod tests {
             gone.retain(|(_, member)| nodes[..down].contains(&member.node));
             let copies_min = 3 - down as u64;
             let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min, moving: false };
-            judge(&status, not_ready, None, &gone, slots, None)
+            judge(&status, not_ready, None, &gone, slots, Margins::default(), None)
         };
         assert_eq!([0, 1].map(|down| verdict(down, None).may_fail), [1, 0]);
         let minority = verdict(2, Some(NotReady::NoMajority));

@@ -3,7 +3,8 @@
 
 /**
  * @typedef {{cause: string | null, action: string | null}} Advice
- * @typedef {Advice & {health: string, may_fail: number}} Verdict
+ * @typedef {{quorums: number | null, locks: number | null}} Margins
+ * @typedef {Advice & {health: string, may_fail: number, margins?: Margins}} Verdict
  * @typedef {{version: string, keys: number, lag_s: number, memory_bytes: number, memory_max_bytes: number,
  *   ops_per_s: number}} Figures
  * @typedef {{round_trip_us: number, sent_packets: number, lost_packets: number, lag_ms: number}} Link
@@ -192,6 +193,14 @@ function margin({ verdict, slots, routing }) {
   return `${nodes} may fail, and ${safety}.`;
 }
 
+/** @param {Margins} margins */
+function survival({ quorums, locks }) {
+  const lost = "are unavailable";
+  const keys = quorums === null ? `${lost} for some or all keys` : `survive ${count(quorums, "failure")}`;
+  const group = locks === null ? lost : `survive ${count(locks, "failure")}`;
+  return `Quorums ${keys}. Locks ${group}.`;
+}
+
 /** @param {Routing} routing */
 function leadership({ route, has_one_primary, primary, relay, needs_majority }) {
   const nobody = has_one_primary ? "No node is the primary" : "Each slot has its own primary";
@@ -214,6 +223,7 @@ function showVerdict(overview) {
     ? [verdict.cause && html("p", {}, "Cause at that time: ", ...prose(sentence(verdict.cause)))]
     : [
         html("p", {}, margin(overview), overview.slots.moving && " Slots are moving."),
+        verdict.margins ? html("p", {}, survival(verdict.margins)) : null,
         overview.routing ? html("p", {}, leadership(overview.routing)) : null,
         verdict.action && html("p", {}, html("b", {}, "What to do: "), ...prose(sentence(verdict.action))),
       ];

@@ -22,6 +22,8 @@ mod group;
 mod history;
 mod lease;
 mod maintenance;
+#[cfg(feature = "admin")]
+mod margins;
 mod proposals;
 mod reachability;
 mod readiness;
@@ -62,6 +64,8 @@ use history::History;
 use lease::Lease;
 pub(crate) use lease::LeaseRequest;
 pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
+#[cfg(feature = "admin")]
+pub use margins::Margins;
 use readiness::NewNameWait;
 pub(crate) use rerouted::ReroutedWrite;
 pub(crate) use slot_state::{Common, Routes, SlotState};

@@ -13,6 +13,8 @@ pub use crate::base::operations::{BUCKET_BOUNDS_US, Durations, Fault, OperationG
 pub use crate::base::process::resident_bytes;
 pub use crate::caching::namespace::NamespaceStats;
 pub use crate::caching::rate_limits::RateLimitStatus;
+#[cfg(feature = "admin")]
+pub use crate::cluster::configuration::Margins;
 pub use crate::cluster::configuration::{BlockReason, Blocker, Coverage, MembershipStatus, SuspensionStatus};
 use crate::cluster::membership::MemberState;
 pub use crate::consensus::{LockStatus, LockTable, LockUsage};

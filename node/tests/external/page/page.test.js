@@ -21,6 +21,7 @@ test("a healthy cluster says so, and its charts show what clients do", () =>
   visit(browser, nodes[0].url, async (page) => {
     await sees(page, "h1", /^Healthy/);
     await sees(page, "#judgement", "2 nodes may fail");
+    await sees(page, "#judgement", "Quorums survive 1 failure. Locks survive 1 failure.");
     await sees(page, "#members-note", /^3 healthy$/);
     await sees(page, "#slots", "16,384 complete");
     await sees(page, "#events", "cache-2 joined.");

@@ -3,6 +3,7 @@
 mod asking;
 mod collector;
 mod otlp;
+mod top;
 
 use serde_json::Value;
 
@@ -62,6 +63,7 @@ fn overview_reports_health_and_its_cause() {
     assert_eq!(metric(&nodes[0], "rumour_members_away_for_maintenance"), 0.0);
     let seen = wait_overview(&nodes[0], "one is gone", |seen| seen["verdict"]["cause"] == "c is unreachable");
     assert_eq!((&seen["verdict"]["health"], &seen["verdict"]["may_fail"]), (&"degraded".into(), &0.into()));
+    assert_eq!(seen["verdict"]["margins"], serde_json::json!({ "quorums": null, "locks": 0 }));
     assert_eq!(seen["members"][0]["node"], "c");
     assert_eq!(seen["members"][0]["slots"], seen["slots"]["short"]);
 
@@ -76,7 +78,10 @@ fn overview_reports_health_and_its_cause() {
     wait_overview(&nodes[0], "two are gone", |seen| seen["verdict"]["health"] == "unavailable");
     assert!(metric(&nodes[0], "rumour_slots_ownerless") > 0.0);
     let top = output(&dir, &format!("top {admin}"));
-    assert_contains(&top, &["UNAVAILABLE, 0 more may fail: b and c are unreachable"]);
+    assert_contains(
+        &top,
+        &["UNAVAILABLE, 0 more may fail: b and c are unreachable", "Locks are unavailable."],
+    );
     output(&dir, &format!("debug {admin}"));
     let bundle = std::fs::read_to_string(dir.path().join("rumour-debug.json")).unwrap();
     assert_contains(&bundle, &["rumour_slots_ownerless"]);

@@ -151,3 +151,29 @@ fn slow_move_is_reported_once_it_has_delayed_a_change_for_half_a_minute() {
     }
     assert!(!cluster.is_blocked_by_failure());
 }
+
+#[cfg(feature = "admin")]
+#[test]
+fn margins_count_only_owners_and_voters() {
+    use crate::cluster::placement::{GroupRecord, Quiet};
+
+    let margins = |cluster: &ClusterConfig, up: std::ops::Range<u64>| {
+        let margins = cluster.margins(&up.collect());
+        [margins.quorums, margins.locks]
+    };
+    let five = first_member_of(&founded(copies(3), members(0..5)));
+    assert_eq!(margins(&five, 0..5), [Some(1), Some(2)]);
+    assert_eq!(margins(&five, 0..25), [Some(1), Some(2)], "the others own nothing");
+    assert_eq!(margins(&five, 0..4), [Some(0), Some(1)]);
+    assert_eq!(margins(&five, 0..3), [None, Some(0)]);
+    assert_eq!(margins(&five, 0..2), [None, None]);
+
+    let seven = founded(Replicas::All, members(0..7));
+    assert_eq!(margins(&first_member_of(&seven), 0..7), [Some(3), Some(2)]);
+    let group = GroupRecord::founded(1, Quiet::default(), members(2..7));
+    assert_eq!(margins(&first_member_of(&seven.with_group(group)), 0..4), [Some(0), None]);
+
+    let moving = after_join(copies(3));
+    assert_eq!(margins(&moving, 0..4), [Some(1), Some(1)], "the former owners still answer");
+    assert_eq!(margins(&moving, 0..3), [Some(0), Some(0)]);
+}

@@ -1,0 +1,29 @@
+//! `rumour top`: a live view of the cluster in a terminal.
+
+mod screen;
+#[cfg(unix)]
+mod terminal;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use rumour::admin::Overview;
+
+use super::Failure;
+use super::admin_client::AdminClient;
+use super::args::QueryArgs;
+use super::output::{outln, print_json};
+pub(super) use screen::verdict_lines;
+
+pub(super) fn top(args: &QueryArgs) -> Result<(), Failure> {
+    let client = AdminClient::new(&args.door)?;
+    let overview: Overview = client.get("overview")?;
+    if args.json {
+        return print_json(&overview);
+    }
+    #[cfg(unix)]
+    if terminal::is_available() {
+        return super::run_nodes(terminal::watch(client, overview));
+    }
+    outln!("{}", screen::render(&overview, None, usize::MAX, usize::MAX).join("\n"))
+}
