@@ -10,7 +10,7 @@ use rumour::settings::bound_ports::BoundPorts;
 use rumour::settings::ports::ClientPorts;
 use rumour::{Node, NodeBuilder, NodeError};
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::signals::shutdown_signal;
 use super::{Failure, malloc_trim, otlp, output};
@@ -26,6 +26,8 @@ pub(super) struct Server {
     pub(super) redis_limits: Option<LimitsHandle>,
     doors: JoinSet<()>,
     stop: CancellationToken,
+    /// Closes the clients' connections if a stop or a leave is cancelled.
+    _stop_guard: DropGuard,
 }
 
 impl Server {
@@ -51,7 +53,7 @@ impl Server {
         doors.spawn(async move {
             stopped.run_until_cancelled(malloc_trim::trim_loop(engine)).await;
         });
-        Ok(Self { node, leave, redis_limits, doors, stop })
+        Ok(Self { node, leave, redis_limits, doors, _stop_guard: stop.clone().drop_guard(), stop })
     }
 
     /// Logs a warning if the cluster's replica count differs from `given`. The node that founded the cluster
@@ -92,6 +94,12 @@ impl Server {
         };
         close(self.doors, &self.stop).await;
         left
+    }
+
+    /// Stops the node without notifying its peers, and closes the ports.
+    pub(super) async fn kill(self) {
+        drop(self.node);
+        close(self.doors, &self.stop).await;
     }
 
     /// Makes the node leave the cluster permanently, reports the result to the requester, and closes the

@@ -1,12 +1,13 @@
 //! `rumour demo`.
 
 use std::fs::File;
-use std::net::TcpListener;
-use std::process::Command;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Output, Stdio};
 
 use crate::support::{
-    Client, PATIENCE, Process, Reply, TempDir, free_ports, local, one_line, rumour, run, send_signal,
-    wait_for,
+    Client, PATIENCE, Process, Reply, TempDir, assert_contains, eventually, free_ports, local, one_line,
+    rumour, run, run_line, send_signal, wait_for,
 };
 
 #[test]
@@ -64,4 +65,89 @@ fn demo_reports_a_port_that_is_in_use() {
     let _held = TcpListener::bind(local(base + 11)).expect("a free port");
     let output = run(dir.path(), &["demo", "--nodes", "2", "--base-port", &base.to_string()]);
     assert!(one_line(&output, 1).contains(&local(base + 11).to_string()));
+}
+
+/// A running demo of two nodes, whose standard input is a pipe.
+struct Demo {
+    process: Process,
+    dir: TempDir,
+    base: u16,
+}
+
+impl Demo {
+    fn start() -> Self {
+        let dir = TempDir::new();
+        let base = free_ports(13);
+        let mut command = rumour(dir.path(), &["demo", "--nodes", "2", "--base-port", &base.to_string()]);
+        let log = File::create(dir.path().join("err")).unwrap();
+        let process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log));
+        let demo = Self { process, dir, base };
+        eventually("the demo answers", || demo.run("status").status.success());
+        demo
+    }
+
+    fn run(&self, action: &str) -> Output {
+        run_line(&self.dir, &format!("demo {action} --base-port {}", self.base))
+    }
+
+    #[track_caller]
+    fn state_after(&self, action: &str) -> String {
+        let output = self.run(action);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn wait_state(&self, part: &str) {
+        eventually(part, || self.state_after("status").contains(part));
+    }
+
+    fn client(&self, node: u16) -> Client {
+        Client::connect(local(self.base + 10 * node + 1))
+    }
+}
+
+#[test]
+fn demo_nodes_leave_shut_down_and_start_again() {
+    let demo = Demo::start();
+    assert_eq!(demo.client(0).say("SET k v"), Reply::ok());
+    let left = run_line(&demo.dir, &format!("leave --admin {}", local(demo.base + 2)));
+    assert!(left.status.success(), "{left:?}");
+    demo.wait_state("node-0: down");
+
+    // The founder must rejoin, and not found a second cluster.
+    assert_eq!(demo.state_after("start node-0"), "node-0: running\nnode-1: running\n");
+    demo.client(0).wait_reply("GET k", &Reply::bulk("v"));
+
+    assert_eq!(demo.state_after("kill 0 1"), "node-0: down\nnode-1: down\n");
+    assert_eq!(demo.state_after("start 1 1"), "node-0: down\nnode-1: running\n");
+    let mut client = demo.client(1);
+    client.wait_reply("GET k", &Reply::Nil);
+    client.send(b"*1\r\n$8\r\nSHUTDOWN\r\n");
+    demo.wait_state("node-1: down");
+
+    demo.state_after("start 0");
+    assert_eq!(demo.state_after("stop 0 1"), "node-0: down\nnode-1: down\n");
+}
+
+#[test]
+fn demo_reads_its_input_and_outlives_wrong_actions() {
+    let mut demo = Demo::start();
+    let mut input = demo.process.0.stdin.take().unwrap();
+    input.write_all(b"fly\n\nkill 7\npartition node-1\n").unwrap();
+    drop(input);
+    demo.wait_state("node-1: running, cut off from node-0");
+
+    assert_contains(&one_line(&demo.run("kill 0 2"), 1), &["there is no node-2"]);
+    assert_contains(&one_line(&demo.run("partition 0 1"), 1), &["two sides"]);
+    assert_contains(&one_line(&demo.run("stop first"), 2), &["such as node-2"]);
+    let mut browser = TcpStream::connect(local(demo.base)).unwrap();
+    browser.write_all(b"POST / HTTP/1.1\r\n\r\n\"Heal\"\n").unwrap();
+    let mut reply = String::new();
+    browser.read_to_string(&mut reply).unwrap();
+    assert_contains(&reply, &["rumour demo --help"]);
+    assert_contains(&demo.state_after("status"), &["node-0: running, cut off from node-1"]);
+
+    send_signal(demo.process.id(), "TERM");
+    assert_eq!(demo.process.wait_end(PATIENCE).code(), Some(0));
+    assert_contains(&one_line(&demo.run("heal"), 1), &["no demo answers"]);
 }

@@ -48,5 +48,6 @@ mod stop;
 mod strangers;
 mod string_edits;
 mod support;
+mod tutorial;
 mod upgrade;
 mod usage;

@@ -15,6 +15,7 @@ pub(crate) use self::snapshot::{ArchiveArgs, RestoreArgs, SnapshotCommand};
 pub(crate) use super::admin_client::AdminArgs;
 use super::bench::BenchArgs;
 use super::client::ClientArgs;
+use super::demo::Action;
 use super::export::ExportArgs;
 use super::import::ImportArgs;
 
@@ -32,7 +33,7 @@ pub(crate) enum Command {
     Keygen(KeygenArgs),
     /// Run a node until it receives Ctrl-C or SIGTERM
     Run(Box<RunArgs>),
-    /// Run a cluster of several nodes in this process, on loopback, with a generated key
+    /// Run a cluster of several nodes in this process, on loopback, or make its nodes fail
     Demo(DemoArgs),
     /// Send Redis commands to a node: from the arguments, from standard input or at a prompt
     Cli(ClientArgs),
@@ -118,9 +119,11 @@ pub(crate) struct DemoArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     pub(crate) nodes: u16,
     /// First port: node i, counted from 0, uses this plus 10 i for peers, the next port for Redis and the one
-    /// after for admin
-    #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1024..))]
+    /// after for admin. The demo accepts its commands on this TCP port
+    #[arg(long, global = true, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) base_port: u16,
+    #[command(subcommand)]
+    pub(crate) action: Option<Action>,
 }
 
 #[derive(Debug, Args)]
