@@ -21,6 +21,14 @@ fn two_regions() {
 }
 
 #[test]
+fn cart() {
+    let output = printed_by(&mut Command::new(env!("CARGO_BIN_EXE_cart")));
+    assert!(output.contains(r#"frankfurt has ["apples", "bread", "milk"]"#), "{output}");
+    assert!(output.contains(r#"oregon has ["bread", "tea"]"#), "{output}");
+    assert!(output.contains(r#"healed, both have ["apples", "bread", "tea"]"#), "{output}");
+}
+
+#[test]
 fn fencing() {
     let output = printed_by(&mut Command::new(env!("CARGO_BIN_EXE_fencing")));
     assert!(output.contains("is refused") && output.contains("the balance is 150"), "{output}");

@@ -27,7 +27,7 @@
 //!   any type with a [`codec`].
 //! - [`Cache`] reads and writes plain values, as well as counters ([`Counter`]), maps ([`Map`]), sets
 //!   ([`SetOf`]), sorted sets ([`SortedSet`]), [`HyperLogLog`]s and multi-value registers ([`Values`]), which
-//!   merge concurrent writes from several nodes.
+//!   merge concurrent writes from several nodes. [`Crdt`] holds any type of the [`crdts`] crate, or your own.
 //! - [`List`] is a queue that all nodes share, and [`Cache::publish`] sends messages to the subscribers of all nodes.
 //! - [`Consistency`] sets how many nodes take part in a read or a write, and [`CacheError`] lists the
 //!   possible failures.
@@ -99,12 +99,13 @@ pub use builder::NodeBuilder;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 #[doc(inline)]
-pub use cache::{Cache, Counter, HyperLogLog, List, Loaded, Map, SetOf, SortedSet, TypedCache, Values};
+pub use cache::{Cache, Counter, Crdt, HyperLogLog, List, Loaded, Map, SetOf, SortedSet, TypedCache, Values};
 #[doc(inline)]
 pub use config::{
     Credentials, EvictionPolicy, ExpiryPolicy, MemoryLimit, Namespace, NamespaceSettings, Tuning,
 };
 pub use consistency::Consistency;
+pub use crdts;
 #[doc(hidden)]
 pub use deprecated::*;
 pub use engine::Levels;
@@ -174,7 +175,7 @@ pub mod values {
     #[doc(inline)]
     pub use rumour_crdt::{Kind, Stamp, ValueType, Written};
 
-    pub use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, Ttl, VALUE_BYTES_LIMIT};
+    pub use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, Ttl, VALUE_BYTES_LIMIT, VersionedValue};
 }
 
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Body, Entry};
 use crate::counter::counted;
-use crate::{ActorId, Data, Fields, Kind, Score, ValueType};
+use crate::{ActorId, Data, Fields, Kind, Score, Stamp, ValueType};
 
 impl Entry {
     /// Returns whether the entry has visible data, ignoring any expiry that has not been applied yet.
@@ -21,6 +21,13 @@ impl Entry {
     pub fn writers(&self) -> impl Iterator<Item = ActorId> {
         let contributed = self.contents.iter().flat_map(|contents| contents.tops()).map(|dot| dot.actor);
         [self.stamp.writer(), self.newest().writer()].into_iter().chain(contributed)
+    }
+
+    /// Returns the [vector](Self::seen) together with the contributions and the changes of the expiry.
+    pub fn vector_clock(&self) -> crdts::VClock<u64> {
+        let mut clock = self.seen_with_contents().to_vclock();
+        clock.dots.retain(|_, seq| !Stamp::is_derived_seq(*seq));
+        clock
     }
 
     /// Returns the type of the data visible at `now_ms` (Unix milliseconds), or `None` if there is none.

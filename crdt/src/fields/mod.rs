@@ -217,6 +217,18 @@ impl<P: Payload> Fields<P> {
         is_present
     }
 
+    /// Removes the element's puts that have these stamps, and keeps its others.
+    pub fn remove_puts(&mut self, name: &[u8], stamps: &[Stamp], delta: &mut Self) {
+        let is_kept = |put: &Put<P>| !stamps.contains(&put.stamp);
+        self.edit(name, |field| {
+            for put in field.puts.iter().filter(|put| !is_kept(put)) {
+                delta.seen.insert(put.stamp.dot());
+            }
+            field.puts.retain(|put| is_kept(put));
+        });
+        delta.edit(name, |field| field.puts.retain(|put| is_kept(put)));
+    }
+
     /// Sets or removes the element's expiry, and returns whether it did. An element that has only a counter
     /// cannot expire; put its total first.
     pub fn set_expiry(&mut self, name: &[u8], at_ms: Option<u64>, stamp: Stamp, delta: &mut Self) -> bool {

@@ -7,6 +7,7 @@ mod batch;
 mod call;
 mod changes;
 mod counter;
+mod crdt;
 #[cfg(doctest)]
 mod future_depth;
 mod hyperloglog;
@@ -25,6 +26,7 @@ mod set_request;
 mod sorted_set;
 mod typed;
 mod values;
+mod versioned;
 mod warm;
 
 use std::time::Duration;
@@ -42,6 +44,7 @@ use call::{Call, Query, Update};
 pub(crate) use call::{execute_forwarded, execute_routed};
 pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
+pub use crdt::Crdt;
 pub use hyperloglog::HyperLogLog;
 pub use invalidation::InvalidateRequest;
 pub use key::CacheKey;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Cache;
 use super::call::{Query, Update};
+use crate::engine::Sibling;
 use crate::error::CacheError;
 
 /// A multi-value register: one value, or several if nodes have set it at the same time. Use it to merge concurrent writes by your own rules.
@@ -54,6 +55,7 @@ impl<'a> Values<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn get(&self) -> Result<Vec<Bytes>, CacheError> {
-        self.cache.query(&self.key, Query::Values).await
+        let siblings: Vec<Sibling> = self.cache.query(&self.key, Query::Siblings).await?;
+        Ok(siblings.into_iter().map(|(_, value)| value).collect())
     }
 }

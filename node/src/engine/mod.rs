@@ -34,6 +34,7 @@ use parking_lot::Mutex;
 
 use crate::base::counters::Lookups;
 use crate::base::traces::TraceParent;
+use crate::caching::crdt_actors::CrdtActors;
 use crate::caching::tracked_keys::{ListenerGuard, Recipient};
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
@@ -59,6 +60,7 @@ pub(crate) use loading::turn::{LoadAttempt, LoadTurn};
 pub(crate) use operator::MemberPlace;
 #[cfg(feature = "redis")]
 pub(crate) use read::tracking::ShownVersion;
+pub use read::versioned::VersionedValue;
 pub use remote::consistency_levels::Levels;
 pub use remote::fetch::PinGuard;
 pub(crate) use remote::forwarding::Forwarded;
@@ -77,6 +79,7 @@ pub use types::list_writer::{End, ListWriter};
 #[cfg(feature = "redis")]
 pub(crate) use types::positioned_bytes;
 pub(crate) use types::routed_lists::{ListChange, ListOperation};
+pub(crate) use types::siblings::{Sibling, siblings_of};
 pub use types::stream_writer::StreamWriter;
 #[cfg(feature = "redis")]
 pub(crate) use types::streams::{StreamMetadata, encode_stream_entry, stream_entry_words};
@@ -93,6 +96,7 @@ struct Links {
     services: Services,
     /// The running node. A handle to the cache must not keep it alive.
     control: Option<Weak<dyn NodeControl>>,
+    crdt_actors: CrdtActors,
     #[cfg(feature = "redis")]
     strong: std::sync::OnceLock<Box<strong::StrongState>>,
 }
@@ -136,6 +140,7 @@ impl Engine {
         let links = Links {
             services,
             control,
+            crdt_actors: CrdtActors::new(replica.store.actor()),
             #[cfg(feature = "redis")]
             strong: std::sync::OnceLock::new(),
         };
@@ -161,6 +166,10 @@ impl Engine {
 
     fn services(&self) -> &Services {
         &self.links.services
+    }
+
+    pub(crate) fn crdt_actors(&self) -> &CrdtActors {
+        &self.links.crdt_actors
     }
 
     pub(crate) fn rate_limits(&self) -> &Arc<RateLimitService> {

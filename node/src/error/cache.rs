@@ -270,6 +270,17 @@ pub enum CacheError {
         /// The members that run an older release, or whose release is not known yet.
         nodes: Box<[NodeId]>,
     },
+    /// A state of a [`Crdt`](crate::Crdt) was written with another type or codec, or is damaged.
+    #[error("the key does not hold a `{wanted}`: use the type and codec that wrote it, or delete the key")]
+    Undecodable {
+        /// The name of the expected type.
+        wanted: &'static str,
+    },
+    /// Other writes of the key overtook every attempt of an update. Nothing was changed.
+    #[error(
+        "other writes of the key overtook every attempt of this update; nothing was changed, so try again"
+    )]
+    Contended,
 }
 
 impl CacheError {
@@ -304,6 +315,7 @@ impl CacheError {
             | Self::Unconfirmed { .. }
             | Self::NoPrimary
             | Self::PrimaryLost
+            | Self::Contended
             | Self::SourceBehind { .. } => true,
             _ => false,
         }

@@ -7,6 +7,7 @@ mod cli;
 mod clocks;
 mod command_costs;
 mod contract;
+mod crdt_values;
 mod determinism;
 mod evicted;
 mod explain;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::Cache;
 use crate::base::consistency::Consistency;
 use crate::base::route::Route;
-use crate::engine::Access;
+use crate::engine::{Access, Sibling, VersionedValue};
 use crate::error::CacheError;
 use execution::{Role, execute};
 pub(super) use query::Query;
@@ -67,6 +67,9 @@ replies! {
     Entries(Vec<(Bytes, Bytes)>),
     Scores(Vec<(Bytes, f64)>),
     Registers(Box<Registers>),
+    Siblings(Vec<Sibling>),
+    Retry(Option<Vec<Sibling>>),
+    Versioned(Option<Box<VersionedValue>>),
 }
 
 impl Call<'_> {

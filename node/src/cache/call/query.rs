@@ -1,14 +1,13 @@
 //! The calls that read a key.
 
-use std::cmp::Reverse;
 use std::ops::{Bound, Range, RangeInclusive};
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Fields, List, Member, Name, ValueType};
+use rumour_crdt::{Fields, List, Member, Name, ValueType};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
-use crate::engine::{Engine, Ttl, View, registers_of};
+use crate::engine::{Engine, Ttl, View, registers_of, siblings_of};
 use crate::error::CacheError;
 
 #[derive(Serialize, Deserialize)]
@@ -16,7 +15,7 @@ pub(in crate::cache) enum Query<'a> {
     Value,
     Expiry,
     Number,
-    Values,
+    Siblings,
     Field(&'a [u8]),
     FieldExpiry(&'a [u8]),
     Entries,
@@ -32,15 +31,16 @@ pub(in crate::cache) enum Query<'a> {
     ListLen,
     Estimate,
     Registers,
+    Versioned,
 }
 
 impl Query<'_> {
     /// Returns the type that the key must have, or `None` if any type will do.
     pub(super) fn wanted_type(&self) -> Option<ValueType> {
         Some(match self {
-            Self::Value | Self::Expiry => return None,
+            Self::Value | Self::Expiry | Self::Versioned => return None,
             Self::Number => ValueType::String,
-            Self::Values => ValueType::Values,
+            Self::Siblings => ValueType::Values,
             Self::Field(_) | Self::FieldExpiry(_) | Self::Entries | Self::MapLen => ValueType::Map,
             Self::Contains(_) | Self::Members | Self::SetLen => ValueType::Set,
             Self::Score(_) | Self::ByRank(_) | Self::ByScore(_) | Self::SortedLen => ValueType::SortedSet,
@@ -52,7 +52,11 @@ impl Query<'_> {
     /// Reads the local state of the key.
     pub(super) fn apply(&self, engine: &Engine, key: &[u8]) -> Result<Reply, CacheError> {
         let answer = |view: Option<View<'_>>| view.map_or(Ok(Reply::Missing), |view| self.answer(view));
-        if matches!(self, Self::Expiry) { engine.inspect(key, answer) } else { engine.read(key, answer) }
+        match self {
+            Self::Versioned => Ok(Reply::Versioned(engine.get_versioned(key).map(Box::new))),
+            Self::Expiry => engine.inspect(key, answer),
+            _ => engine.read(key, answer),
+        }
     }
 
     fn answer(&self, view: View<'_>) -> Result<Reply, CacheError> {
@@ -68,12 +72,8 @@ impl Query<'_> {
                 Ttl::Persistent => Reply::Expiry(Some(None)),
                 Ttl::At(at_ms) => Reply::Expiry(Some(Some(at_ms))),
             },
-            Self::Values => {
-                let puts = view.values().and_then(|values| values.get(b"", view.now_ms())).map(Field::puts);
-                let mut puts: Vec<_> = puts.unwrap_or_default().iter().collect();
-                puts.sort_by_key(|put| Reverse(put.stamp));
-                Reply::Texts(puts.into_iter().map(|put| put.value.clone()).collect())
-            }
+            Self::Siblings => Reply::Siblings(siblings_of(view.values())),
+            Self::Versioned => unreachable!("`apply` answers this query without a view"),
             Self::Field(field) => Reply::Text(view.field_text(field)),
             Self::FieldExpiry(field) => {
                 let field = view.map().and_then(|fields| fields.member(field, view.now_ms()));

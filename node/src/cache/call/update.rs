@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Kind, PayloadRef, Registers};
+use rumour_crdt::{Amount, Kind, PayloadRef, Registers, Stamp};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
@@ -30,6 +30,7 @@ pub(in crate::cache) enum Update<'a> {
     AddToScore(&'a [u8], f64),
     Remove(Kind, &'a [u8]),
     Join(Box<Registers>),
+    ReplaceSiblings(Vec<Stamp>, Bytes),
 }
 
 /// The write of a plain value.
@@ -79,6 +80,9 @@ impl Update<'_> {
                 key.values()?.put(b"", value.clone(), None);
                 Ok(Reply::Flag(true))
             })?,
+            Self::ReplaceSiblings(read, value) => {
+                engine.write(key, |key| key.replace_siblings(read, value.clone()))?.map(Reply::Retry)
+            }
             Self::PutField(field, value) => engine.put_field(key, field, value, Some(value)).map(Reply::Flag),
             Self::AddToField(field, by) => {
                 engine.edit(key, Edit::one(Kind::Map, field.len()), |map| add_to_field(map, field, *by))?

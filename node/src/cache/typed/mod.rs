@@ -3,6 +3,7 @@
 mod format;
 mod keys;
 mod newer;
+mod versioned;
 
 use std::fmt::{self, Display};
 use std::future::Future;

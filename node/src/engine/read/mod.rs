@@ -3,6 +3,7 @@
 pub(super) mod keyspace;
 #[cfg(feature = "redis")]
 pub(super) mod tracking;
+pub(super) mod versioned;
 
 use bytes::Bytes;
 use rumour_crdt::Tags;

@@ -16,6 +16,7 @@ pub(super) mod list_pops;
 pub(super) mod list_writer;
 mod routed_calls;
 pub(super) mod routed_lists;
+pub(super) mod siblings;
 pub(super) mod stream_editor;
 pub(super) mod stream_writer;
 #[cfg(feature = "redis")]

@@ -1,9 +1,10 @@
 //! Copies of a key's visible value, to be written under another key.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Fields, HyperLogLog, Kind, List, Member, OwnedName, Score, Stream, Tags};
+use rumour_crdt::{Fields, HyperLogLog, Kind, List, Member, OwnedName, Score, Stream, Tags};
 
 use super::positioned_bytes;
+use super::siblings::siblings_of;
 use crate::base::database::database_of;
 use crate::engine::invalidation::database_tags::rebind;
 use crate::engine::write::elements::Projection;
@@ -26,11 +27,10 @@ pub struct ValueCopy {
 #[derive(Clone, Debug)]
 enum Shown {
     Text(Bytes),
-    Value(Bytes),
     Members(Vec<OwnedName>),
     Sorted(Vec<(OwnedName, f64)>),
     Map(Vec<(OwnedName, Bytes, Option<u64>)>),
-    /// A list, a stream or a HyperLogLog. It shares its memory with the original.
+    /// A multi-value register, a list, a stream or a HyperLogLog. It shares its memory with the original.
     Shared(Box<Fields<Bytes>>),
 }
 
@@ -39,7 +39,7 @@ impl Shown {
     #[cfg(feature = "redis")]
     fn len(&self) -> usize {
         match self {
-            Self::Text(_) | Self::Value(_) => 1,
+            Self::Text(_) => 1,
             Self::Members(names) => names.len(),
             Self::Sorted(scores) => scores.len(),
             Self::Map(fields) => fields.len(),
@@ -51,7 +51,6 @@ impl Shown {
     fn bytes(&self) -> usize {
         match self {
             Self::Text(text) => text.len(),
-            Self::Value(value) => element_bytes(b"", value.len()),
             Self::Members(names) => names.iter().map(|name| element_bytes(name, 0)).sum(),
             Self::Sorted(scores) => scores.iter().map(|(name, _)| element_bytes(name, 0)).sum(),
             Self::Map(fields) => fields.iter().map(|(name, value, _)| element_bytes(name, value.len())).sum(),
@@ -68,13 +67,7 @@ impl ValueCopy {
         let now_ms = view.now_ms();
         let shown = match view.kind() {
             Kind::String => Shown::Text(view.text().unwrap_or_default()),
-            Kind::Values if view.values().is_none() => {
-                Shown::Shared(Box::new(view.stored_values().cloned().unwrap_or_default()))
-            }
-            Kind::Values => {
-                let values = view.values().and_then(|values| values.get(b"", now_ms));
-                Shown::Value(values.map(Field::text).unwrap_or_default())
-            }
+            Kind::Values => Shown::Shared(Box::new(view.stored_values().cloned().unwrap_or_default())),
             Kind::Set => {
                 let members = view.members().into_iter().flat_map(|set| set.members(now_ms));
                 Shown::Members(members.map(|member| member.name().into()).collect())
@@ -117,9 +110,6 @@ impl ValueCopy {
         key.replace();
         match &self.shown {
             Shown::Text(_) => {}
-            // Only one of the register's values is kept, because values that are written again would not be
-            // concurrent.
-            Shown::Value(value) => key.values()?.put(b"", value.clone(), None),
             Shown::Members(names) => {
                 let mut members = key.members()?;
                 names.iter().for_each(|name| members.put(name, (), None));
@@ -143,7 +133,7 @@ impl ValueCopy {
     }
 }
 
-/// Writes a list, a stream or a HyperLogLog under a key that has just been replaced. Concurrent puts are all kept,
+/// Writes a [shared](Shown::Shared) value under a key that has just been replaced. Concurrent puts are all kept,
 /// because readers combine them.
 fn put_shared(fields: &Fields<Bytes>, key: &mut Writer<'_>) -> Result<(), CacheError> {
     if let Some(list) = List::of(fields) {
@@ -162,6 +152,10 @@ fn put_shared(fields: &Fields<Bytes>, key: &mut Writer<'_>) -> Result<(), CacheE
         for index in 0..HyperLogLog::FIELDS {
             let name = HyperLogLog::name(index);
             counted.field(index).iter().for_each(|put| copy.put_beside(&name, put.value.clone()));
+        }
+    } else {
+        for (_, value) in siblings_of(Some(fields)).into_iter().rev() {
+            copy.put_beside(b"", value);
         }
     }
     Ok(())
@@ -182,8 +176,7 @@ impl Engine {
         Some(ValueCopy { is_persistent, expiry, database: Some(database_of(key)), ..copy })
     }
 
-    /// Replaces a key, whatever its type, with a copy of another key's value. Only one value of a multi-value
-    /// register is kept.
+    /// Replaces a key, whatever its type, with a copy of another key's value.
     ///
     /// # Errors
     /// See [`CacheError`]. On error, nothing is written.

@@ -181,6 +181,14 @@ impl Elements<'_, Bytes> {
         self.change(|fields, origin, delta| fields.put_beside(name, value, origin, delta));
     }
 
+    /// Replaces the element's puts that have these stamps, and keeps its others.
+    pub(in crate::engine) fn replace_puts(&mut self, name: &[u8], stamps: &[Stamp], value: Bytes) {
+        self.change(|fields, origin, delta| {
+            fields.remove_puts(name, stamps, delta);
+            fields.put_beside(name, value, origin, delta);
+        });
+    }
+
     /// Removes elements of a list or entries of a stream, in one write.
     pub(in crate::engine) fn remove_selected(&mut self, selection: Selection) {
         self.change_recorded(|fields, _, delta| fields.remove_selected(selection, delta));
