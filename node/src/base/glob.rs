@@ -56,6 +56,11 @@ pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
 }
 
+/// Returns the pattern for all texts that start with `prefix`.
+pub(crate) fn starting_with(prefix: &[u8]) -> Vec<u8> {
+    prefix.iter().flat_map(|byte| [b'\\', *byte]).chain(*b"*").collect()
+}
+
 /// Matches one byte against the first element of the pattern and returns the element's length.
 fn one(pattern: &[u8], byte: Option<u8>, ignore_case: bool) -> Option<usize> {
     let byte = byte?;

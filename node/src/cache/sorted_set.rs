@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rumour_crdt::Kind;
 
 use super::Cache;
-use super::call::{Query, Update};
+use super::call::{Order, Query, Update};
 use crate::engine::check_name;
 use crate::error::CacheError;
 
@@ -91,12 +91,11 @@ impl<'a> SortedSet<'a> {
     }
 
     /// Returns the members in an inclusive range of ranks, with their scores. The lowest score has rank 0.
-    /// Takes time proportional to the end of the range.
     ///
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_rank(&self, ranks: RangeInclusive<usize>) -> Result<Vec<(Bytes, f64)>, CacheError> {
-        self.cache.query(&self.key, Query::ByRank(ranks)).await
+        self.cache.query(&self.key, Query::ByRank(ranks, Order::Ascending)).await
     }
 
     /// Returns the members in an inclusive range of scores, with their scores.
@@ -104,7 +103,45 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_score(&self, scores: RangeInclusive<f64>) -> Result<Vec<(Bytes, f64)>, CacheError> {
-        self.cache.query(&self.key, Query::ByScore(scores)).await
+        self.cache.query(&self.key, Query::ByScore(scores, Order::Ascending)).await
+    }
+
+    /// Like [`range_by_rank`](Self::range_by_rank), from the highest score down: `0..=9` is the top ten.
+    ///
+    /// # Errors
+    /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
+    pub async fn rev_range_by_rank(
+        &self,
+        ranks: RangeInclusive<usize>,
+    ) -> Result<Vec<(Bytes, f64)>, CacheError> {
+        self.cache.query(&self.key, Query::ByRank(ranks, Order::Descending)).await
+    }
+
+    /// Like [`range_by_score`](Self::range_by_score), from the highest score down. The range is still `min..=max`.
+    ///
+    /// # Errors
+    /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
+    pub async fn rev_range_by_score(
+        &self,
+        scores: RangeInclusive<f64>,
+    ) -> Result<Vec<(Bytes, f64)>, CacheError> {
+        self.cache.query(&self.key, Query::ByScore(scores, Order::Descending)).await
+    }
+
+    /// Returns the rank of a member, or `None` if there is no such member. The lowest score has rank 0.
+    ///
+    /// # Errors
+    /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
+    pub async fn rank(&self, member: impl AsRef<[u8]>) -> Result<Option<usize>, CacheError> {
+        self.cache.query(&self.key, Query::Rank(member.as_ref(), Order::Ascending)).await
+    }
+
+    /// Like [`rank`](Self::rank), but the highest score has rank 0.
+    ///
+    /// # Errors
+    /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
+    pub async fn rev_rank(&self, member: impl AsRef<[u8]>) -> Result<Option<usize>, CacheError> {
+        self.cache.query(&self.key, Query::Rank(member.as_ref(), Order::Descending)).await
     }
 
     /// Returns the number of members, or zero if the key does not exist.

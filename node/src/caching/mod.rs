@@ -11,4 +11,5 @@ pub(crate) mod rate_limits;
 pub(crate) mod stale_values;
 pub(crate) mod subscriptions;
 pub(crate) mod tracked_keys;
+pub(crate) mod update_turns;
 pub(crate) mod waiters;

@@ -36,6 +36,7 @@ use tokio::sync::mpsc;
 use tracking::TrackingService;
 
 use crate::base::execution_lock::ExecutionLock;
+use crate::caching::update_turns::UpdateTurns;
 use crate::config::Tuning;
 use crate::peers::Peers;
 use crate::services::clients::ClientService;
@@ -76,6 +77,7 @@ pub(crate) struct Services {
     pub(crate) pubsub: Arc<PubSubService>,
     pub(crate) waiting: Arc<WaitingService>,
     pub(crate) dropped_pops: DroppedPops,
+    pub(crate) update_turns: Arc<UpdateTurns>,
     pub(crate) scripts: Arc<ScriptService>,
     pub(crate) libraries: Arc<LibraryService>,
     #[cfg(feature = "scripts")]
@@ -107,6 +109,7 @@ impl Services {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             dropped_pops: DroppedPops::default(),
+            update_turns: Arc::default(),
             scripts: Arc::new(ScriptService::new(&peers)),
             libraries: Arc::new(LibraryService::new(&peers)),
             #[cfg(feature = "scripts")]

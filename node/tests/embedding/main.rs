@@ -13,12 +13,14 @@ mod loading;
 mod locks;
 mod module_layers;
 mod pubsub;
+mod read_modify_write;
 mod released_api;
 mod round_trips;
 #[cfg(feature = "sessions")]
 mod sessions;
 #[path = "../support/mod.rs"]
 mod shared;
+mod sorted_sets;
 mod typed;
 mod write_behind;
 

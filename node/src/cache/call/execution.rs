@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use rumour_crdt::Hlc;
 use rumour_transport::codec;
 
-use super::{Call, Reply, Update};
+use super::{Call, Reply, TurnStep, Update};
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Intent, PinGuard};
 use crate::error::{CacheError, Failure};
@@ -50,7 +50,7 @@ pub(super) async fn execute(
     if role.declines(engine, key, access) || role.is_primary() && engine.lead(key).is_none() {
         return Ok(None);
     }
-    if matches!(call, Call::Update(update) if update.needs_memory()) {
+    if call.needs_memory() {
         if let Some(backlog) = engine.write_backlog() {
             backlog.await;
         }
@@ -82,6 +82,7 @@ pub(super) async fn execute(
         let result = match call {
             Call::Query(query) => pins.check(key).and_then(|()| query.apply(engine, key)),
             Call::Update(update) => update.apply(engine, key),
+            Call::Turn(node, step) => pins.check(key).and_then(|()| step.apply(engine, key, *node)),
         };
         // The first eviction in a slot makes its absent keys doubtful, although they needed no recall a moment ago.
         if may_retry && matches!(result, Err(CacheError::Evicted)) && pins.check(key).is_ok() {
@@ -139,7 +140,8 @@ async fn prepare(
         {
             Intent::Read
         }
-        Call::Update(_) => Intent::Write,
+        Call::Turn(_, TurnStep::Release) => return Ok(Some(PinGuard::none())),
+        Call::Update(_) | Call::Turn(..) => Intent::Write,
     };
 
     let mut copy = None;

@@ -6,6 +6,7 @@
 mod execution;
 mod query;
 mod remote;
+mod turn;
 mod update;
 
 use bytes::Bytes;
@@ -19,8 +20,10 @@ use crate::base::route::Route;
 use crate::engine::{Access, Sibling, VersionedValue};
 use crate::error::CacheError;
 use execution::{Role, execute};
-pub(super) use query::Query;
+pub(super) use query::{Order, Query};
 pub(crate) use remote::{execute_forwarded, execute_routed};
+pub(super) use turn::Turn;
+use turn::TurnStep;
 pub(super) use update::{SetValue, Update};
 
 /// An operation on one key.
@@ -28,6 +31,8 @@ pub(super) use update::{SetValue, Update};
 pub(super) enum Call<'a> {
     Query(#[serde(borrow)] Query<'a>),
     Update(#[serde(borrow)] Update<'a>),
+    /// A step of a read-modify-write by the node with this incarnation.
+    Turn(u64, TurnStep),
 }
 
 /// Defines [`Reply`], and its conversion to the type of each variant.
@@ -67,6 +72,7 @@ replies! {
     Entries(Vec<(Bytes, Bytes)>),
     Scores(Vec<(Bytes, f64)>),
     Registers(Box<Registers>),
+    Rank(Option<usize>),
     Siblings(Vec<Sibling>),
     Retry(Option<Vec<Sibling>>),
     Versioned(Option<Box<VersionedValue>>),
@@ -78,8 +84,16 @@ impl Call<'_> {
 
     fn access(&self) -> Access {
         match self {
-            Self::Query(_) => Access::Read,
-            Self::Update(_) => Access::Write,
+            Self::Update(_) | Self::Turn(_, TurnStep::Write { .. }) => Access::Write,
+            Self::Query(_) | Self::Turn(..) => Access::Read,
+        }
+    }
+
+    fn needs_memory(&self) -> bool {
+        match self {
+            Self::Query(_) => false,
+            Self::Update(update) => update.needs_memory(),
+            Self::Turn(_, step) => matches!(step, TurnStep::Write { value: Some(_), .. }),
         }
     }
 }
@@ -145,6 +159,7 @@ impl Cache {
     #[inline]
     pub(super) fn routes(&self, key: &[u8], call: &Call<'_>) -> bool {
         let needed = match call {
+            Call::Turn(..) => Route::Local,
             Call::Update(Update::Set(set)) if set.if_exists.is_some() => Route::Decisions,
             _ if !self.is_routed => return false,
             // A read through a source needs the local copy.

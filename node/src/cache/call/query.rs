@@ -24,14 +24,38 @@ pub(in crate::cache) enum Query<'a> {
     Members,
     SetLen,
     Score(&'a [u8]),
-    ByRank(RangeInclusive<usize>),
-    ByScore(RangeInclusive<f64>),
+    Rank(&'a [u8], Order),
+    ByRank(RangeInclusive<usize>, Order),
+    ByScore(RangeInclusive<f64>, Order),
     SortedLen,
     Elements(Range<usize>),
     ListLen,
     Estimate,
     Registers,
     Versioned,
+}
+
+/// The direction in which a sorted set is read.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(in crate::cache) enum Order {
+    Ascending,
+    Descending,
+}
+
+impl Order {
+    /// Returns the members that have these ranks in this order.
+    fn select<'a>(
+        self,
+        ascending: Option<impl DoubleEndedIterator<Item = (f64, Name<'a>)>>,
+        ranks: &RangeInclusive<usize>,
+    ) -> Vec<(Bytes, f64)> {
+        let Some(members) = ascending else { return Vec::new() };
+        let wanted = ranks.end().saturating_add(1).saturating_sub(*ranks.start());
+        match self {
+            Self::Ascending => members.skip(*ranks.start()).take(wanted).map(owned).collect(),
+            Self::Descending => members.rev().skip(*ranks.start()).take(wanted).map(owned).collect(),
+        }
+    }
 }
 
 impl Query<'_> {
@@ -43,7 +67,9 @@ impl Query<'_> {
             Self::Siblings => ValueType::Values,
             Self::Field(_) | Self::FieldExpiry(_) | Self::Entries | Self::MapLen => ValueType::Map,
             Self::Contains(_) | Self::Members | Self::SetLen => ValueType::Set,
-            Self::Score(_) | Self::ByRank(_) | Self::ByScore(_) | Self::SortedLen => ValueType::SortedSet,
+            Self::Score(_) | Self::Rank(..) | Self::ByRank(..) | Self::ByScore(..) | Self::SortedLen => {
+                ValueType::SortedSet
+            }
             Self::Elements(_) | Self::ListLen => ValueType::List,
             Self::Estimate | Self::Registers => ValueType::HyperLogLog,
         })
@@ -91,16 +117,22 @@ impl Query<'_> {
             }
             Self::SetLen => Reply::Count(view.members().map_or(0, Fields::len)),
             Self::Score(member) => Reply::Score(view.element(member, |member| member.score())),
-            Self::ByRank(ranks) => {
-                let order = view.sorted().into_iter().flat_map(|set| set.index().members());
-                let wanted = ranks.end().saturating_add(1).saturating_sub(*ranks.start());
-                Reply::Scores(order.skip(*ranks.start()).take(wanted).map(owned).collect())
+            Self::Rank(member, order) => Reply::Rank(view.sorted().and_then(|set| {
+                let score = view.element(member, |member| member.score())?;
+                let lower = set.index().rank_of(score, member);
+                match order {
+                    Order::Ascending => Some(lower),
+                    Order::Descending => set.len().checked_sub(lower + 1),
+                }
+            })),
+            Self::ByRank(ranks, order) => {
+                Reply::Scores(order.select(view.sorted().map(|set| set.index().members()), ranks))
             }
-            Self::ByScore(scores) => {
+            Self::ByScore(scores, order) => {
                 let min = Bound::Included(*scores.start());
                 let max = Bound::Included(*scores.end());
-                let order = view.sorted().into_iter().flat_map(|set| set.index().members_by_score(min, max));
-                Reply::Scores(order.map(owned).collect())
+                let members = view.sorted().map(|set| set.index().members_by_score(min, max));
+                Reply::Scores(order.select(members, &(0..=usize::MAX)))
             }
             Self::SortedLen => Reply::Count(view.sorted().map_or(0, Fields::len)),
             Self::Elements(indices) => {

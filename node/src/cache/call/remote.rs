@@ -33,13 +33,16 @@ impl Cache {
         let mut outcome = Ok(None);
         if self.routes(key, call) {
             outcome = route(engine, key, call).await;
+            if matches!((&outcome, call), (Ok(None), Call::Turn(..))) {
+                return Err(engine.outdated_primary());
+            }
         }
         if matches!(outcome, Ok(None)) && self.forwards(key, call) {
             outcome = forward(engine, key, call).await;
         }
-        outcome.map_err(|error| match (error, call) {
-            (CacheError::PrimaryLost, Call::Update(_)) => engine.lost_update(key),
-            (CacheError::PrimaryLost, Call::Query(_)) => CacheError::Unanswered,
+        outcome.map_err(|error| match (error, call.access()) {
+            (CacheError::PrimaryLost, Access::Write) => engine.lost_update(key),
+            (CacheError::PrimaryLost, Access::Read) => CacheError::Unanswered,
             (error, _) => error,
         })
     }

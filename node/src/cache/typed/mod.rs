@@ -1,5 +1,6 @@
 //! Values of one type under one prefix.
 
+mod compute;
 mod format;
 mod keys;
 mod newer;
@@ -20,6 +21,7 @@ use crate::codec::envelope::{Options, Unusable};
 use crate::codec::{Decode, Encode, Json};
 use crate::engine::Levels;
 use crate::error::{CacheError, LoadError};
+pub use compute::{Computed, Op};
 use format::Migration;
 pub use keys::{ByteKeys, TypedKey};
 use newer::{GRACE, Newer};

@@ -30,6 +30,16 @@ impl Engine {
         self.inner.fanout.has_peers()
     }
 
+    /// Returns the number that identifies this run of the node.
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.inner.incarnation
+    }
+
+    /// Runs a task until it ends or the node stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.services().peers.spawn(task);
+    }
+
     /// Returns whether routed commands need a primary.
     pub(crate) fn needs_primary(&self) -> bool {
         self.inner.needs_primary()
@@ -86,16 +96,6 @@ impl Engine {
     /// Returns the number of function libraries, and of the functions in them.
     pub(crate) fn count_libraries(&self) -> (usize, usize) {
         self.services().libraries.count()
-    }
-
-    /// Returns the number that identifies this run of the node.
-    pub(crate) fn incarnation(&self) -> u64 {
-        self.inner.incarnation
-    }
-
-    /// Runs a task until it ends or the node stops.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.services().peers.spawn(task);
     }
 
     /// Returns whether this node owns a key and has its slot's data.

@@ -14,6 +14,7 @@ pub(super) mod hyperloglog;
 pub(super) mod hyperloglog_writer;
 pub(super) mod list_pops;
 pub(super) mod list_writer;
+mod read_modify_write;
 mod routed_calls;
 pub(super) mod routed_lists;
 pub(super) mod siblings;

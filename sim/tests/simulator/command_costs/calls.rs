@@ -18,6 +18,8 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
             "TypedCache::try_get_with",
             "TypedCache::get_with_options",
             "TypedCache::try_get_with_options",
+            "TypedCache::compute",
+            "TypedCache::update",
             "WarmRequest",
         ],
         reason: "the closure runs at the caller, and the result is the whole value",
@@ -40,7 +42,13 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
         reason: "locks and registers live in the lock group, and have no owners",
     },
     Exception {
-        names: &["Cache::flush", "InvalidateRequest", "Changes::next", "Changes::next_notice"],
+        names: &[
+            "Cache::flush",
+            "InvalidateRequest",
+            "Changes::next",
+            "Changes::next_notice",
+            "KeyStream::try_next",
+        ],
         reason: "the call names no key",
     },
     Exception {
@@ -166,6 +174,18 @@ fn sorted_sets() -> Vec<Sample> {
         }),
         call!("SortedSet::range_by_score", Nothing, "@zset", |cache, key, _| {
             cache.sorted_set(key).range_by_score(50.0..=52.0).await
+        }),
+        call!("SortedSet::rev_range_by_rank", Nothing, "@zset", |cache, key, _| {
+            cache.sorted_set(key).rev_range_by_rank(0..=2).await
+        }),
+        call!("SortedSet::rev_range_by_score", Nothing, "@zset", |cache, key, _| {
+            cache.sorted_set(key).rev_range_by_score(50.0..=52.0).await
+        }),
+        call!("SortedSet::rank", Nothing, "@zset", |cache, key, _| {
+            cache.sorted_set(key).rank("m00050").await
+        }),
+        call!("SortedSet::rev_rank", Nothing, "@zset", |cache, key, _| {
+            cache.sorted_set(key).rev_rank("m00050").await
         }),
         call!("SortedSet::len", Nothing, "@zset", |cache, key, _| cache.sorted_set(key).len().await),
         call!("SortedSet::is_empty", Nothing, "@zset", |cache, key, _| {

@@ -1,0 +1,38 @@
+//! The engine's part of the read-modify-writes of the embedding API.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::caching::update_turns::UpdateTurns;
+use crate::engine::{Engine, SetExpiry, Ttl, Writer};
+use crate::error::CacheError;
+use crate::peers::VERSION_5;
+
+impl Engine {
+    pub(crate) fn update_turns(&self) -> &Arc<UpdateTurns> {
+        &self.services().update_turns
+    }
+
+    /// Returns the error for a call that needs a primary, if that primary does not support calls.
+    pub(crate) fn outdated_primary(&self) -> CacheError {
+        let peers = self.services().peers.met();
+        let outdated = peers.iter().find(|peer| peer.protocol_version() < VERSION_5);
+        outdated.map_or(CacheError::NoPrimary, |peer| CacheError::Outdated { node: peer.node().clone() })
+    }
+}
+
+impl Writer<'_> {
+    /// Sets a value that was computed from the present one. It keeps the tags, and by default the expiry.
+    pub(crate) fn set_computed(&mut self, value: Bytes, mut ends_at_ms: Option<u64>) {
+        let tags = self.view().map(|view| view.tags().clone()).unwrap_or_default();
+        // A derived value's expiry may be that of a parent key, so it must not be extended.
+        if !tags.parents().is_empty()
+            && let Some(Ttl::At(limit_ms)) = self.view().map(|view| view.ttl())
+        {
+            ends_at_ms = ends_at_ms.map(|at_ms| at_ms.min(limit_ms));
+        }
+        self.set(value, ends_at_ms.map_or(SetExpiry::Keep, SetExpiry::At));
+        self.tag(tags);
+    }
+}

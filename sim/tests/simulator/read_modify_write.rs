@@ -1,0 +1,124 @@
+//! Concurrent read-modify-writes of one typed value in a healthy cluster.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use rumour::cache::{Computed, Op};
+use rumour::{Route, TypedCache};
+use rumour_sim::Simulation;
+use rumour_sim::cluster::Cluster;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::output_of;
+
+const SECOND: Duration = Duration::from_secs(1);
+const CALLERS_PER_NODE: usize = 4;
+const UPDATES_PER_CALLER: usize = 5;
+
+fn simulation(nodes: usize, copies: u16, route: Route) -> Simulation {
+    let copies = NonZeroU16::new(copies).unwrap();
+    Simulation::new(1).nodes(nodes).replicas(copies).configure(move |_, node| node.route(route))
+}
+
+/// Returns a handle at each node, once the key has a primary and the value zero.
+async fn handles(cluster: &Cluster) -> Vec<TypedCache<usize>> {
+    // The members are admitted and the slots settle in this time.
+    sleep(20 * SECOND).await;
+    let handles =
+        Vec::from_iter((0..cluster.len()).map(|node| cluster.cache(node).unwrap().typed::<usize>("count:")));
+    for handle in &handles {
+        handle.update("key", None, |_| 0).await.unwrap();
+    }
+    sleep(SECOND).await;
+    handles
+}
+
+/// Returns the values that one caller has stored, and counts the calls of its closure.
+async fn increment(handle: &TypedCache<usize>, attempts: &Cell<usize>) -> Vec<usize> {
+    let mut stored = Vec::new();
+    for _ in 0..UPDATES_PER_CALLER {
+        let add_one = |count: Option<usize>| {
+            attempts.set(attempts.get() + 1);
+            count.unwrap() + 1
+        };
+        stored.push(handle.update("key", 600 * SECOND, add_one).await.unwrap());
+    }
+    stored
+}
+
+#[test]
+fn concurrent_updates_at_all_nodes_lose_none_and_take_turns() {
+    for (nodes, copies, route) in
+        [(3, 3, Route::Local), (5, 2, Route::Local), (3, 1, Route::Decisions), (4, 2, Route::All)]
+    {
+        output_of(simulation(nodes, copies, route).run(move |cluster| async move {
+            let handles = handles(&cluster).await;
+            let attempts = Cell::new(0);
+            let callers = handles.iter().cycle().take(nodes * CALLERS_PER_NODE);
+            let updates = join_all(callers.map(|handle| increment(handle, &attempts)));
+            let by_caller = timeout(30 * SECOND, updates).await.unwrap();
+
+            let total = nodes * CALLERS_PER_NODE * UPDATES_PER_CALLER;
+            let mut stored = by_caller.concat();
+            stored.sort_unstable();
+            assert_eq!(stored, Vec::from_iter(1..=total), "{nodes} nodes, route {route}");
+            assert!(attempts.get() <= total + nodes, "{} attempts for {total} updates", attempts.get());
+            assert!(by_caller.iter().all(|stored| stored[0] <= total / 2), "a caller starved: {by_caller:?}");
+
+            sleep(SECOND).await;
+            for handle in &handles {
+                assert_eq!(handle.get("key").await, Ok(Some(total)));
+            }
+        }));
+    }
+}
+
+#[test]
+fn caller_that_outlasts_its_turn_overwrites_nothing_and_succeeds_next_time() {
+    output_of(simulation(3, 2, Route::Local).run(|cluster| async move {
+        let handles = handles(&cluster).await;
+        let attempts = Cell::new(0);
+        let is_done = Cell::new(false);
+        let slow = async {
+            let add_one = |count: Option<usize>| {
+                attempts.set(attempts.get() + 1);
+                async move {
+                    sleep(2 * SECOND).await;
+                    Op::Put(count.unwrap() + 1)
+                }
+            };
+            handles[1].compute("key", add_one).await.unwrap();
+            is_done.set(true);
+        };
+        let fast = async {
+            let mut updates = 0;
+            while !is_done.get() {
+                handles[0].update("key", None, |count| count.unwrap() + 1).await.unwrap();
+                updates += 1;
+                sleep(SECOND / 10).await;
+            }
+            updates
+        };
+        let ((), updates) = join(slow, fast).await;
+        let last = handles[2].compute("key", async |_| Op::Keep).await;
+        assert_eq!(last, Ok(Computed::Unchanged(Some(updates + 1))));
+        assert_eq!(attempts.get(), 2);
+    }));
+}
+
+#[test]
+fn cancelled_caller_releases_its_turn() {
+    output_of(simulation(3, 2, Route::Local).run(|cluster| async move {
+        let handles = handles(&cluster).await;
+        for (node, handle) in handles.iter().enumerate() {
+            let began = Instant::now();
+            timeout(SECOND / 5, handle.compute("key", |_| pending())).await.unwrap_err();
+            let next = &handles[(node + 1) % handles.len()];
+            assert_eq!(next.update("key", None, |count| count.unwrap() + 1).await, Ok(node + 1));
+            assert!(began.elapsed() < SECOND, "the turn had to expire");
+        }
+    }));
+}
