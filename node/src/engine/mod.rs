@@ -96,7 +96,6 @@ struct Links {
     services: Services,
     /// The running node. A handle to the cache must not keep it alive.
     control: Option<Weak<dyn NodeControl>>,
-    crdt_actors: CrdtActors,
     #[cfg(feature = "redis")]
     strong: std::sync::OnceLock<Box<strong::StrongState>>,
 }
@@ -140,7 +139,6 @@ impl Engine {
         let links = Links {
             services,
             control,
-            crdt_actors: CrdtActors::new(replica.store.actor()),
             #[cfg(feature = "redis")]
             strong: std::sync::OnceLock::new(),
         };
@@ -169,7 +167,7 @@ impl Engine {
     }
 
     pub(crate) fn crdt_actors(&self) -> &CrdtActors {
-        &self.links.crdt_actors
+        &self.inner.crdt_actors
     }
 
     pub(crate) fn rate_limits(&self) -> &Arc<RateLimitService> {

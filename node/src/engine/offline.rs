@@ -14,6 +14,7 @@ use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::caching::crdt_actors::CrdtActors;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
@@ -130,6 +131,7 @@ pub(super) fn offline_replica(
         sources: Sources::default(),
         tracked: Arc::default(),
         waiters: Arc::default(),
+        crdt_actors: CrdtActors::new(ActorId::new(actor)),
         signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster),
         slot_state: RankedMutex::new(SlotState::everything()),

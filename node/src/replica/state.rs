@@ -18,6 +18,7 @@ use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
+use crate::caching::crdt_actors::CrdtActors;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, ObservedKeys, Sources};
 use crate::caching::namespace::Namespaces;
@@ -76,6 +77,7 @@ pub(crate) struct Replica {
     pub(crate) tracked: Arc<TrackedKeys>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) signals: KeySignals,
+    pub(crate) crdt_actors: CrdtActors,
     /// The peers that poll this node for changed keys.
     pub(crate) subscriptions: Mutex<Subscriptions>,
     /// The health of the sources of this node's keys. No other lock is taken under its lock.

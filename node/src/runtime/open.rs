@@ -22,6 +22,7 @@ use crate::base::env::Environment;
 use crate::base::lock_order::RankedMutex;
 use crate::base::timeouts::COVERED_SKEW_MAX;
 use crate::base::traces::Tracer;
+use crate::caching::crdt_actors::CrdtActors;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
@@ -232,6 +233,7 @@ fn replica(
             .then(|| Near::new(usize::try_from(config.near_bytes).unwrap_or(usize::MAX), &tracked)),
         tracked,
         waiters: Arc::default(),
+        crdt_actors: CrdtActors::new(actor),
         signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster(config, incarnation)),
         slot_state: RankedMutex::new(SlotState::everything()),

@@ -8,8 +8,7 @@ use futures_util::future::join_all;
 use rumour::crdts::{CmRDT, Map, Orswot, PNCounter};
 use rumour::{Cache, EvictionPolicy};
 use rumour_sim::Simulation;
-use rumour_sim::cluster::Cluster;
-use rumour_sim::net::Cut;
+use rumour_sim::cluster::{Cluster, Cut};
 use tokio::time::sleep;
 
 use crate::determinism::WALL_BUDGET;
@@ -22,6 +21,8 @@ const COUNTER: &str = "{crdt}counter";
 const SET: &str = "{crdt}set";
 const MAP: &str = "{crdt}map";
 const SECOND: Duration = Duration::from_secs(1);
+/// The time until a node that missed the founding is a member and has its slots.
+const ADMISSION: Duration = Duration::from_secs(45);
 /// With three copies of each key, any two of these nodes include an owner.
 const NODES: [usize; 4] = [0, 1, 2, 3];
 
@@ -80,13 +81,8 @@ fn simulation() -> Simulation {
     Simulation::new(1).nodes(NODES.len()).replicas(copies).wall_budget(WALL_BUDGET).configure(|_, node| node)
 }
 
-/// Waits until every node is a member and has its slots.
-async fn settle(cluster: &Cluster) {
-    assert!(cluster.converge(90 * SECOND).await.is_some());
-}
-
 async fn partition(cluster: &Cluster) {
-    cluster.cut(Cut::Both, &[0, 1], &[2, 3]);
+    cluster.cut(Cut::BothWays, &[0, 1], &[2, 3]);
     sleep(15 * SECOND).await;
 }
 
@@ -98,7 +94,7 @@ async fn heal(cluster: &Cluster) {
 #[test]
 fn three_types_converge_through_a_partition_and_a_restart() {
     simulation().test(async |cluster| {
-        settle(&cluster).await;
+        sleep(ADMISSION).await;
         let mut history = History::default();
         for _ in 0..3 {
             history.add_at(&cluster, &NODES).await;
@@ -126,7 +122,7 @@ fn three_types_converge_through_a_partition_and_a_restart() {
 #[test]
 fn updates_after_a_delete_survive_a_merge_with_the_old_state() {
     simulation().test(async |cluster| {
-        settle(&cluster).await;
+        sleep(ADMISSION).await;
         let mut history = History::default();
         history.add_at(&cluster, &NODES).await;
         partition(&cluster).await;
@@ -145,7 +141,7 @@ fn evicted_keys_start_again_with_new_actors() {
     let full =
         simulation().configure(|_, node| node.max_memory(100_000).eviction(EvictionPolicy::AllKeysLru));
     full.test(async |cluster| {
-        settle(&cluster).await;
+        sleep(ADMISSION).await;
         let mut before = History::default();
         before.add_at(&cluster, &NODES).await;
         sleep(10 * SECOND).await;

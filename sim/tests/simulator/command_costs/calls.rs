@@ -25,7 +25,14 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
         reason: "the closure runs at the caller, and the result is the whole value",
     },
     Exception {
-        names: &["TypedCache::get", "TypedCache::get_many"],
+        names: &[
+            "Crdt::get",
+            "Crdt::update",
+            "Crdt::update_or_else",
+            "TypedCache::get",
+            "TypedCache::get_many",
+            "TypedCache::get_versioned",
+        ],
         reason: "the caller decodes the whole value",
     },
     Exception {
@@ -81,6 +88,9 @@ pub(super) fn samples() -> Vec<Sample> {
 pub(super) fn keys() -> Vec<Sample> {
     vec![
         call!("Cache::get", Reply, "@string", |cache, key, _| cache.get(key).await),
+        call!("Cache::get_versioned", Reply, "@string", |cache, key, _| {
+            cache.get_versioned(key).await.map(|found| found.map(|found| found.value))
+        }),
         call!("Cache::get_many", Reply, "@string", |cache, key, _| cache.get_many([key]).await),
         call!("Cache::delete", Nothing, "@victim", |cache, key, _| cache.delete(key).await),
         call!("Cache::remove_many", Nothing, "@victim", |cache, key, _| cache.remove_many([key]).await),
