@@ -281,9 +281,6 @@ pub enum CacheError {
         "other writes of the key overtook every attempt of this update; nothing was changed, so try again"
     )]
     Contended,
-    /// Other writes changed the value during each attempt of [`TypedCache::compute`](crate::TypedCache::compute).
-    #[error("other writes kept changing the value during this update; nothing was changed, so try again")]
-    Contended,
     /// [`TypedCache::compute`](crate::TypedCache::compute) found a value of a later schema version.
     #[error("the value has a later schema version: update it from the newer release, or set or remove it")]
     NewerValue,
@@ -321,7 +318,6 @@ impl CacheError {
             | Self::Unconfirmed { .. }
             | Self::NoPrimary
             | Self::PrimaryLost
-            | Self::Contended
             | Self::Contended
             | Self::SourceBehind { .. } => true,
             _ => false,
