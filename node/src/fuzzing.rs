@@ -23,6 +23,7 @@ use crate::replica::Replica;
 use crate::runtime::{
     AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
 };
+use crate::services::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
 use crate::services::removal::VersionsRequest;
 use crate::services::replication::fuzzing::merge_frames;
 pub use crate::services::replication::fuzzing::{LOG_WRITER, log_frame};
@@ -45,6 +46,10 @@ pub const MESSAGES: &[Recode] = [
     rpc::<PausePops>(),
     rpc::<Settle>(),
     rpc::<VersionsRequest>(),
+    rpc::<SlotDigests>(),
+    rpc::<SlotVersions>(),
+    rpc::<NameKeys>(),
+    rpc::<DescribeKeys>(),
     rpc::<AsksForAll>(),
     rpc::<configuration::Standing>(),
     rpc::<agreement::Request>(),

@@ -195,6 +195,9 @@ pub mod internals {
     };
     #[cfg(feature = "redis")]
     pub use crate::redis::{LocalConnection, LocalServer};
+    pub use crate::report::inspection::{
+        Agreement, EntrySummary, Inspection, KeyCopy, KeyName, Verification,
+    };
     pub use crate::report::status::warnings::no_memory_limit;
     pub use crate::store::KeyUse;
 }

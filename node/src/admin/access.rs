@@ -157,7 +157,7 @@ impl Access {
             }
         }
         let needed = match path {
-            _ if changes || path == "/api/v1/conflicts" => Right::Change,
+            _ if changes || matches!(path, "/api/v1/conflicts" | "/api/v1/inspect") => Right::Change,
             _ if is_file || ["/healthz", "/readyz", "/favicon.ico"].contains(&path) => Right::None,
             _ => Right::Read,
         };

@@ -8,12 +8,14 @@
 
 mod access;
 mod events;
+mod inspection;
 mod leave;
 mod listener;
 mod locks;
 mod maintenance;
 mod metrics;
 mod mounted;
+mod operation;
 mod overview;
 mod page;
 mod redaction;
@@ -244,6 +246,8 @@ fn routes(engine: Engine, leaving: Option<LeaveDesk>, history: Arc<Mutex<History
         .route("/api/v1/snapshots/check", put(snapshots::check))
         .route("/api/v1/snapshots/restore", put(snapshots::restore))
         .route("/api/v1/slots", get(slots))
+        .route("/api/v1/inspect", get(inspection::inspect))
+        .route("/api/v1/verify", get(inspection::verify).layer(Extension(inspection::VerifyQueue::default())))
         .route("/api/v1/config-history", get(config_history))
         .route("/api/v1/conflicts", get(events::conflicts))
         .route("/api/v1/events", get(events::events))

@@ -1,25 +1,18 @@
 //! The routes under `/api/v1/snapshots`. Those that take long report their progress as server-sent events.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::response::sse::Event as Sent;
-use axum::response::{IntoResponse, Response, Sse};
+use axum::response::{IntoResponse, Response};
 use futures_util::future::{BoxFuture, ready};
-use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
+use super::operation::stream;
 use crate::engine::{Engine, NodeControl};
-use crate::snapshot::{Progress, RestoreOptions, SnapshotError};
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+use crate::snapshot::{RestoreOptions, SnapshotError};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -85,21 +78,4 @@ fn run<T: Serialize + Send + 'static>(
         Err(error) => Box::pin(ready(Err(error))),
     };
     stream(work, move || engine.status().snapshots?.progress)
-}
-
-/// Streams server-sent events: objects with `progress`, then a final one with `done` or `error`.
-fn stream<T: Serialize + Send + 'static>(
-    work: Work<T>,
-    progress: impl Fn() -> Option<Progress> + Send + 'static,
-) -> Response {
-    let updates = unfold(Some((progress, work)), |working| async move {
-        let (progress, mut work) = working?;
-        let (update, working) = match timeout(PROGRESS_INTERVAL, &mut work).await {
-            Ok(Ok(done)) => (json!({ "done": done }), None),
-            Ok(Err(error)) => (json!({ "error": error.to_string() }), None),
-            Err(_) => (json!({ "progress": progress() }), Some((progress, work))),
-        };
-        Some((Ok::<_, Infallible>(Sent::default().data(update.to_string())), working))
-    });
-    Sse::new(updates).into_response()
 }

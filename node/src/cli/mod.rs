@@ -14,6 +14,7 @@ mod events;
 mod export;
 mod files;
 mod import;
+mod inspection;
 mod keygen;
 mod leave;
 mod left_out;
@@ -23,6 +24,7 @@ mod maintenance;
 mod malloc_trim;
 mod manual;
 mod members;
+mod operation;
 mod otlp;
 mod output;
 mod redis_client;
@@ -126,6 +128,8 @@ fn execute(command: Command, written: &Written) -> ExitCode {
         Command::Status(args) => status::status(&args),
         Command::Members(args) => members::members(&args),
         Command::Slots(args) => members::slots(&args),
+        Command::Inspect(args) => inspection::inspect(&args),
+        Command::Verify(args) => inspection::verify(&args),
         Command::Leave(args) => leave::leave(&args),
         Command::ConfigHistory(args) => configuration::history(&args),
         Command::Forget(args) => configuration::forget(&args),

@@ -8,12 +8,11 @@ use rumour::settings::node_builder::snapshot_settings;
 use rumour::settings::prefixes::restore_warning;
 use rumour::settings::written::{Source, Written};
 use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo, SnapshotSettings};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use ureq::http::Method;
 
 use super::admin_client::AdminClient;
 use super::args::{ArchiveArgs, QueryArgs, RestoreArgs, RunArgs, SnapshotCommand};
+use super::operation::run_operation;
 use super::output::{complain, outln, print_json};
 use super::status::describe_snapshot;
 use super::{Failure, run_nodes};
@@ -21,7 +20,7 @@ use super::{Failure, run_nodes};
 pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Create(ask) => {
-            let snapshot: SnapshotInfo = run_operation(&ask, "snapshots")?;
+            let snapshot: SnapshotInfo = run_operation(&ask, Method::PUT, "snapshots")?;
             if ask.json { print_json(&snapshot) } else { outln!("{}", describe_snapshot(&snapshot)) }
         }
         SnapshotCommand::List(ArchiveArgs { ask, .. }) => list(&ask, written),
@@ -119,7 +118,7 @@ fn check(number: Option<u64>, ask: &QueryArgs, written: &Written) -> Result<(), 
     };
     let Some(archive) = open(written)? else {
         let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
-        return print(run_operation(ask, &format!("snapshots/check{query}"))?);
+        return print(run_operation(ask, Method::PUT, &format!("snapshots/check{query}"))?);
     };
     run_nodes(async {
         let mut reported = tokio::time::Instant::now();
@@ -143,7 +142,7 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     // Sent only when it is set, because 0.2.0 refuses unknown parameters.
     query.extend(args.replay_writes.then(|| ("replay_writes", true.to_string())));
     let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-    let restored: Restored = run_operation(&args.ask, &format!("snapshots/restore?{query}"))?;
+    let restored: Restored = run_operation(&args.ask, Method::PUT, &format!("snapshots/restore?{query}"))?;
     let Restored { number, written, skipped, withheld_writes, .. } = restored;
     if withheld_writes > 0 {
         complain(&format!(
@@ -157,26 +156,4 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     } else {
         outln!("{written} keys written from snapshot {number}, {skipped} left unchanged")
     }
-}
-
-/// An event that a node sends during a long-running operation.
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum OperationEvent<T> {
-    Progress(Option<Progress>),
-    Done(T),
-    Error(String),
-}
-
-fn run_operation<T: DeserializeOwned>(ask: &QueryArgs, path: &str) -> Result<T, Failure> {
-    for data in AdminClient::new(&ask.door)?.events(Method::PUT, path)? {
-        match serde_json::from_str(&data).map_err(Failure::failed)? {
-            OperationEvent::Progress(progress) => {
-                progress.iter().for_each(|progress| complain(&progress.to_string()));
-            }
-            OperationEvent::Done(done) => return Ok(done),
-            OperationEvent::Error(error) => return Err(Failure::Failed(error)),
-        }
-    }
-    Err(Failure::failed("the connection was lost before the node finished: see its log"))
 }

@@ -5,6 +5,8 @@
 
 mod admission;
 mod control;
+#[cfg(feature = "admin")]
+mod inspection;
 mod invalidation;
 mod loading;
 mod locks;

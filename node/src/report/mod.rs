@@ -2,4 +2,5 @@
 
 pub(crate) mod conflicts;
 pub mod events;
+pub(crate) mod inspection;
 pub mod status;

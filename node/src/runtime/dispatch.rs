@@ -27,6 +27,7 @@ use crate::services::forwarding::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, KeepPayload,
     PayloadPart, UploadPart, Work,
 };
+use crate::services::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
 use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
 use crate::services::loading::LoadRequest;
@@ -103,6 +104,10 @@ impl Runtime {
             Maintenance::KIND => request.serve::<Maintenance>(self).await,
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,
             protocol::Request::KIND => request.serve::<protocol::Request>(self).await,
+            SlotDigests::KIND => request.serve::<SlotDigests>(peers).await,
+            SlotVersions::KIND => request.serve::<SlotVersions>(peers).await,
+            NameKeys::KIND => request.serve::<NameKeys>(peers).await,
+            DescribeKeys::KIND => request.serve::<DescribeKeys>(peers).await,
             ReadRequest::KIND => request.serve::<ReadRequest>(reads).await,
             PositionsRequest::KIND => request.serve::<PositionsRequest>(reads).await,
             Prompt::KIND => request.serve::<Prompt>(reads).await,

@@ -7,6 +7,7 @@ pub(crate) mod dropped_pops;
 pub(crate) mod eviction;
 #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards only Rust calls"))]
 pub(crate) mod forwarding;
+pub(crate) mod inspection;
 pub(crate) mod invalidation;
 pub(crate) mod libraries;
 pub(crate) mod loading;

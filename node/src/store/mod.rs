@@ -16,6 +16,7 @@ mod flush;
 mod foreign_copies;
 mod held_expiry;
 mod in_place;
+mod inspection;
 mod invalidation;
 pub(crate) mod invalidations;
 mod large_keys;

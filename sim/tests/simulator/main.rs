@@ -13,6 +13,7 @@ mod evicted;
 mod explain;
 mod first_lock;
 mod key_stream;
+mod inspection;
 mod lagging_owners;
 mod large_differences;
 mod notifications;

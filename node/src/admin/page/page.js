@@ -23,6 +23,11 @@
  * @typedef {{cluster: string, node: string, at_ms: number, verdict: Verdict, warnings: Advice[], members: Member[],
  *   slots: Slots, samples: Sample[], events: Happening[], conflicts: Record<string, number>,
  *   locks?: Locks | null, routing?: Routing | null}} Overview
+ * @typedef {{type: string, bytes: number, expires_at_ms: number | null, written_at_ms: number, writer: string,
+ *   version: string, clock: [string, number][]}} Entry
+ * @typedef {{entry: Entry | null, may_be_evicted: boolean}} Copy
+ * @typedef {{key: string, slot: number, agreement: "agree" | "differ" | "unknown", copies: Record<string, Copy>,
+ *   unchecked: Record<string, string>}} Inspection
  * @typedef {"good" | "warn" | "bad" | "busy" | "plain" | "unknown"} Tone A class of page.css and a shape of index.html.
  * @typedef {Node | string | null | false} Child
  */
@@ -50,6 +55,8 @@ const page = {
   timer: 0,
   allMembers: false,
   allEvents: false,
+  /** The number of the only look-up whose answer may be shown. */
+  lookUp: 0,
   /** @type {number | null} Where the pointer is in a chart, from 0 to 1. */
   pointer: null,
 };
@@ -719,6 +726,76 @@ function showLocks({ locks, node }) {
   );
 }
 
+// ---- Do the copies of a key agree?
+
+/** @type {Record<Inspection["agreement"], [Tone, string]>} */
+const AGREEMENT = {
+  agree: ["good", "The owners agree."],
+  differ: ["warn", "The owners differ."],
+  unknown: ["unknown", "Not every owner could be compared."],
+};
+const COPY_COLUMNS = ["Owner", "Type", "Size", "Expires", "Written", "Writer", "Version", "Vector clock"];
+
+const lookUpForm = () => /** @type {HTMLFormElement} */ (byId("look-up"));
+/** @param {number} ms An expiry can lie beyond the range of dates. */
+const timestamp = (ms) => new Date(ms).toJSON() ?? `${ms} ms`;
+
+/** @param {Copy} copy */
+function copyCells({ entry, may_be_evicted }) {
+  if (!entry) return [may_be_evicted ? "absent or evicted" : "absent"];
+  return [
+    entry.type,
+    bytes(entry.bytes),
+    entry.expires_at_ms === null ? "never" : timestamp(entry.expires_at_ms),
+    timestamp(entry.written_at_ms),
+    entry.writer,
+    entry.version.slice(0, 8),
+    entry.clock.map((dot) => dot.join(":")).join(" "),
+  ];
+}
+
+/** @param {string} owner @param {string[]} texts */
+function copyRow(owner, texts) {
+  const colspan = COPY_COLUMNS.length - texts.length;
+  const cells = texts.map((text) => html("td", { colspan }, text));
+  return html("tr", {}, html("th", { scope: "row" }, owner), ...cells);
+}
+
+/** @param {Inspection} inspection */
+function comparison({ key, slot, agreement, copies, unchecked }) {
+  const [tone, conclusion] = AGREEMENT[agreement];
+  const head = html("tr", {}, ...COPY_COLUMNS.map((name) => html("th", { scope: "col" }, name)));
+  const rows = [
+    ...Object.entries(copies).map(([owner, copy]) => copyRow(owner, copyCells(copy))),
+    ...Object.entries(unchecked).map(([owner, reason]) => copyRow(owner, [reason])),
+  ];
+  const table = html("table", { class: "members" }, html("thead", {}, head), html("tbody", {}, ...rows));
+  return [
+    html("p", {}, icon(tone), ` ${conclusion} `, html("code", {}, key), ` is in slot ${slot}.`),
+    html("div", { class: "scrolls", tabindex: 0, role: "group", "aria-label": "Owners" }, table),
+  ];
+}
+
+/** @param {FormData} form */
+async function inspect(form) {
+  const query = new URLSearchParams([...form].map(([name, value]) => [name, String(value)]));
+  const response = await get(`inspect?${query}`, AbortSignal.timeout(POLL_LIMIT_MS));
+  if (response.ok) return comparison(await response.json());
+  const reason = (await response.text()).trim().slice(0, 300) || `HTTP ${response.status}`;
+  return [html("p", {}, "The look-up failed: ", ...prose(sentence(reason)))];
+}
+
+/** @param {SubmitEvent} event */
+async function lookUp(event) {
+  event.preventDefault();
+  page.lookUp += 1;
+  const number = page.lookUp;
+  show("inspection", html("p", {}, soft("Asking the owners…")));
+  const failure = [html("p", {}, "The node did not answer. Try again.")];
+  const result = await inspect(new FormData(lookUpForm())).catch(() => failure);
+  if (number === page.lookUp) show("inspection", ...result);
+}
+
 // ---- The whole page
 
 function showSilence() {
@@ -778,6 +855,9 @@ function lock(refusal) {
   page.locked = true;
   page.overview = null;
   page.failure = null;
+  page.lookUp += 1;
+  lookUpForm().reset();
+  show("inspection");
   show("refusal", refusal);
   render();
   byId("token").focus();
@@ -816,6 +896,13 @@ function receive(response, body) {
   }
 }
 
+/** @param {string} path @param {AbortSignal} signal */
+function get(path, signal) {
+  /** @type {Record<string, string>} */
+  const headers = page.token ? { Authorization: `Bearer ${page.token}` } : {};
+  return fetch(`api/v1/${path}`, { headers, signal, cache: "no-store" });
+}
+
 /** The next poll is set only when this one has ended, so that no two overlap. */
 async function poll() {
   if (page.polling) return;
@@ -824,9 +911,7 @@ async function poll() {
   const { token } = page;
   const signal = AbortSignal.timeout(POLL_LIMIT_MS);
   try {
-    /** @type {Record<string, string>} */
-    const headers = token ? { Authorization: `Bearer ${token}` } : {};
-    const response = await fetch("api/v1/overview", { headers, signal, cache: "no-store" });
+    const response = await get("overview", signal);
     const body = await response.text();
     // Whoever signed in or out meanwhile asked something else.
     if (token === page.token) receive(response, body);
@@ -869,6 +954,7 @@ function start() {
     // Storage is forbidden: the form asks again.
   }
   byId("sign-in").addEventListener("submit", signIn);
+  lookUpForm().addEventListener("submit", (event) => void lookUp(event));
   byId("sign-out").addEventListener("click", () => lock(""));
   byId("all-members").addEventListener("click", () => {
     page.allMembers = !page.allMembers;

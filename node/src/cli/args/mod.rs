@@ -18,6 +18,7 @@ use super::client::ClientArgs;
 use super::demo::Action;
 use super::export::ExportArgs;
 use super::import::ImportArgs;
+use super::inspection::InspectArgs;
 
 /// A peer-to-peer cache: every node accepts writes, and all replicas converge.
 #[derive(Debug, Parser)]
@@ -53,6 +54,10 @@ pub(crate) enum Command {
     Members(QueryArgs),
     /// Show which members own which slots of the key space
     Slots(QueryArgs),
+    /// Show each owner's copy of a key, and whether they agree; repairs nothing
+    Inspect(InspectArgs),
+    /// Compare all keys between their owners, and exit with 0 if they agree; repairs nothing
+    Verify(QueryArgs),
     /// Make a running node hand over its slots and leave its cluster permanently
     Leave(QueryArgs),
     /// Let a node keep its slots during planned downtime, so that no data moves

@@ -17,6 +17,11 @@ before(async () => {
 
 after(() => Promise.all([browser?.close(), cluster.stop()]));
 
+async function inspect(page, key) {
+  await page.getByRole("textbox", { name: "Key" }).fill(key);
+  await page.getByRole("button", { name: "Inspect" }).click();
+}
+
 test("a healthy cluster says so, and its charts show what clients do", () =>
   visit(browser, nodes[0].url, async (page) => {
     await sees(page, "h1", /^Healthy/);
@@ -61,6 +66,21 @@ test("it works behind a path prefix, and polls leave focus and selection alone",
     assert.ok(await table.evaluate((element) => element === document.activeElement));
   }));
 
+test("a look-up shows each owner's copy, keeps the key as text, and fits a phone", () =>
+  visit(browser, nodes[0].url, async (page) => {
+    const key = "<img/src=x>&a+b";
+    await say(nodes[1], [`SET ${key} secret`, "WAIT 2 30000"]);
+    await page.setViewportSize({ width: 360, height: 740 });
+    await inspect(page, key);
+    await sees(page, "#inspection p", `The owners agree. ${key} is in slot`);
+    assert.equal(await page.locator("#inspection tr", { hasText: /string6.Bnever.*cache-2:/ }).count(), 3);
+    assert.doesNotMatch(await page.locator("#inspection").innerText(), /secret|undefined|null/);
+    assert.equal(await page.locator("img").count(), 0);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+    await inspect(page, "no such key");
+    await sees(page, "#inspection td", "absent");
+  }));
+
 test("a node with tokens shows nothing until one is given", async (t) => {
   const guarded = new Cluster();
   t.after(() => guarded.stop());
@@ -80,6 +100,8 @@ test("a node with tokens shows nothing until one is given", async (t) => {
     await sees(page, "#members", "alone");
     await page.reload();
     await sees(page, "#members", "alone");
+    await inspect(page, "key");
+    await sees(page, "#inspection", "read-only");
     assert.equal(page.url(), node.url);
     assert.equal(await page.evaluate(() => localStorage.length + document.cookie.length), 0);
     await page.getByRole("button", { name: "Sign out" }).click();
@@ -112,6 +134,8 @@ test("a killed node is named, comes first, and there is something to do", () =>
     await sees(page, "#slots", "16,384 missing an owner");
     await sees(page, "#events", "cache-3 went down.");
     assert.match(await page.title(), /Degraded/);
+    await inspect(page, "here");
+    await sees(page, "#inspection", /Not every owner.*cache-3unreachable/);
   }));
 
 test("a node that hangs is told with the age of what is shown, and asked one poll at a time", () =>

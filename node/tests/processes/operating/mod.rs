@@ -2,6 +2,7 @@
 
 mod asking;
 mod collector;
+mod inspection;
 mod otlp;
 mod top;
 
