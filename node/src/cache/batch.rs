@@ -29,6 +29,7 @@ pub struct SetManyRequest<'a> {
     cache: &'a Cache,
     entries: Vec<(Bytes, Bytes)>,
     ttl: Option<Duration>,
+    jitter: Duration,
     level: Option<Consistency>,
     tags: Result<Vec<u64>, CacheError>,
 }
@@ -138,7 +139,14 @@ impl Cache {
         entries: impl IntoIterator<Item = (K, V)>,
     ) -> SetManyRequest<'_> {
         let entries = entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-        SetManyRequest { cache: self, entries, ttl: None, level: None, tags: Ok(Vec::new()) }
+        SetManyRequest {
+            cache: self,
+            entries,
+            ttl: None,
+            jitter: Duration::ZERO,
+            level: None,
+            tags: Ok(Vec::new()),
+        }
     }
 
     /// Deletes several keys of any type, and returns how many of them existed.
@@ -152,7 +160,7 @@ impl Cache {
         let keys: Vec<K> = keys.into_iter().collect();
         if keys.iter().any(|key| self.engine.goes_to_source(key.as_ref())) {
             let deletes = keys.iter().map(|key| (Bytes::copy_from_slice(key.as_ref()), None)).collect();
-            return self.engine.write_to_sources(deletes, None).await;
+            return self.engine.write_to_sources(deletes, None, Duration::ZERO).await;
         }
         let mut removed = 0;
         for (level, mut keys) in by_level(&self.engine, Access::Write, keys.iter().map(AsRef::as_ref)) {
@@ -197,6 +205,13 @@ impl SetManyRequest<'_> {
         self
     }
 
+    /// Extends the time-to-live of each value by its own random time of up to `max`; see
+    /// [`SetRequest::jitter`](crate::cache::SetRequest::jitter).
+    pub fn jitter(mut self, max: Duration) -> Self {
+        self.jitter = max;
+        self
+    }
+
     /// Attaches these tags to all of the values; see [`SetRequest::tags`](crate::cache::SetRequest::tags).
     pub fn tags<T: AsRef<[u8]>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
         self.tags = tags_of(tags);
@@ -235,10 +250,9 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
             let ends_at_ms = self.ttl.map(|ttl| expiry_ms(engine, ttl));
             if basis.tags.is_empty() && self.entries.iter().any(|(key, _)| engine.goes_to_source(key)) {
                 let values = self.entries.into_iter().map(|(key, value)| (key, Some(value))).collect();
-                return engine.write_to_sources(values, ends_at_ms).await.map(drop);
+                return engine.write_to_sources(values, ends_at_ms, self.jitter).await.map(drop);
             }
-            let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
-            let options = SetOptions { expiry, ..SetOptions::default() };
+            let end_of = |key: &[u8]| engine.jittered_end(key, ends_at_ms, self.jitter);
             let mut groups: BTreeMap<Consistency, Vec<(Bytes, Bytes)>> = BTreeMap::new();
             // Concurrent calls have no order, so only the last value of a key is sent.
             let mut sent = BTreeMap::new();
@@ -263,6 +277,8 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
                 {
                     let _guard = own.borrow_execution_lock().await_shared().await;
                     for (key, value) in &entries {
+                        let expiry = end_of(key).map_or(SetExpiry::Clear, SetExpiry::At);
+                        let options = SetOptions { expiry, ..SetOptions::default() };
                         own.set_with_dependencies(key, value.clone(), options, &basis)?;
                     }
                 }
@@ -275,7 +291,7 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
                 let value = sent[key].clone();
                 Call::Update(Update::Set(SetValue {
                     value,
-                    ends_at_ms,
+                    ends_at_ms: end_of(key),
                     if_exists: None,
                     basis: basis.clone(),
                 }))

@@ -6,13 +6,12 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::timeout;
 
 use super::Cache;
 use super::access::basis;
+use super::load_steps::Step;
 use crate::caching::loads::{Keep, Lifetime, LoadOutcome};
-use crate::caching::namespace::Counted;
-use crate::engine::{Engine, LoadAttempt, LoadTurn, check_message_value, tags_of};
+use crate::engine::{LoadTurn, tags_of};
 use crate::error::{CacheError, LoadError};
 
 /// The result of a load: a value, or the absence of one. Convert either into it: `"v".into()`,
@@ -29,13 +28,12 @@ use crate::error::{CacheError, LoadError};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Loaded {
-    value: Option<Bytes>,
+    pub(super) value: Option<Bytes>,
     lifetime: Lifetime,
     tags: Result<Vec<u64>, CacheError>,
     parents: Vec<Bytes>,
     stale_ms: Option<u64>,
-    /// The latest expiry in Unix milliseconds, whatever the lifetime is.
-    pub(super) ends_by_ms: Option<u64>,
+    jitter: Duration,
 }
 
 impl Loaded {
@@ -44,6 +42,13 @@ impl Loaded {
     /// they could not invalidate it.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.lifetime = Lifetime::Millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        self
+    }
+
+    /// Extends the result's time-to-live by a random time of up to `max`; see
+    /// [`SetRequest::jitter`](crate::cache::SetRequest::jitter).
+    pub fn jitter(mut self, max: Duration) -> Self {
+        self.jitter = max;
         self
     }
 
@@ -82,7 +87,7 @@ impl<V: Into<Bytes>> From<Option<V>> for Loaded {
         let lifetime = Lifetime::AsUsual;
         let tags = Ok(Vec::new());
         let parents = Vec::new();
-        Self { value: value.map(Into::into), lifetime, tags, parents, stale_ms: None, ends_by_ms: None }
+        Self { value: value.map(Into::into), lifetime, tags, parents, stale_ms: None, jitter: Duration::ZERO }
     }
 }
 
@@ -108,6 +113,7 @@ impl Cache {
     /// value](crate::NamespaceSettings::stale_for) is served if `load` fails or is slow, and whether a value
     /// is [refreshed](crate::NamespaceSettings::refresh_from) before it expires. The reader that triggers a
     /// refresh waits for it, and receives the current value if `load` fails.
+    /// [`get_or_refresh`](Self::get_or_refresh) does not wait.
     ///
     /// A write, delete or flush while `load` runs takes precedence over its result, and later callers do not
     /// share that load. The key's first owner coordinates loads, and only one load runs at a time while that
@@ -154,7 +160,7 @@ impl Cache {
         E: Display,
     {
         let key: Bytes = key.into();
-        match self.begin_load(&key).await? {
+        match self.begin_load(&key, None).await? {
             Step::Found(value) => Ok(value),
             Step::Load(own) => {
                 let loaded = own.run(load()).await.map(Into::into);
@@ -239,91 +245,6 @@ impl Cache {
     pub(super) fn bypasses(&self, error: &CacheError) -> bool {
         self.loads_when_unavailable && (error.is_retryable() || *error == CacheError::Closed)
     }
-
-    /// Returns the cached value or the result of another caller's load, or else has this caller load.
-    pub(super) async fn begin_load<'a>(&'a self, key: &'a Bytes) -> Result<Step<'a>, CacheError> {
-        match self.share_load(key).await {
-            Err(error) if self.bypasses(&error) => Ok(Step::Load(self.unshared_load(key))),
-            step => step,
-        }
-    }
-
-    async fn share_load<'a>(&'a self, key: &'a Bytes) -> Result<Step<'a>, CacheError> {
-        let engine = &self.engine;
-        let found = self.get(key).await?;
-        Ok(match engine.await_turn(key, found.is_some()).await? {
-            LoadAttempt::Loads(turn) => Step::Load(Load { engine, key, turn: Some(turn), found }),
-            LoadAttempt::Ended(outcome) if outcome.is_unstorable() => Step::Load(self.unshared_load(key)),
-            LoadAttempt::Ended(outcome) => Step::Found(engine.value_after_load(key, found, outcome)?),
-        })
-    }
-
-    /// Returns a load for one caller, whose result is not cached.
-    pub(super) fn unshared_load<'a>(&'a self, key: &'a Bytes) -> Load<'a> {
-        Load { engine: &self.engine, key, turn: None, found: None }
-    }
-}
-
-/// The next step for a caller of `get_with`.
-pub(super) enum Step<'a> {
-    /// The caller returns this value.
-    Found(Option<Bytes>),
-    Load(Load<'a>),
-}
-
-/// A load by this caller. [`run`](Self::run) it, then [`finish`](Self::finish) or [`discard`](Self::discard) it.
-pub(super) struct Load<'a> {
-    engine: &'a Engine,
-    key: &'a Bytes,
-    /// `None` if the result is neither shared nor cached.
-    turn: Option<Box<LoadTurn>>,
-    /// The cached value that the load refreshes.
-    found: Option<Bytes>,
-}
-
-impl Load<'_> {
-    /// Awaits the loader until the turn's deadline. The error is the reason that all callers receive.
-    pub(super) async fn run<L, E: Display>(
-        &self,
-        load: impl Future<Output = Result<L, E>>,
-    ) -> Result<L, String> {
-        let loaded = match &self.turn {
-            Some(turn) => {
-                let within = turn.time_left();
-                timeout(within, load).await.map_err(|_| format!("the loader took more than {within:.1?}"))?
-            }
-            None => load.await,
-        };
-        loaded.map_err(|error| error.to_string())
-    }
-
-    /// Caches the result and sends it to the waiting callers. Returns the value for this caller.
-    pub(super) async fn finish(self, loaded: Result<Loaded, String>) -> Result<Option<Bytes>, CacheError> {
-        if let Ok(Loaded { value: Some(value), .. }) = &loaded
-            && let Err(problem) = check_message_value(value.len())
-        {
-            self.discard(&problem);
-            return Ok(Some(value.clone()));
-        }
-        let Some(turn) = self.turn else {
-            return loaded.map(|loaded| loaded.value).map_err(|reason| CacheError::LoadFailed { reason });
-        };
-        let outcome = publish(turn, loaded).await;
-        self.engine.value_after_load(self.key, self.found, outcome)
-    }
-
-    /// Ends a load whose value cannot be stored. The caller keeps the value, so the log must show the problem.
-    pub(super) fn discard(self, problem: &CacheError) {
-        self.engine.count(self.key, Counted::Unencodable);
-        // Log each time the count doubles.
-        let (namespace, stats) = self.engine.namespace(self.key);
-        if stats.unencodable.is_power_of_two() {
-            tracing::warn!(%namespace, %problem, "a loaded value cannot be cached, so every caller loads it");
-        }
-        if let Some(turn) = self.turn {
-            turn.end_unstorable(problem);
-        }
-    }
 }
 
 /// Adapts a loader that cannot fail to `get_with`.
@@ -340,14 +261,23 @@ pub(super) async fn keeping_error<L, E: Display>(
 }
 
 /// Ends the turn with the result of its load, and returns the outcome for the caller that loaded.
-async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> LoadOutcome {
+pub(super) async fn publish(
+    turn: Box<LoadTurn>,
+    loaded: Result<Loaded, String>,
+    ends_by_ms: Option<u64>,
+) -> LoadOutcome {
     let (outcome, keep) = match loaded {
-        Ok(Loaded { value, lifetime, tags, parents, stale_ms, ends_by_ms }) => {
+        Ok(Loaded { value, lifetime, tags, parents, stale_ms, jitter }) => {
             let basis = match tags {
                 Ok(tags) => basis(turn.engine(), turn.key(), tags, &parents, Some(turn.began())).await,
                 Err(error) => Err(error),
             };
             let stale_ms = stale_ms.filter(|_| value.is_some());
+            let lifetime = match lifetime {
+                // The namespace's time-to-live does not apply to an absent value.
+                Lifetime::AsUsual if value.is_none() => lifetime,
+                _ => turn.engine().jittered(turn.key(), lifetime, jitter),
+            };
             let outcome = value.map_or(LoadOutcome::Nothing, LoadOutcome::Value);
             match basis {
                 Ok(mut basis) => {

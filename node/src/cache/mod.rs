@@ -15,12 +15,15 @@ mod invalidation;
 mod key;
 mod key_stream;
 mod list;
+mod load_many;
+mod load_steps;
 mod loading;
 pub(crate) mod locks;
 mod map;
 mod namespace;
 mod pubsub;
 pub(crate) mod rate_limiter;
+mod refresh;
 pub(crate) mod register;
 mod set;
 mod set_request;
@@ -234,7 +237,7 @@ impl Cache {
         if self.engine.goes_to_source(key.as_ref()) {
             return Ok(self
                 .engine
-                .write_to_sources(vec![(Bytes::copy_from_slice(key.as_ref()), None)], None)
+                .write_to_sources(vec![(Bytes::copy_from_slice(key.as_ref()), None)], None, Duration::ZERO)
                 .await?
                 > 0);
         }

@@ -23,6 +23,7 @@ pub struct SetRequest<'a> {
     key: Bytes,
     value: Bytes,
     ttl: Option<Duration>,
+    jitter: Duration,
     if_exists: Option<bool>,
     level: Option<Consistency>,
     tags: Result<Vec<u64>, CacheError>,
@@ -33,13 +34,30 @@ impl<'a> SetRequest<'a> {
     pub(super) fn new(cache: &'a Cache, key: Bytes, value: Bytes) -> Self {
         let tags = Ok(Vec::new());
         let parents = Vec::new();
-        Self { cache, key, value, ttl: None, if_exists: None, level: None, tags, parents }
+        Self {
+            cache,
+            key,
+            value,
+            ttl: None,
+            jitter: Duration::ZERO,
+            if_exists: None,
+            level: None,
+            tags,
+            parents,
+        }
     }
 
     /// Makes the value expire after `ttl`, counted in whole milliseconds from when the request is awaited.
     /// Defaults to the time-to-live of the key's namespace, or no expiry if the namespace has none.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// Adds a random time of up to `max` to the value's time-to-live, or to its namespace's, so that values that are
+    /// written together do not expire together. It has no effect on a value without an expiry or with a sliding one.
+    pub fn jitter(mut self, max: Duration) -> Self {
+        self.jitter = max;
         self
     }
 
@@ -135,10 +153,11 @@ impl<'a> IntoFuture for SetRequest<'a> {
                 }
                 let _span = engine.span(&self.key, Access::Write);
                 let own = engine.at(engine.levels()).traced(None);
-                own.write_to_sources(vec![(self.key, Some(self.value))], ends_at_ms).await?;
+                own.write_to_sources(vec![(self.key, Some(self.value))], ends_at_ms, self.jitter).await?;
                 return Ok(true);
             }
             cache.engine.limits().check_value(self.value.len())?;
+            let ends_at_ms = engine.jittered_end(&self.key, ends_at_ms, self.jitter);
             let set = SetValue { value: self.value, ends_at_ms, if_exists: self.if_exists, basis };
             cache.update(&self.key, Update::Set(set)).await
         })

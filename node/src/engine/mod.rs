@@ -8,6 +8,7 @@ mod control;
 #[cfg(feature = "admin")]
 mod inspection;
 mod invalidation;
+mod jitter;
 mod loading;
 mod locks;
 mod messaging;

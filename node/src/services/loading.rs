@@ -15,10 +15,10 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::invalidation::InvalidationService;
-use crate::caching::loads::{Keep, Kept, Known, LoadDecision, LoadOutcome, StaleUse};
+use crate::caching::loads::{IfBusy, Keep, Kept, Known, LoadDecision, LoadOutcome, StaleUse};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
-use crate::peers::{Peers, Rpc, Serve, VERSION_4, unavailable};
+use crate::peers::{Peers, Rpc, Serve, VERSION_4, VERSION_5, unavailable};
 use crate::replica::Replica;
 
 /// How long a caller waits for another caller's load before it checks again which node grants the lease and
@@ -27,7 +27,7 @@ const WAIT_LIMIT: Duration = Duration::from_secs(2);
 /// Additional time that a peer has to answer. A peer that misses it is skipped for `SKIP_DURATION`.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 const SKIP_DURATION: Duration = Duration::from_secs(10);
-/// Timeout for sending a peer the loaded value, which may be large.
+/// Timeout for the transfer of a loaded or stale value, which may be large.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a loader that waits for the granter's reply checks whether the granter is suspect.
 const SUSPICION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,6 +56,8 @@ pub(crate) enum LoadStep {
     Renew { number: u64 },
     /// Reports the outcome of a load and how long to cache it.
     End { number: u64, outcome: LoadOutcome, keep: Keep },
+    /// Requests only the stale value of `key`, since wire version 5. The reply is `Ended`, with `Stale` or `Lost`.
+    Stale { key: Bytes, known: Stamp },
 }
 
 /// The response to a [`LoadRequest`].
@@ -167,12 +169,14 @@ impl LoadingService {
         &'a self,
         key: Bytes,
         known: Known,
+        if_busy: IfBusy,
         asker: Weak<()>,
     ) -> BoxFuture<'a, Asked> {
         Box::pin(async move {
             // The first request does not wait for a running load, so a missing reply means that the peer is
             // unreachable.
             let mut waits = false;
+            let gives_up = known.refreshes || if_busy == IfBusy::Return;
             let stale_from = Instant::now() + self.replica.namespaces.now().loading(&key).stale_wait;
             while asker.strong_count() > 0 {
                 // A stopped node has no peers and would wrongly consider itself the granter.
@@ -193,7 +197,7 @@ impl LoadingService {
                         LoadDecision::Ended(outcome) => return Asked::Ended(outcome),
                         LoadDecision::Full => return Asked::Load(None),
                         LoadDecision::Later(after) => sleep(after).await,
-                        LoadDecision::Waits(_) if known.refreshes => return Asked::Ended(LoadOutcome::Lost),
+                        LoadDecision::Waits(_) if gives_up => return Asked::Ended(LoadOutcome::Lost),
                         LoadDecision::Waits(outcome) => {
                             match awaited(outcome, if is_patient { left } else { WAIT_LIMIT }).await {
                                 Some(LoadOutcome::Lost) | None => {}
@@ -204,14 +208,13 @@ impl LoadingService {
                     continue;
                 };
                 let by = peer.info().incarnation;
-                if known.stale != StaleUse::Never && !self.invalidation.has_acked_all(&peer) {
-                    // Otherwise the peer might return an invalidated value.
-                    let _ = self.invalidation.send_all(&peer).await;
+                if known.stale != StaleUse::Never {
+                    self.send_invalidations(&peer).await;
                 }
                 match self.request_load(&peer, asking(&key, known, waits)).await {
                     Some(LoadReply::Load { number }) => return Asked::Load(Some(LoadGrant { by, number })),
                     Some(LoadReply::Ended(LoadOutcome::Lost)) if !known.refreshes => {}
-                    Some(LoadReply::Waits) if known.refreshes => return Asked::Ended(LoadOutcome::Lost),
+                    Some(LoadReply::Waits) if gives_up => return Asked::Ended(LoadOutcome::Lost),
                     Some(LoadReply::Waits) if is_patient => sleep(left.min(RETRY_DELAY)).await,
                     Some(LoadReply::Waits) if waits => sleep(RETRY_DELAY).await,
                     Some(LoadReply::Waits) => waits = true,
@@ -225,6 +228,24 @@ impl LoadingService {
             }
             Asked::Ended(LoadOutcome::Lost)
         })
+    }
+
+    /// Returns the stale value that the key's granter has, if that is a peer. Only owners keep stale values.
+    pub(crate) async fn fetch_stale(&self, key: &Bytes) -> Option<Bytes> {
+        let peer = self.granter(key).filter(|peer| peer.protocol_version() >= VERSION_5)?;
+        self.send_invalidations(&peer).await;
+        let step = LoadStep::Stale { key: key.clone(), known: self.replica.newest(key) };
+        match self.request_load(&peer, step).await? {
+            LoadReply::Ended(LoadOutcome::Stale(value)) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// Sends a peer the invalidations that it lacks, so that it does not return an invalidated value as stale.
+    async fn send_invalidations(&self, peer: &Peer) {
+        if !self.invalidation.has_acked_all(peer) {
+            let _ = self.invalidation.send_all(peer).await;
+        }
     }
 
     /// Skips a member that did not answer a lease request in time. The next member grants leases for a while.
@@ -257,7 +278,7 @@ impl LoadingService {
     async fn request_load(&self, peer: &Peer, step: LoadStep) -> Option<LoadReply> {
         let request = LoadRequest { clock: self.replica.clock.send_time(), step };
         let limit = match &request.step {
-            LoadStep::End { .. } => END_TIMEOUT,
+            LoadStep::End { .. } | LoadStep::Stale { .. } => END_TIMEOUT,
             LoadStep::Ask { waits: true, .. } => WAIT_LIMIT + ANSWER_TIMEOUT + 3 * peer.rtt(),
             LoadStep::Ask { waits: false, .. } | LoadStep::Renew { .. } => ANSWER_TIMEOUT + 3 * peer.rtt(),
         };
@@ -274,13 +295,13 @@ impl LoadingService {
     /// lost.
     async fn report_load(&self, grant: LoadGrant, step: LoadStep) -> Option<LoadReply> {
         if grant.by == self.peers.me.incarnation {
-            return Some(self.renew_or_end_load(&self.peers.me, step));
+            return Some(self.answer_without_waiting(&self.peers.me, step));
         }
         let peer = self.peers.by_incarnation(grant.by)?;
         self.request_load(&peer, step).await
     }
 
-    fn renew_or_end_load(&self, loader: &PeerInfo, step: LoadStep) -> LoadReply {
+    fn answer_without_waiting(&self, loader: &PeerInfo, step: LoadStep) -> LoadReply {
         let now = Instant::now();
         match step {
             LoadStep::Renew { number } => {
@@ -288,6 +309,10 @@ impl LoadingService {
             }
             LoadStep::End { number, outcome, keep } => {
                 LoadReply::Kept(self.replica.end_load(loader.incarnation, number, outcome, keep, now))
+            }
+            LoadStep::Stale { key, known } => {
+                let stale = self.replica.stale_value(&key, known);
+                LoadReply::Ended(stale.map_or(LoadOutcome::Lost, LoadOutcome::Stale))
             }
             LoadStep::Ask { .. } => LoadReply::Noted(false),
         }
@@ -297,7 +322,7 @@ impl LoadingService {
     async fn handle_load_request(&self, from: &PeerInfo, request: LoadRequest) -> LoadReply {
         self.replica.follow(request.clock, Stamp::ZERO);
         let LoadStep::Ask { key, known, made_ms_ago, waits, stale, refreshes } = request.step else {
-            return self.renew_or_end_load(from, request.step);
+            return self.answer_without_waiting(from, request.step);
         };
         let ago = made_ms_ago.map(Duration::from_millis);
         let changed = ago.and_then(|ago| Instant::now().checked_sub(ago));

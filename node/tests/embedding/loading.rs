@@ -32,6 +32,38 @@ fn with_short_loads(users: NamespaceSettings) -> NamespaceSettings {
     users.load_within(Duration::from_secs(2))
 }
 
+#[tokio::test]
+async fn typed_batch_replaces_undecodable_values_and_returns_unencodable_ones() {
+    let node = Node::local().await.unwrap();
+    let cache = node.cache();
+    cache.set_many([("price:a", "1.5"), ("price:b", "damaged")]).await.unwrap();
+    let prices = cache.typed::<f64>("price:");
+    // The task also checks that the future is `Send`.
+    let batch = tokio::spawn(async move {
+        let load = |keys: Vec<String>| async move {
+            assert_eq!(keys, ["b", "c", "d"]);
+            Ok::<_, Infallible>([("c", f64::INFINITY), ("b", 2.5), ("unwanted", 0.5)])
+        };
+        prices.get_many_with(["a", "b", "c", "d"].map(String::from), load).await
+    });
+    assert_eq!(batch.await.unwrap(), Ok(vec![Some(1.5), Some(2.5), Some(f64::INFINITY), None]));
+    assert_eq!(cache.get_many(["price:c", "price:unwanted"]).await, Ok(vec![None, None]));
+}
+
+#[tokio::test]
+async fn panic_of_a_background_loader_fails_only_its_reader() {
+    async fn broken() -> Result<String, Infallible> {
+        panic!("the loader is broken")
+    }
+
+    let node = Node::local().await.unwrap();
+    let cache = node.cache();
+    let failed = tokio::spawn(async move { cache.get_or_refresh("k", broken).await }).await.unwrap();
+    assert!(matches!(failed, Err(CacheError::LoadFailed { .. })), "{failed:?}");
+    let loaded = node.cache().get_or_refresh("k", || async { Ok::<_, Infallible>("v") }).await;
+    assert_eq!(loaded, Ok(Some("v".into())));
+}
+
 /// A slow loader that counts its calls.
 async fn slowly(loads: &AtomicU32, value: &'static str) -> Result<&'static str, Infallible> {
     loads.fetch_add(1, SeqCst);

@@ -3,7 +3,9 @@
 mod compute;
 mod format;
 mod keys;
+mod load_many;
 mod newer;
+mod refresh;
 mod versioned;
 
 use std::fmt::{self, Display};
@@ -15,7 +17,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::call::Update;
-use super::loading::{Step, keeping_error, never_failing};
+use super::load_steps::{Encoded, Load, LoadResult, Plan, Step, Target};
+use super::loading::{keeping_error, never_failing};
 use super::{Cache, Loaded, SetManyRequest, SetRequest};
 use crate::codec::envelope::{Options, Unusable};
 use crate::codec::{Decode, Encode, Json};
@@ -174,14 +177,6 @@ impl<T, C: Decode<T>, K> TypedCache<T, C, K> {
     }
 }
 
-enum BeforeLoad<T> {
-    Hit(T),
-    Load,
-    /// The value belongs to a later release, so this one uses a side key.
-    LoadBeside(Bytes),
-    LoadUnshared,
-}
-
 impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     /// Returns a value, calling `load` if it is missing or does not decode as `T`:
     /// `users.get_with("42", || database.user(42)).await?`. `load` may return a `T` or an `Option<T>`. See
@@ -287,73 +282,103 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
         L: Into<Option<T>>,
         E: Display,
     {
-        let mut key = self.full(key);
-        let mut ends_by_ms = None;
-        let shares = match self.before_load(&key).await {
-            Ok(BeforeLoad::Hit(value)) => return Ok(Some(value)),
-            Ok(BeforeLoad::Load) => true,
-            Ok(BeforeLoad::LoadBeside(side_key)) => {
-                key = side_key;
-                ends_by_ms = Some(self.cache.engine.now_ms() + GRACE.as_millis() as u64);
-                true
+        let key = self.full(key);
+        let present = self.cache.cached(&key).await;
+        let plan = self.cache.plan_load(&key, present)?;
+        let target = match self.decode_plan(&key, plan).await? {
+            Plan::Hit(value) => {
+                self.cache.engine.count_lookup(&key, true);
+                return Ok(Some(value));
             }
-            Ok(BeforeLoad::LoadUnshared) => false,
-            Err(error) if self.cache.bypasses(&error) => false,
-            Err(error) => return Err(error),
+            Plan::Load(target) => target,
         };
-        let decode = |stored: Option<Bytes>| stored.map(|stored| self.decode(&key, &stored)).transpose();
-        let unshared = || self.cache.unshared_load(&key);
-        let own = match if shares { self.cache.begin_load(&key).await? } else { Step::Load(unshared()) } {
-            Step::Load(own) => own,
-            Step::Found(stored) => match decode(stored) {
-                Ok(value) => return Ok(value),
-                // Another release has loaded the value.
-                Err(_) => unshared(),
-            },
+
+        let step = if target.is_shared {
+            self.cache.begin_load(&target.key, target.ends_by_ms).await?
+        } else {
+            self.cache.engine.count_lookup(&key, false);
+            Step::Load(self.cache.unshared_load(&key))
         };
         // No `T` is held across an await, so the future is `Send` whether or not `T` is.
-        let loaded = match own.run(load()).await.map(Into::<Option<T>>::into) {
-            Ok(value) => match value.as_ref().map(|value| self.encode_readable(&key, value)).transpose() {
-                Ok(stored) => {
-                    let mut loaded = options(stored.into(), value.as_ref());
-                    loaded.ends_by_ms = ends_by_ms;
-                    Ok(loaded)
-                }
-                Err(problem) => {
-                    own.discard(&problem);
-                    return Ok(value);
-                }
-            },
+        let own = match self.cache.decode_step(&key, step, |key, stored| self.decode_loaded(key, stored)) {
+            Step::Found(value) => return Ok(value),
+            Step::Load(own) => own,
+        };
+        self.complete_load(&key, own, load(), options).await
+    }
+
+    /// Runs and finishes this caller's load.
+    async fn complete_load<L: Into<Option<T>>, E: Display>(
+        &self,
+        key: &Bytes,
+        own: Load,
+        load: impl Future<Output = Result<L, E>>,
+        options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
+    ) -> LoadResult<T> {
+        let loaded = match own.run(load).await.map(|value| self.encode_loaded(key, value.into(), options)) {
+            Ok(Encoded::Storable(loaded)) => Ok(loaded),
+            Ok(Encoded::Unstorable(problem, value)) => {
+                own.discard(&problem);
+                return Ok(value);
+            }
             Err(reason) => Err(reason),
         };
         let stored = own.finish(loaded).await?;
-        decode(stored)
-            .map_err(|_| CacheError::LoadFailed { reason: "the value cannot be decoded".to_owned() })
+        self.decode_loaded(key, stored)
     }
 
-    /// Decides what `get_with` does about the cached value of a key.
-    async fn before_load(&self, key: &Bytes) -> Result<BeforeLoad<T>, CacheError> {
-        let Some(present) = self.cache.cached(key).await? else { return Ok(BeforeLoad::Load) };
-        let engine = &self.cache.engine;
-        let unusable = match self.decode(key, &present) {
-            Ok(_) if engine.is_due_for_refresh(key) => return Ok(BeforeLoad::Load),
-            Ok(value) => {
-                engine.count_lookup(key, true);
-                return Ok(BeforeLoad::Hit(value));
-            }
-            Err(unusable) => unusable,
+    fn encode_loaded(
+        &self,
+        key: &[u8],
+        value: Option<T>,
+        options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
+    ) -> Encoded<T> {
+        match value.as_ref().map(|value| self.encode_readable(key, value)).transpose() {
+            Ok(stored) => Encoded::Storable(options(stored.into(), value.as_ref())),
+            Err(problem) => Encoded::Unstorable(problem, value),
+        }
+    }
+
+    fn decode_loaded(&self, key: &[u8], stored: Option<Bytes>) -> LoadResult<T> {
+        let value = stored.map(|stored| self.decode(key, &stored)).transpose();
+        value.map_err(|_| CacheError::LoadFailed { reason: "the value cannot be decoded".to_owned() })
+    }
+
+    /// Decodes the cached value of a plan, or plans a load if that fails.
+    async fn decode_plan(&self, key: &Bytes, plan: Plan<Bytes>) -> Result<Plan<T>, CacheError> {
+        let present = match &plan {
+            Plan::Hit(present) | Plan::Load(Target { found: Some(present), .. }) => present,
+            Plan::Load(target) => return Ok(Plan::Load(target.clone())),
         };
+        let unusable = match (self.decode(key, present), &plan) {
+            (Ok(value), Plan::Hit(_)) => return Ok(Plan::Hit(value)),
+            (Ok(_), Plan::Load(target)) => return Ok(Plan::Load(target.clone())),
+            (Err(unusable), _) => unusable,
+        };
+        match self.replacement(key, present.clone(), unusable).await {
+            Err(error) if self.cache.bypasses(&error) => Ok(Plan::Load(Target::unshared(key.clone()))),
+            target => target.map(Plan::Load),
+        }
+    }
+
+    /// Decides where to load a value whose cached form is unusable.
+    async fn replacement(
+        &self,
+        key: &Bytes,
+        present: Bytes,
+        unusable: Unusable,
+    ) -> Result<Target, CacheError> {
         if unusable == Unusable::TooNew {
             match self.judge_newer(key).await? {
-                Newer::Beside(side_key) => return Ok(BeforeLoad::LoadBeside(side_key)),
-                Newer::Replace => {}
-                Newer::Bypass => {
-                    engine.count_lookup(key, false);
-                    return Ok(BeforeLoad::LoadUnshared);
+                Newer::Beside(side_key) => {
+                    let ends_by_ms = Some(self.cache.engine.now_ms() + GRACE.as_millis() as u64);
+                    return Ok(Target { ends_by_ms, ..Target::shared(side_key) });
                 }
+                Newer::Replace => {}
+                Newer::Bypass => return Ok(Target::unshared(key.clone())),
             }
         }
-        self.remove_undecodable(key, present).await.map(|()| BeforeLoad::Load)
+        self.remove_undecodable(key, present).await.map(|()| Target::shared(key.clone()))
     }
 
     /// Deletes an undecodable value, which `get_with` would otherwise treat as a hit. Does nothing if the

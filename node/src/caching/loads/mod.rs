@@ -133,6 +133,14 @@ impl Known {
     }
 }
 
+/// The choice of a requester that finds another caller loading its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfBusy {
+    Wait,
+    /// Return [`LoadOutcome::Lost`] immediately.
+    Return,
+}
+
 /// When a requester accepts a stale value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StaleUse {

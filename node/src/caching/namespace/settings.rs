@@ -155,7 +155,7 @@ impl NamespaceSettings {
     }
 
     /// Sets how long an expired value may still be served while it is being reloaded or its source is
-    /// failing. Only [`get_with`](crate::Cache::get_with) and `RUMOUR.FETCH` return such a stale value, and
+    /// failing. Only [loading reads](crate::Cache::get_with) and `RUMOUR.FETCH` return such a stale value, and
     /// all other reads see the key as expired. A deleted value is never served, and an invalidated value only
     /// if the invalidation was soft.
     pub fn stale_for(mut self, time: Duration) -> Self {
@@ -164,7 +164,8 @@ impl NamespaceSettings {
     }
 
     /// Sets how long a reader waits for the load before it takes a stale value. By default it takes the stale
-    /// value immediately.
+    /// value immediately. This applies to the reader that loads only with
+    /// [`get_or_refresh`](crate::Cache::get_or_refresh).
     pub fn stale_wait(mut self, time: Duration) -> Self {
         self.stale_wait = time;
         self

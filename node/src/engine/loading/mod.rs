@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::{Entry, Stamp};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{Access, Engine};
 use crate::base::consistency::Consistency;
@@ -76,6 +76,21 @@ impl Engine {
         }
         let value = self.inner.stale_value(key, self.inner.newest(key))?;
         Some((value, self.inner.namespaces.now().loading(key).stale_wait))
+    }
+
+    /// Waits until a reader that `began` then may use a stale value, and returns that of this node or of an owner.
+    pub(crate) async fn await_stale(&self, key: &Bytes, began: Instant) -> Option<Bytes> {
+        if !self.accepts_stale(key) {
+            return None;
+        }
+        let left = self.inner.namespaces.now().loading(key).stale_wait.saturating_sub(began.elapsed());
+        if !left.is_zero() {
+            sleep(left).await;
+        }
+        match self.stale(key) {
+            Some((value, _)) => Some(value),
+            None => self.services().loading.fetch_stale(key).await,
+        }
     }
 
     /// Returns whether a key's value is close enough to expiry to be refreshed.

@@ -1,6 +1,7 @@
 //! Read-through: loads missing keys from their source.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join, join_all};
@@ -40,7 +41,7 @@ impl Engine {
         Box::pin(async move {
             let mut values = Vec::with_capacity(found.len());
             for found in found.chunks(BATCH_LIMIT) {
-                values.extend(self.load_from_sources(found, Lifetime::AsUsual).await?);
+                values.extend(self.load_from_sources(found, Lifetime::AsUsual, Duration::ZERO).await?);
             }
             Ok(values)
         })
@@ -52,11 +53,14 @@ impl Engine {
         &self,
         found: &[(Bytes, Option<Bytes>)],
         lifetime: Lifetime,
+        jitter: Duration,
     ) -> Result<Vec<Option<Bytes>>, CacheError> {
         let (questions, asked) = mpsc::channel(found.len().max(1));
         let reads: Vec<_> = found
             .iter()
-            .map(move |(key, value)| self.load_one(key, value.clone(), lifetime, questions.clone()))
+            .map(move |(key, value)| {
+                self.load_one(key, value.clone(), self.jittered(key, lifetime, jitter), questions.clone())
+            })
             .collect();
         join(join_all(reads), answer(asked)).await.0.into_iter().collect()
     }

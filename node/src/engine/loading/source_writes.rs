@@ -1,6 +1,7 @@
 //! Client writes of keys that have a source: write-through, and write-behind via the journal.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -27,12 +28,13 @@ impl Engine {
         self.inner.written_source_of(key).is_some()
     }
 
-    /// Sets and deletes keys whose writes go to a source. `ends_at_ms` is when the cached values expire.
+    /// Sets and deletes keys whose writes go to a source. Each cached value expires up to `jitter` after `ends_at_ms`.
     /// Returns how many of the keys were cached before.
     pub(crate) fn write_to_sources(
         &self,
         changes: Vec<KeyChange>,
         ends_at_ms: Option<u64>,
+        jitter: Duration,
     ) -> BoxFuture<'_, Result<usize, CacheError>> {
         Box::pin(async move {
             if changes.iter().any(|(_, value)| value.is_some()) {
@@ -55,8 +57,8 @@ impl Engine {
                     let kept = own.prepare_with_journal(changes).await?;
                     cached += changes.iter().filter(|(key, _)| own.exists(key)).count();
                     match source.settings.mode {
-                        WriteMode::Behind => own.write_behind(source, changes, ends_at_ms).await?,
-                        _ => own.write_through(source, changes, ends_at_ms).await?,
+                        WriteMode::Behind => own.write_behind(source, changes, ends_at_ms, jitter).await?,
+                        _ => own.write_through(source, changes, ends_at_ms, jitter).await?,
                     }
                     drop(kept);
                 }
@@ -78,6 +80,7 @@ impl Engine {
         source: &AttachedSource,
         changes: &[KeyChange],
         ends_at_ms: Option<u64>,
+        jitter: Duration,
     ) -> Result<(), CacheError> {
         let writes = changes.iter().map(|(key, value)| (&key[..], value.as_ref().map_or(0, Bytes::len)));
         if !source.dirty.lock().has_room(writes, source.settings.queue_limit, self.queue_bytes_limit()) {
@@ -91,7 +94,7 @@ impl Engine {
             // Write the journal entry first. A value that reached an owner without it would never be written
             // to the source.
             self.write_journal(key, &journal::dirty(value.as_deref(), stamp));
-            self.put_at(key, value.clone(), ends_at_ms, stamp);
+            self.put_at(key, value.clone(), self.jittered_end(key, ends_at_ms, jitter), stamp);
             self.inner.on_journal_change(key);
         }
         self.confirm().await
@@ -110,6 +113,7 @@ impl Engine {
         source: &AttachedSource,
         changes: &[KeyChange],
         ends_at_ms: Option<u64>,
+        jitter: Duration,
     ) -> Result<(), CacheError> {
         let limit = source.settings.time_limit;
         let mark_ms = 2 * limit.as_millis() as u64;
@@ -155,7 +159,7 @@ impl Engine {
         let lifetime = ends_at_ms
             .map_or(Lifetime::AsUsual, |at_ms| Lifetime::Millis(at_ms.saturating_sub(self.now_ms())));
         // If this fails, the next reader loads the value.
-        let _ = self.load_from_sources(&written, lifetime).await;
+        let _ = self.load_from_sources(&written, lifetime, jitter).await;
         Ok(())
     }
 
@@ -178,8 +182,8 @@ impl Engine {
                     // the key is already queued.
                     Err(error) if error.is_conflict() => {
                         if self.unwritten(source, &write.key).await?.is_none() {
-                            self.write_to_sources(vec![(write.key.clone(), write.value.clone())], None)
-                                .await?;
+                            let change = (write.key.clone(), write.value.clone());
+                            self.write_to_sources(vec![change], None, Duration::ZERO).await?;
                         }
                         taken += 1;
                     }

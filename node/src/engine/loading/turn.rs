@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use rumour_crdt::{Kind, Stamp};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::caching::loads::{
-    Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, RENEW_INTERVAL, WatchGuard,
+    IfBusy, Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, RENEW_INTERVAL, WatchGuard,
 };
 use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_message_value};
 use crate::error::CacheError;
@@ -90,7 +92,7 @@ impl Engine {
     /// # Errors
     /// [`CacheError::NotLoading`], or any error of a read.
     pub(crate) async fn turn_to_load(&self, key: &Bytes) -> Result<LoadAttempt, CacheError> {
-        self.turn_to_replace(key, None).await
+        self.turn_to_replace(key, None, IfBusy::Wait).await
     }
 
     /// Like [`turn_to_load`](Self::turn_to_load), but also loads the key if its value is `outdated`.
@@ -98,6 +100,7 @@ impl Engine {
         &self,
         key: &Bytes,
         outdated: Option<&Bytes>,
+        if_busy: IfBusy,
     ) -> Result<LoadAttempt, CacheError> {
         let within = self.load_within(key)?;
         if key.len() > KEY_BYTES_LIMIT {
@@ -107,6 +110,9 @@ impl Engine {
             LoadDecision::Loads(number) => Some(number),
             LoadDecision::Full | LoadDecision::Later(_) => None,
             LoadDecision::Ended(outcome) => return Ok(LoadAttempt::Ended(outcome)),
+            LoadDecision::Waits(_) if if_busy == IfBusy::Return => {
+                return Ok(LoadAttempt::Ended(LoadOutcome::Lost));
+            }
             LoadDecision::Waits(mut outcome) => {
                 let stale = self.stale(key);
                 // The caller that acts for all waiters may vanish without notice, so check again
@@ -128,15 +134,15 @@ impl Engine {
         let known = self.latest_known_write(key, number);
         let asked = match self.read(key, |view| view.map(|view| (view.kind(), view.text()))) {
             Some((Kind::String, Some(value))) if Some(&value) == outdated => {
-                match self.request_lease(key, Known { refreshes: true, ..known }).await? {
+                match self.request_lease(key, Known { refreshes: true, ..known }, if_busy).await? {
                     // Another member is loading the key, and only an ordinary request waits for its result.
-                    Err(LoadOutcome::Lost) => self.request_lease(key, known).await?,
+                    Err(LoadOutcome::Lost) => self.request_lease(key, known, if_busy).await?,
                     asked => asked,
                 }
             }
             Some((Kind::String, value)) => Err(LoadOutcome::Value(value.unwrap_or_default())),
             Some(_) => return Err(CacheError::WrongType { wanted: Kind::String }),
-            None => self.request_lease(key, known).await?,
+            None => self.request_lease(key, known, if_busy).await?,
         };
         match asked {
             Err(outcome) => {
@@ -161,6 +167,11 @@ impl Engine {
 
     /// Returns a turn to refresh a key, if its value is close to expiry and no other caller is refreshing it.
     pub(crate) async fn turn_to_refresh(&self, key: &Bytes) -> Option<Box<LoadTurn>> {
+        self.begin_refresh(key)?.await
+    }
+
+    /// Does the local part of [`turn_to_refresh`](Self::turn_to_refresh). The returned future requests the lease.
+    pub(crate) fn begin_refresh(&self, key: &Bytes) -> Option<BoxFuture<'static, Option<Box<LoadTurn>>>> {
         if !self.is_due_for_refresh(key) {
             return None;
         }
@@ -168,9 +179,13 @@ impl Engine {
         let LoadDecision::Loads(number) = self.register_load(key) else { return None };
         let mut turn = LoadTurn::new(self, key, within, Some(number));
         let known = Known { refreshes: true, ..self.latest_known_write(&turn.key, Some(number)) };
-        turn.lease = Some(self.request_lease(&turn.key, known).await.ok()?.ok()??);
-        turn.renew();
-        Some(Box::new(turn))
+        let leased = async move {
+            let asked = turn.engine.request_lease(&turn.key, known, IfBusy::Return).await;
+            turn.lease = Some(asked.ok()?.ok()??);
+            turn.renew();
+            Some(Box::new(turn))
+        };
+        Some(leased.boxed())
     }
 
     /// Requests the lease to load a key, or returns the outcome of another caller's load. If this future is
@@ -179,6 +194,7 @@ impl Engine {
         &self,
         key: &Bytes,
         known: Known,
+        if_busy: IfBusy,
     ) -> Result<Result<Option<LeaseGuard>, LoadOutcome>, CacheError> {
         let asker = Arc::new(());
         let loading = self.services().loading.clone();
@@ -186,7 +202,7 @@ impl Engine {
         let waiting = Arc::downgrade(&asker);
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
-            let asked = loading.ask_to_load(key, known, waiting).await;
+            let asked = loading.ask_to_load(key, known, if_busy, waiting).await;
             let asked = match asked {
                 Asked::Load(grant) => Ok(grant.map(|grant| LeaseGuard { loading, grant: Some(grant) })),
                 Asked::Ended(outcome) => Err(outcome),
@@ -222,6 +238,11 @@ impl LoadTurn {
     /// Returns when the load began, or a moment earlier.
     pub(crate) fn began(&self) -> Instant {
         self.began
+    }
+
+    /// Returns whether a member has granted this load. Otherwise its value is not cached.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.lease.is_some()
     }
 
     /// Returns the time until the load's deadline.

@@ -1,5 +1,7 @@
 //! Commands that must wait for a key's source. All other commands use only the cache.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::engine::{KeyChange, SetExpiry};
@@ -82,7 +84,7 @@ fn write_to_sources(changes: Vec<KeyChange>, ends_at_ms: Option<u64>) -> Deferre
     DeferredReply::new(move |session, reply| {
         Box::pin(async move {
             let are_deletes = changes.iter().all(|(_, value)| value.is_none());
-            let cached = session.engine.write_to_sources(changes, ends_at_ms).await?;
+            let cached = session.engine.write_to_sources(changes, ends_at_ms, Duration::ZERO).await?;
             if are_deletes {
                 reply.count(cached);
             } else {

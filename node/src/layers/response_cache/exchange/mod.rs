@@ -22,7 +22,7 @@ use super::rules::{Rules, StaleWindows};
 use super::stored::{self, Marker, Stored};
 use crate::base::consistency::Consistency;
 use crate::cache::Cache;
-use crate::caching::loads::LoadOutcome;
+use crate::caching::loads::{IfBusy, LoadOutcome};
 use crate::engine::{Engine, LoadAttempt};
 
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
@@ -264,7 +264,7 @@ impl Exchange {
     async fn wait(&self, entry: &CacheLookup) -> Option<LoadAttempt> {
         let waiting = async {
             loop {
-                match self.engine().turn_to_replace(&entry.key, entry.value.as_ref()).await {
+                match self.engine().turn_to_replace(&entry.key, entry.value.as_ref(), IfBusy::Wait).await {
                     Ok(LoadAttempt::Ended(LoadOutcome::Lost)) => {}
                     wanted => return wanted.ok(),
                 }
