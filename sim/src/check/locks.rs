@@ -79,6 +79,7 @@ impl LockModel {
         let conflicts = |other: &&Grant| other.owner != new.owner && !(other.is_shared && new.is_shared);
         if let Some(other) = lock.grants.iter().find(conflicts) {
             let detail = format!("{name:?} is held with the tokens {:?} and {:?}", other.token, new.token);
+            lock.grants.push(new);
             return Err(("conflicting guards are never valid at once", detail));
         }
         if let Some(token) = new.token {

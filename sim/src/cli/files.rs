@@ -94,7 +94,8 @@ pub(super) fn run(
     let histories = match key {
         Some(key) if study.has_key(key) => Histories::Key(key.clone()),
         Some(key) => refuse(format_args!(
-            "no workload has the key {key:?}: a key is a workload's prefix and a number from 0"
+            "no workload has the key {key:?}: a key is a workload's prefix and a number from 0, and \
+             locks and queues have no history"
         )),
         None if report.is_some() => Histories::Worst,
         None => Histories::None,

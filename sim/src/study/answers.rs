@@ -86,8 +86,9 @@ impl Answers {
 
     /// Returns a figure of one workload, or of the whole run.
     pub(super) fn value(&self, figure: &Figure, workload: Option<usize>) -> Option<f64> {
-        let measured = self.measured.as_ref()?;
+        let measured = self.measured.as_ref().filter(|_| self.plan.measures(figure.topic))?;
         match workload {
+            Some(workload) if !self.plan.workloads[workload].measures(figure.topic) => None,
             Some(workload) => figure.value(&measured.workloads[workload], None),
             None => figure.value(&measured.clients, Some(&measured.cluster)),
         }
@@ -119,7 +120,7 @@ impl Answers {
             let values = columns.map(|workload| figure.unit.show(self.value(figure, workload)));
             once(figure.name.to_owned()).chain(values).collect()
         };
-        Table(once(header.map(str::to_owned).collect()).chain(FIGURES.iter().map(row)).collect())
+        Table(once(header.map(str::to_owned).collect()).chain(self.plan.figures().map(row)).collect())
     }
 
     /// Says why requests failed, and what else did not go as planned.

@@ -3,12 +3,26 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use super::tally::{ClusterTally, Tally};
+use super::tally::{ClusterTally, Counted, Tally};
 
 pub(super) struct Figure {
     pub(super) name: &'static str,
     pub(super) unit: Unit,
+    pub(super) topic: Topic,
     source: Source,
+}
+
+/// The part of a scenario that a figure describes. A scenario without that part does not have the figure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Topic {
+    General,
+    Values,
+    Counters,
+    Retries,
+    Locks,
+    Queues,
+    Loads,
+    Rollouts,
 }
 
 enum Source {
@@ -25,14 +39,18 @@ pub(super) enum Unit {
 }
 
 const fn clients(name: &'static str, unit: Unit, of: fn(&Tally) -> Option<f64>) -> Figure {
-    Figure { name, unit, source: Source::Clients(of) }
+    Figure { name, unit, topic: Topic::General, source: Source::Clients(of) }
 }
 
 const fn cluster(name: &'static str, unit: Unit, of: fn(&ClusterTally) -> Option<f64>) -> Figure {
-    Figure { name, unit, source: Source::Cluster(of) }
+    Figure { name, unit, topic: Topic::General, source: Source::Cluster(of) }
 }
 
-pub(super) static FIGURES: [Figure; 22] = [
+const fn count(name: &'static str, topic: Topic, of: fn(&Tally) -> Option<f64>) -> Figure {
+    clients(name, Unit::Count, of).about(topic)
+}
+
+pub(super) static FIGURES: [Figure; 37] = [
     clients("requests", Unit::Count, |tally| Some(tally.requests() as f64)),
     clients("failed_requests", Unit::Count, |tally| Some(tally.failed() as f64)),
     clients("availability", Unit::Share, Tally::availability),
@@ -50,7 +68,25 @@ pub(super) static FIGURES: [Figure; 22] = [
     clients("staleness_max", Unit::Milliseconds, |tally| tally.staleness.percentile(100)),
     clients("hit_ratio", Unit::Share, Tally::hit_ratio),
     cluster("hit_ratio_lowest", Unit::Share, |tally| tally.hit_ratio_lowest),
-    clients("lost_writes", Unit::Count, |tally| Some(tally.lost_writes as f64)),
+    count("lost_writes", Topic::Values, |tally| Some(tally.lost_writes as f64)),
+    count("retries", Topic::Retries, |tally| Some(tally.count(Counted::Retry))),
+    count("repeated_increments", Topic::Counters, |tally| Some(tally.repeated_increments as f64)),
+    count("lock_grants", Topic::Locks, |tally| Some(tally.count(Counted::LockGrant))),
+    count("double_holders", Topic::Locks, |tally| Some(tally.count(Counted::DoubleHolder))),
+    count("expired_leases", Topic::Locks, |tally| Some(tally.count(Counted::ExpiredLease))),
+    count("jobs", Topic::Queues, |tally| Some(tally.job_delays.count() as f64)),
+    count("lost_jobs", Topic::Queues, |tally| Some(tally.count(Counted::LostJob))),
+    count("repeated_jobs", Topic::Queues, |tally| Some(tally.count(Counted::RepeatedJob))),
+    count("waiting_jobs", Topic::Queues, |tally| Some(tally.count(Counted::WaitingJob))),
+    clients("job_delay_p50", Unit::Milliseconds, |tally| tally.job_delays.percentile(50))
+        .about(Topic::Queues),
+    clients("job_delay_p99", Unit::Milliseconds, |tally| tally.job_delays.percentile(99))
+        .about(Topic::Queues),
+    clients("job_delay_max", Unit::Milliseconds, |tally| tally.job_delays.percentile(100))
+        .about(Topic::Queues),
+    count("database_loads", Topic::Loads, |tally| Some(tally.loads())),
+    count("database_loads_peak", Topic::Loads, |tally| Some(tally.loads_peak())),
+    cluster("rollout_time", Unit::Milliseconds, |tally| Some(tally.rollout_ms)).about(Topic::Rollouts),
     cluster("conflicts", Unit::Count, |tally| Some(tally.conflicts as f64)),
     cluster("evictions", Unit::Count, |tally| Some(tally.evictions as f64)),
     cluster("time_to_converge", Unit::Milliseconds, |tally| {
@@ -60,6 +96,10 @@ pub(super) static FIGURES: [Figure; 22] = [
 ];
 
 impl Figure {
+    const fn about(self, topic: Topic) -> Self {
+        Self { topic, ..self }
+    }
+
     /// Returns the figure's value, or `None` if nothing was measured. A single workload has no `cluster`.
     pub(super) fn value(&self, clients: &Tally, cluster: Option<&ClusterTally>) -> Option<f64> {
         match self.source {

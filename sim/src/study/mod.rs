@@ -95,7 +95,7 @@ impl Study {
         self.plan.ignored.iter().map(String::as_str)
     }
 
-    /// Returns whether one of the workloads uses this key.
+    /// Returns whether one of the workloads uses this key, other than as a lock or a queue.
     pub fn has_key(&self, key: &str) -> bool {
         self.plan.find_key(key).is_some()
     }

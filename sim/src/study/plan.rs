@@ -8,7 +8,10 @@ use std::time::Duration;
 use rumour::Consistency;
 use rumour::settings::args::RunArgs;
 
-use super::figures::Expectation;
+use super::figures::{Expectation, FIGURES, Figure, Topic};
+
+/// The longest pause before a retry.
+pub(super) const BACKOFF_LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Plan {
     /// The file's name as the user gave it.
@@ -32,6 +35,8 @@ pub(super) struct Node {
     pub(super) zone: String,
     /// When the node joins. `None` for the nodes that found the cluster.
     pub(super) joins_at: Option<Duration>,
+    /// The node that a rollout replaces with this one. That rollout starts it, at `joins_at` or later.
+    pub(super) replaces: Option<usize>,
     pub(super) settings: Arc<RunArgs>,
 }
 
@@ -84,12 +89,23 @@ pub(super) struct Workload {
     pub(super) rate: f64,
     pub(super) write_share: f64,
     pub(super) delete_share: f64,
+    /// The expiry of a value, or the lease of a lock.
     pub(super) ttl: Option<Duration>,
     pub(super) read: Option<Consistency>,
     pub(super) write: Option<Consistency>,
     pub(super) nodes: Vec<usize>,
     pub(super) fails_over: bool,
     pub(super) timeout: Duration,
+    pub(super) retries: u32,
+    pub(super) backoff: Duration,
+    /// How long a lock is held, a job takes, or the database takes to answer.
+    pub(super) work: Duration,
+    /// The workers of each queue.
+    pub(super) workers: usize,
+    /// `None` if the workers do not acknowledge their jobs.
+    pub(super) redeliver_after: Option<Duration>,
+    /// The number of tags that loaded values share. `None` if they are invalidated by key.
+    pub(super) tags: Option<usize>,
     pub(super) preloads: bool,
     pub(super) fills_misses: bool,
     pub(super) expectations: Vec<Expectation>,
@@ -100,6 +116,41 @@ pub(super) enum ValueKind {
     String,
     Counter,
     Hash,
+    Lock,
+    Queue,
+    Load,
+}
+
+impl ValueKind {
+    pub(super) fn topic(self) -> Topic {
+        match self {
+            Self::String | Self::Counter | Self::Hash => Topic::Values,
+            Self::Lock => Topic::Locks,
+            Self::Queue => Topic::Queues,
+            Self::Load => Topic::Loads,
+        }
+    }
+
+    /// Returns whether clients read such keys.
+    pub(super) fn is_read(self) -> bool {
+        !matches!(self, Self::Lock | Self::Queue)
+    }
+}
+
+impl Workload {
+    pub(super) fn measures(&self, topic: Topic) -> bool {
+        match topic {
+            Topic::General => true,
+            Topic::Retries => self.retries > 0,
+            Topic::Counters => self.kind == ValueKind::Counter,
+            _ => self.kind.topic() == topic,
+        }
+    }
+
+    /// Returns the longest pause before a retry. The first has the number 0.
+    pub(super) fn backoff_before(&self, retry: u32) -> Duration {
+        (self.backoff * 2_u32.saturating_pow(retry)).min(BACKOFF_LIMIT)
+    }
 }
 
 /// A key of a workload.
@@ -110,14 +161,28 @@ pub(super) struct KeyId {
 }
 
 impl Plan {
+    pub(super) fn measures(&self, topic: Topic) -> bool {
+        match topic {
+            Topic::General | Topic::Values if self.workloads.is_empty() => true,
+            Topic::Rollouts => self.faults.iter().any(|fault| matches!(fault.effect, Effect::Rollout(_))),
+            _ => self.workloads.iter().any(|workload| workload.measures(topic)),
+        }
+    }
+
+    /// Returns the figures that apply to this scenario.
+    pub(super) fn figures(&self) -> impl Iterator<Item = &'static Figure> {
+        FIGURES.iter().filter(move |figure| self.measures(figure.topic))
+    }
+
     pub(super) fn key_name(&self, key: KeyId) -> String {
         format!("{}{}", self.workloads[key.workload].prefix, key.number)
     }
 
+    /// Finds a key that clients read.
     pub(super) fn find_key(&self, name: impl AsRef<[u8]>) -> Option<KeyId> {
         let name = std::str::from_utf8(name.as_ref()).ok()?;
-        self.workloads.iter().enumerate().find_map(|(workload, Workload { prefix, keys, .. })| {
-            let digits = name.strip_prefix(prefix)?;
+        self.workloads.iter().enumerate().find_map(|(workload, Workload { kind, prefix, keys, .. })| {
+            let digits = name.strip_prefix(prefix).filter(|_| kind.is_read())?;
             Some(KeyId { workload, number: digits.parse().ok().filter(|number| number < keys)? })
         })
     }
@@ -149,13 +214,30 @@ pub(super) struct Fault {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Effect {
     Down(Shutdown),
-    /// Restarts one node after another, and waits this long after each is ready.
-    RollingRestart(Duration),
+    Rollout(Rollout),
+    Command(Command),
     Partition,
     Pause,
     Slow(LinkChange),
     /// Moves the wall clock by so many milliseconds.
     Clock(i64),
+}
+
+/// Restarts or replaces nodes in batches, each once the previous one is ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Rollout {
+    pub(super) has_new_names: bool,
+    pub(super) batch: usize,
+    pub(super) shutdown: Shutdown,
+    /// The pause between two batches.
+    pub(super) wait: Duration,
+}
+
+/// An operator's command about a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Command {
+    Maintenance,
+    Forget,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,7 +267,9 @@ impl Effect {
             Self::Down(Shutdown::Crash) => "crash",
             Self::Down(Shutdown::Stop) => "stop",
             Self::Down(Shutdown::Leave) => "leave",
-            Self::RollingRestart(_) => "rolling-restart",
+            Self::Rollout(_) => "rollout",
+            Self::Command(Command::Maintenance) => "maintenance",
+            Self::Command(Command::Forget) => "forget",
             Self::Partition => "partition",
             Self::Pause => "pause",
             Self::Slow(_) => "slow",

@@ -85,7 +85,7 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = vec![["figure", "lowest", "median", "highest"].map(str::to_owned).to_vec()];
-        for figure in &FIGURES {
+        for figure in self.plan.figures() {
             let [lowest, median, highest] = self.spread(figure).map(|value| figure.unit.show(value));
             rows.push(vec![figure.name.to_owned(), lowest, median, highest]);
         }
@@ -120,7 +120,9 @@ impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { first, second } = self;
         let mut rows = vec![["median", "A", "B", "B lower", "equal", "B higher"].map(str::to_owned).to_vec()];
-        for figure in &FIGURES {
+        let applies =
+            |figure: &&Figure| first.plan.measures(figure.topic) || second.plan.measures(figure.topic);
+        for figure in FIGURES.iter().filter(applies) {
             let pairs = first.runs.iter().zip(&second.runs);
             let orders =
                 pairs.filter_map(|(a, b)| Some(b.value(figure, None)?.total_cmp(&a.value(figure, None)?)));

@@ -30,7 +30,19 @@ impl Histogram {
     }
 }
 
-/// The result of one request.
+/// An event of which only the number matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Counted {
+    Retry,
+    LockGrant,
+    DoubleHolder,
+    ExpiredLease,
+    RepeatedJob,
+    LostJob,
+    WaitingJob,
+}
+
+/// The result of one request, or another event at a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Sample {
     /// `stale_ms` is `None` if the age of the value cannot be known.
@@ -43,6 +55,15 @@ pub(super) enum Sample {
         took_ms: u64,
     },
     Failed(String),
+    /// A job reached a worker for the first time.
+    Job {
+        delay_ms: u64,
+    },
+    /// A query to the database began.
+    Load {
+        at_ms: u64,
+    },
+    Counted(Counted),
 }
 
 /// The requests of a run, a workload or an interval.
@@ -55,6 +76,10 @@ pub(super) struct Tally {
     /// Failed requests by their reason.
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) lost_writes: u64,
+    pub(super) repeated_increments: u64,
+    pub(super) job_delays: Histogram,
+    loads_by_second: BTreeMap<u64, u64>,
+    counts: BTreeMap<Counted, u64>,
 }
 
 /// What a run measured beyond its clients.
@@ -67,6 +92,8 @@ pub(super) struct ClusterTally {
     pub(super) bytes_between_zones: u64,
     pub(super) availability_lowest: Option<f64>,
     pub(super) hit_ratio_lowest: Option<f64>,
+    /// The duration of the longest rollout. Infinite if one did not finish.
+    pub(super) rollout_ms: f64,
 }
 
 impl Tally {
@@ -79,7 +106,23 @@ impl Tally {
             }
             Sample::Write { took_ms } => self.writes.add(took_ms),
             Sample::Failed(ref reason) => *self.errors.entry(reason.clone()).or_default() += 1,
+            Sample::Job { delay_ms } => self.job_delays.add(delay_ms),
+            Sample::Load { at_ms } => *self.loads_by_second.entry(at_ms / 1000).or_default() += 1,
+            Sample::Counted(event) => *self.counts.entry(event).or_default() += 1,
         }
+    }
+
+    pub(super) fn count(&self, event: Counted) -> f64 {
+        self.counts.get(&event).copied().unwrap_or(0) as f64
+    }
+
+    pub(super) fn loads(&self) -> f64 {
+        self.loads_by_second.values().sum::<u64>() as f64
+    }
+
+    /// Returns the loads of the busiest second.
+    pub(super) fn loads_peak(&self) -> f64 {
+        self.loads_by_second.values().copied().max().unwrap_or(0) as f64
     }
 
     pub(super) fn failed(&self) -> u64 {

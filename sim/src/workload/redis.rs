@@ -86,7 +86,7 @@ fn encode(command: &[&str]) -> String {
 }
 
 /// Takes one reply from the front of `input`.
-fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
+pub(crate) fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
     if input.is_empty() {
         return Err(Failed::Closed);
     }

@@ -10,7 +10,12 @@ fn study(rest: &str) -> Study {
 
 #[track_caller]
 fn passes(rest: &str) -> Answers {
-    let answers = study(rest).run(1).unwrap();
+    file_passes(&format!("{THREE}{rest}"))
+}
+
+#[track_caller]
+fn file_passes(text: &str) -> Answers {
+    let answers = Study::parse("test", text).unwrap().run(1).unwrap();
     assert!(answers.passed(), "{answers}");
     answers
 }
@@ -133,4 +138,130 @@ fn a_seed_determines_the_run_whether_or_not_it_is_recorded() {
     assert!(sweep.passed(), "{sweep}");
     assert_eq!(recorded.trace_hash(), sweep.runs()[0].trace_hash());
     assert_ne!(recorded.trace_hash(), sweep.runs()[1].trace_hash());
+}
+
+#[test]
+fn the_queue_of_the_guide_loses_no_job() {
+    let answers = file_passes(include_str!("../../scenarios/queue.toml"));
+    assert!(answers.html().contains("Delay of jobs"));
+    assert!(!answers.to_string().contains("double_holders"), "{answers}");
+    let json = serde_json::to_value(&answers).unwrap();
+    assert_eq!(json["workloads"]["emails"]["lost_jobs"], 0);
+    assert!(json["figures"]["double_holders"].is_null());
+}
+
+#[test]
+fn the_slow_region_of_the_guide_makes_its_clients_retry() {
+    let answers = file_passes(include_str!("../../scenarios/slow-region.toml"));
+    assert!(answers.figure("retries") > Some(0.0), "{answers}");
+}
+
+#[test]
+fn the_blue_green_deployment_of_the_guide_waits_for_readiness() {
+    // A cluster in its first minute admits new nodes without a trial, which keeps the run short.
+    let text =
+        include_str!("../../scenarios/blue-green.toml").replace("\"1m\"", "'0s'").replace("45s", "10s");
+    let answers = file_passes(&text);
+    assert!(answers.figure("rollout_time") > Some(1_000.0), "{answers}");
+}
+
+#[test]
+fn a_partition_shows_in_locks_loads_and_retried_increments() {
+    passes(
+        "[settings]
+        namespaces = [
+            { name = 's', prefix = 'strong:', strong = true, lease_limit = '1s' },
+            { name = 'l', prefix = 'load', load_within = '5s' },
+        ]
+        [[workloads]]
+        type = 'lock'
+        rate = 15
+        lease = '1s'
+        hold = '500ms'
+        expect = { double_holders = '> 0', expired_leases = 0 }
+        [[workloads]]
+        name = 'strong'
+        type = 'lock'
+        rate = 8
+        lease = '300ms'
+        hold = '500ms'
+        expect = { double_holders = 0, expired_leases = '> 0' }
+        [[workloads]]
+        name = 'load'
+        type = 'load'
+        keys = 4
+        rate = 20
+        expect.stale_reads = '> 0'
+        [[workloads]]
+        type = 'counter'
+        keys = 1
+        rate = 10
+        writes = 1
+        write = 'quorum'
+        nodes = 'a'
+        timeout = '30ms'
+        retries = 2
+        expect.repeated_increments = '> 0'
+        [[links]]
+        delay = '10ms'
+        [[faults]]
+        kind = 'partition'
+        nodes = 'b'
+        at = '2s'",
+    );
+}
+
+#[test]
+fn a_key_is_loaded_once_until_it_is_invalidated() {
+    let namespace = "[[settings.namespaces]]\nname = 'w'\nprefix = 'w'\nload_within = '5s'\n";
+    let workloads = [
+        "writes = 0\npreload = false\nload_time = '1s'\nexpect.database_loads = 4",
+        "writes = 0\nexpect.database_loads = 0",
+        "expect.database_loads = '> 4'",
+        "tags = 2\nexpect.database_loads = '> 4'",
+    ];
+    let workloads =
+        workloads.map(|keys| format!("[[workloads]]\ntype = 'load'\nkeys = 4\nrate = 15\n{keys}\n"));
+    passes(&format!(
+        "{namespace}{}[expect]\navailability = 1\nstaleness_max = '< 100ms'",
+        workloads.concat()
+    ));
+}
+
+#[test]
+fn jobs_are_delivered_waiting_or_lost_and_slow_ones_repeat() {
+    let node = "duration = '8s'\n[[nodes]]\n[[workloads]]\ntype = 'queue'\nrate = 5\njob_time = '3s'\n";
+    let crash = "[[faults]]\nkind = 'rollout'\nshutdown = 'crash'\nat = '4s'";
+    let answers = file_passes(&format!(
+        "{node}{crash}\n[expect]\nlost_jobs = '> 0'\nwaiting_jobs = '> 0'\nrepeated_jobs = 0"
+    ));
+    let outcomes = ["jobs", "lost_jobs", "waiting_jobs", "failed_requests"];
+    let total: Option<f64> = outcomes.into_iter().map(|name| answers.figure(name)).sum();
+    assert_eq!(total, answers.figure("requests"), "{answers}");
+
+    file_passes(&format!("{node}redeliver_after = '1s'\n[expect]\nlost_jobs = 0\nrepeated_jobs = '> 0'"));
+}
+
+#[test]
+fn a_minority_converges_once_the_crashed_majority_is_forgotten() {
+    let faults =
+        ["crash", "forget"].map(|kind| format!("[[faults]]\nkind = '{kind}'\nnodes = 'a'\nat = '0s'\n"));
+    let nodes = THREE.replace("6s", "40s");
+    file_passes(&format!("{nodes}{}[expect]\ntime_to_converge = '< 2m'", faults.concat()));
+}
+
+#[test]
+fn a_member_in_maintenance_stays_an_owner() {
+    // Without maintenance the member is removed, and about half of these writes succeed.
+    file_passes(
+        "duration = '25s'
+        nodes = [{ count = 3 }]
+        settings = { replicas = 3, rebalance_after = '2s' }
+        workloads = [{ keys = 4, rate = 3, writes = 1, write = 'all' }]
+        faults = [
+            { kind = 'maintenance', nodes = 'node-3', at = '0s' },
+            { kind = 'crash', nodes = 'node-3', at = '1s' },
+        ]
+        expect = { availability = '< 25%', time_to_converge = '< 1m' }",
+    );
 }

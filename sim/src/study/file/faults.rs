@@ -1,5 +1,6 @@
 //! `[[faults]]`: faults at fixed or random times.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -7,9 +8,12 @@ use toml::Spanned;
 
 use super::error::{FileError, Source};
 use super::links;
-use super::nodes::select;
-use super::values::{Bandwidth, FromText, Names, Offset, Parsed, Share, one_of};
-use crate::study::plan::{Effect, Fault, LinkChange, Node, Pick, Shutdown, Timing};
+use super::nodes::{add_successors, select};
+use super::values::{Bandwidth, Count, FromText, Names, Offset, Parsed, Share, one_of};
+use crate::study::plan::{Command, Effect, Fault, LinkChange, Node, Pick, Rollout, Shutdown, Timing};
+
+const ROLLING_RESTART: Rollout =
+    Rollout { has_new_names: false, batch: 1, shutdown: Shutdown::Stop, wait: Duration::ZERO };
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,6 +28,9 @@ pub(super) struct Table {
     others: Option<Spanned<Names>>,
     one_way: Option<bool>,
     wait: Option<Parsed<Duration>>,
+    new_names: Option<bool>,
+    batch: Option<Parsed<Count>>,
+    shutdown: Option<Parsed<Shutdown>>,
     offset: Option<Parsed<Offset>>,
     delay: Option<Parsed<Duration>>,
     jitter: Option<Parsed<Duration>>,
@@ -38,21 +45,57 @@ impl FromText for Effect {
             Self::Down(Shutdown::Crash),
             Self::Down(Shutdown::Stop),
             Self::Down(Shutdown::Leave),
-            Self::RollingRestart(Duration::ZERO),
+            Self::Rollout(ROLLING_RESTART),
+            Self::Command(Command::Maintenance),
+            Self::Command(Command::Forget),
             Self::Partition,
             Self::Pause,
             Self::Slow(LinkChange::default()),
             Self::Clock(0),
         ];
-        one_of(
-            "kind of fault",
-            &text.replace(['_', ' '], "-"),
-            &effects.map(|effect| (effect.name(), effect)),
-        )
+        let mut kinds = effects.map(|effect| (effect.name(), effect)).to_vec();
+        kinds.push(("rolling-restart", Self::Rollout(ROLLING_RESTART)));
+        one_of("kind of fault", &text.replace(['_', ' '], "-"), &kinds)
     }
 }
 
+/// Returns the faults in the order of the file, and adds the nodes that rollouts start under new names.
 pub(super) fn resolve(
+    source: Source<'_>,
+    tables: &[Spanned<Table>],
+    nodes: &mut Vec<Node>,
+    duration: Duration,
+) -> Result<Vec<Fault>, FileError> {
+    // Rollouts come first, the earliest first, so that the other faults can affect their new nodes.
+    let mut ordered = Vec::from_iter(tables.iter().enumerate());
+    ordered.sort_by_key(|(_, place)| place.get_ref().rollout_start().unwrap_or(Duration::MAX));
+
+    let mut faults = BTreeMap::new();
+    for (number, place) in ordered {
+        let mut fault = resolve_one(source, place, nodes, duration)?;
+        plan_rollout(&mut fault, nodes).map_err(|problem| source.at(place, problem))?;
+        faults.insert(number, fault);
+    }
+    Ok(faults.into_values().collect())
+}
+
+/// Limits a rollout to the nodes that exist when it begins, and adds their successors if it uses new names.
+fn plan_rollout(fault: &mut Fault, nodes: &mut Vec<Node>) -> Result<(), String> {
+    let Fault { effect: Effect::Rollout(rollout), timing: Timing::At(at), .. } = *fault else {
+        return Ok(());
+    };
+    fault.nodes.retain(|old| nodes.iter().all(|node| node.replaces != Some(*old)));
+    if rollout.has_new_names {
+        fault.nodes.retain(|old| nodes[*old].joins_at <= Some(at));
+        add_successors(nodes, &fault.nodes, at)?;
+    }
+    if fault.nodes.is_empty() {
+        return Err("these nodes join later, or an earlier rollout replaces them: name others".to_owned());
+    }
+    Ok(())
+}
+
+fn resolve_one(
     source: Source<'_>,
     place: &Spanned<Table>,
     nodes: &[Node],
@@ -73,14 +116,28 @@ pub(super) fn resolve(
 }
 
 impl Table {
+    fn is_rollout(&self) -> bool {
+        matches!(self.kind.0, Effect::Rollout(_))
+    }
+
+    fn rollout_start(&self) -> Option<Duration> {
+        self.at.filter(|_| self.is_rollout()).map(|at| at.0)
+    }
+
     fn effect(&self) -> Result<Effect, String> {
         let effect = self.kind.0;
         let is_slow = matches!(effect, Effect::Slow(_));
         let affects_links = is_slow || effect == Effect::Partition;
+        let is_forget = effect == Effect::Command(Command::Forget);
         let keys = [
             ("others", self.others.is_some(), affects_links),
             ("one_way", self.one_way.is_some(), affects_links),
-            ("wait", self.wait.is_some(), matches!(effect, Effect::RollingRestart(_))),
+            ("wait", self.wait.is_some(), self.is_rollout()),
+            ("new_names", self.new_names.is_some(), self.is_rollout()),
+            ("batch", self.batch.is_some(), self.is_rollout()),
+            ("shutdown", self.shutdown.is_some(), self.is_rollout()),
+            ("every", self.every.is_some(), !is_forget),
+            ("for", self.lasting.is_some(), !is_forget),
             ("offset", self.offset.is_some(), matches!(effect, Effect::Clock(_))),
             ("delay", self.delay.is_some(), is_slow),
             ("jitter", self.jitter.is_some(), is_slow),
@@ -90,10 +147,16 @@ impl Table {
         if let Some((key, ..)) = keys.iter().find(|(_, is_given, applies)| *is_given && !applies) {
             return Err(format!("`{key}` does not apply to the kind {:?}: remove it", effect.name()));
         }
+        if self.new_names == Some(true) && self.lasting.is_some() {
+            return Err("with new names, the old nodes do not return: remove `for`".to_owned());
+        }
         Ok(match effect {
-            Effect::RollingRestart(_) => {
-                Effect::RollingRestart(self.wait.map_or(Duration::ZERO, |wait| wait.0))
-            }
+            Effect::Rollout(default) => Effect::Rollout(Rollout {
+                has_new_names: self.new_names.unwrap_or(default.has_new_names),
+                batch: self.batch.map_or(default.batch, |batch| batch.0.0),
+                shutdown: self.shutdown.map_or(default.shutdown, |how| how.0),
+                wait: self.wait.map_or(default.wait, |wait| wait.0),
+            }),
             Effect::Slow(_) => {
                 Effect::Slow(links::change([self.delay, self.jitter], self.loss, self.bandwidth)?)
             }
@@ -105,18 +168,17 @@ impl Table {
     }
 
     fn timing(&self, duration: Duration) -> Result<Timing, &'static str> {
-        let is_rolling = matches!(self.kind.0, Effect::RollingRestart(_));
         match (self.at, self.every) {
             (Some(_), None) if self.pick.is_some() => Err("`pick` applies only together with `every`"),
-            (Some(_), None) if self.nodes.is_none() && !is_rolling => {
+            (Some(_), None) if self.nodes.is_none() && !self.is_rollout() => {
                 Err("say which `nodes` the fault affects")
             }
             (Some(Parsed(at)), None) if at < duration => Ok(Timing::At(at)),
             (Some(_), None) => {
                 Err("the fault begins after the end: use an earlier time, or a longer duration")
             }
-            (None, Some(_)) if is_rolling => {
-                Err("a rolling restart needs a time: use `at` instead of `every`")
+            (None, Some(_)) if self.is_rollout() => {
+                Err("a rollout needs a time: use `at` instead of `every`")
             }
             (None, Some(_)) if self.lasting.is_none() => {
                 Err("a random fault needs a length, such as for = \"10s\"")

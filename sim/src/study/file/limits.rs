@@ -1,5 +1,7 @@
 //! The size limits of a scenario. They keep a run within a few gigabytes of memory and about an hour of real time.
 
+use std::time::Duration;
+
 use toml::Spanned;
 
 use super::error::{FileError, Source};
@@ -49,10 +51,13 @@ pub(super) fn check<D, W>(
     for (workload, place) in plan.workloads.iter().zip(workloads) {
         totals.iter_mut().zip(sizes(plan, workload, seconds)).for_each(|(total, size)| *total += size);
         let limits = [
-            (REQUESTS, "the workloads make more than 10 million requests: lower the rate or the duration"),
+            (
+                REQUESTS,
+                "the workloads make more than 10 million requests, counting retries: lower the rate or the duration",
+            ),
             (
                 VALUES,
-                "the workloads have more than a million keys and fields: scale `keys` and max_memory down together",
+                "the workloads have more than a million keys, fields and jobs: scale them and max_memory down together",
             ),
             (
                 STORED_BYTES,
@@ -83,7 +88,19 @@ fn sizes(plan: &Plan, workload: &Workload, seconds: f64) -> [f64; 5] {
     });
     let value_bytes = if workload.kind == ValueKind::Counter { 0.0 } else { workload.value_bytes as f64 };
     let bytes = (value_bytes + OVERHEAD_BYTES) * copies.max().unwrap_or(1) as f64;
-    let (requests, values) = (workload.rate * seconds, workload.keys as f64 * workload.fields as f64);
-    let waiting = workload.rate * workload.timeout.as_secs_f64().min(seconds);
+
+    let attempts = workload.retries + 1;
+    // An idle worker asks once a second.
+    let polls = (workload.workers * workload.keys) as f64;
+    let requests = (workload.rate * f64::from(attempts) + polls) * seconds;
+    let values = if workload.kind == ValueKind::Queue {
+        workload.rate * seconds
+    } else {
+        workload.keys as f64 * workload.fields as f64
+    };
+
+    let pauses: Duration = (0..workload.retries).map(|retry| workload.backoff_before(retry)).sum();
+    let longest = workload.timeout * attempts + pauses + workload.work;
+    let waiting = workload.rate * longest.as_secs_f64().min(seconds);
     [requests, values, values * bytes, requests * bytes, waiting * (bytes + REQUEST_BYTES)]
 }

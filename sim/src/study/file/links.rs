@@ -6,7 +6,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::error::{FileError, Source};
-use super::nodes::select;
+use super::nodes::select_with_successors;
 use super::values::{Bandwidth, Names, Parsed, Share, whole_ms};
 use crate::study::plan::{Link, LinkChange, Node, links_between};
 
@@ -37,8 +37,8 @@ pub(super) fn resolve(
         let table = place.get_ref();
         let change = change([table.delay, table.jitter], table.loss, table.bandwidth);
         let change = change.map_err(|problem| source.at(place, problem))?;
-        let (from, to) =
-            (select(source, table.from.as_ref(), nodes)?, select(source, table.to.as_ref(), nodes)?);
+        let from = select_with_successors(source, table.from.as_ref(), nodes)?;
+        let to = select_with_successors(source, table.to.as_ref(), nodes)?;
         let mut pairs = links_between(&from, &to, table.one_way);
         pairs.retain(|(from, to)| !table.between_zones || nodes[*from].zone != nodes[*to].zone);
         if pairs.is_empty() && nodes.len() > 1 {

@@ -83,10 +83,10 @@ pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<Pla
         let text = read_text(&path, "the configuration").map_err(|problem| source.at(config, problem))?;
         Ok((path, text))
     });
-    let (nodes, ignored) =
+    let (mut nodes, ignored) =
         nodes::resolve(source, &file.nodes, root.get_ref(), config.transpose()?.as_ref(), duration)?;
-    let faults = file.faults.iter().map(|table| faults::resolve(source, table, &nodes, duration));
-    let plan = Plan {
+    let faults = faults::resolve(source, &file.faults, &mut nodes, duration)?;
+    let mut plan = Plan {
         file: name.to_owned(),
         name: file.name.map_or_else(|| name.to_owned(), |name| name.0),
         description: file.description,
@@ -94,11 +94,12 @@ pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<Pla
         duration,
         links: links::resolve(source, &file.links, &nodes)?,
         workloads: workloads::resolve(source, &file.workloads, &nodes)?,
-        faults: faults.collect::<Result<_, _>>()?,
-        expectations: expect::resolve(source, &file.expect, |_| true)?,
+        faults,
+        expectations: Vec::new(),
         nodes,
         ignored,
     };
+    plan.expectations = expect::resolve(source, &file.expect, |_| true, |topic| plan.measures(topic))?;
     limits::check(source, &plan, &file.duration, &file.workloads)?;
     Ok(plan)
 }

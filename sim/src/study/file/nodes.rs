@@ -85,14 +85,16 @@ pub(super) fn resolve(
         let given = written.0.into_iter().filter(|(_, (_, origin))| *origin != written::Source::Preset);
         ignored.extend(given.map(|(key, _)| key).filter(|key| !SIMULATED.contains(&key.as_str())));
         ignored.extend(args.sources.first().map(|_| "sources".to_owned()));
-        let (stem, settings) = (name_stem(zone), Arc::new(args));
-        let earlier = nodes.iter().filter(|node| name_stem(&node.zone) == stem).count();
-        nodes.extend((1..=count).map(|number| Node {
-            name: format!("{stem}-{}", earlier + number),
-            zone: zone.to_owned(),
-            joins_at: joins_at.as_ref().map(|time| time.get_ref().0),
-            settings: settings.clone(),
-        }));
+        let settings = Arc::new(args);
+        for _ in 0..count {
+            nodes.push(Node {
+                name: next_name(&nodes, zone),
+                zone: zone.to_owned(),
+                joins_at: joins_at.as_ref().map(|time| time.get_ref().0),
+                replaces: None,
+                settings: settings.clone(),
+            });
+        }
     }
     if nodes.iter().all(|node| node.joins_at.is_some()) {
         let problem = "no node runs from the start: add a [[nodes]] table, for example with count = 3";
@@ -141,6 +143,31 @@ fn check(args: &RunArgs, written: &Written, zone: &str) -> Result<(), String> {
     node.check().map_err(|error| error.to_string())
 }
 
+/// Adds the nodes with which a rollout replaces `old`.
+pub(super) fn add_successors(nodes: &mut Vec<Node>, old: &[usize], at: Duration) -> Result<(), String> {
+    if nodes.len() + old.len() > limits::NODES {
+        return Err(format!("a scenario may have at most {} nodes, counting new names", limits::NODES));
+    }
+    for &number in old {
+        let Node { zone, settings, .. } = &nodes[number];
+        let successor = Node {
+            name: next_name(nodes, zone),
+            zone: zone.clone(),
+            joins_at: Some(at),
+            replaces: Some(number),
+            settings: settings.clone(),
+        };
+        nodes.push(successor);
+    }
+    Ok(())
+}
+
+fn next_name(nodes: &[Node], zone: &str) -> String {
+    let stem = name_stem(zone);
+    let earlier = nodes.iter().filter(|node| name_stem(&node.zone) == stem).count();
+    format!("{stem}-{}", earlier + 1)
+}
+
 /// Returns the first part of the names of a zone's nodes: the zone's name, if a node's name may begin with it.
 fn name_stem(zone: &str) -> String {
     let is_plain = zone.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -179,4 +206,19 @@ pub(super) fn select(
     } else {
         Ok(selected.into_iter().collect())
     }
+}
+
+/// Like [`select`], and adds the nodes with which rollouts replace the selected ones.
+pub(super) fn select_with_successors(
+    source: Source<'_>,
+    names: Option<&Spanned<Names>>,
+    nodes: &[Node],
+) -> Result<Vec<usize>, FileError> {
+    let mut selected = select(source, names, nodes)?;
+    for (number, node) in nodes.iter().enumerate() {
+        if node.replaces.is_some_and(|old| selected.contains(&old)) && !selected.contains(&number) {
+            selected.push(number);
+        }
+    }
+    Ok(selected)
 }

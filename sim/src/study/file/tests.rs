@@ -34,6 +34,18 @@ fn mistakes_name_their_line_and_a_remedy() {
         ("[[faults]]\nkind = 'crash'\nevery = '9s'", 1, "needs a length"),
         ("[[faults]]\nkind = 'crash'\nloss = 1", 1, "`loss` does not apply"),
         ("[[faults]]\nkind = 'partition'\nat = '1s'\nnodes = ['east', 'west']", 1, "no node is left"),
+        ("[[workloads]]\nlease = '1s'", 1, "`lease` needs type = \"lock\""),
+        ("[[workloads]]\ntype = 'queue'\nwrites = 1", 1, "`writes` needs type"),
+        ("[[workloads]]\ntype = 'queue'\nworkers = 1001", 1, "at most 1000"),
+        ("[[workloads]]\ntype = 'load'", 1, "load_within"),
+        ("[[workloads]]\nretries = -1", 2, "whole number"),
+        ("[[workloads]]\nretries = 4294967295", 1, "at most 100"),
+        ("[[workloads]]\nexpect.lost_jobs = 0", 2, "type = \"queue\""),
+        ("[[faults]]\nkind = 'rollout'\nshutdown = 'stpo'", 3, "stop"),
+        ("[[faults]]\nkind = 'rollout'\nnew_names = true\nfor = '1s'", 1, "remove `for`"),
+        ("[[faults]]\nkind = 'forget'\nevery = '1s'", 1, "`every` does not apply"),
+        ("count = 60\n[[faults]]\nkind = 'rollout'\nnew_names = true\nat = '1s'", 2, "counting new names"),
+        ("[expect]\ndouble_holders = 0", 2, "type = \"lock\""),
         ("[expect]\nlost_write = 0", 2, "did you mean `lost_writes`?"),
         ("[expect]\nstaleness_p99 = '< 200'", 2, "with a unit"),
         ("\"\\u001b[2J\" = 1", 1, "\\u{1b}"),
@@ -79,4 +91,16 @@ fn a_group_overrides_the_settings_of_all_nodes() {
     assert_eq!(weights, [("east-1", 5), ("east-2", 5), ("west-1", 2)]);
     assert!(plan.nodes[2].settings.replicas.is_some());
     assert_eq!(Vec::from_iter(plan.ignored), ["redis"]);
+}
+
+#[test]
+fn new_names_inherit_links_and_clients_and_can_have_faults() {
+    let rest = "[[links]]\nfrom = 'west-1'\ndelay = '30ms'\n[[workloads]]\nnodes = 'west-1'\n\
+        [[faults]]\nkind = 'crash'\nnodes = 'west-3'\nat = '50s'\n\
+        [[faults]]\nkind = 'rollout'\nnew_names = true\nnodes = 'west'\nat = '20s'\n\
+        [[faults]]\nkind = 'rollout'\nnew_names = true\nnodes = 'west'\nat = '1s'";
+    let plan = parse("s", &format!("{START}{rest}"), None).unwrap();
+    assert_eq!(Vec::from_iter(plan.faults.iter().flat_map(|fault| fault.nodes.clone())), [4, 3, 2]);
+    assert_eq!(plan.workloads[0].nodes, [2, 3, 4]);
+    assert_eq!(plan.links[4][0].delay_ms, 30);
 }

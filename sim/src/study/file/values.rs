@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::error::unknown_word;
 use crate::study::figures::Unit;
-use crate::study::plan::{Pick, ValueKind};
+use crate::study::plan::{Pick, Shutdown, ValueKind};
 
 const TIME_LIMIT: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -151,7 +151,27 @@ impl FromText for Consistency {
 
 impl FromText for ValueKind {
     fn from_text(text: &str) -> Result<Self, String> {
-        one_of("type", text, &[("string", Self::String), ("counter", Self::Counter), ("hash", Self::Hash)])
+        let kinds = [
+            ("string", Self::String),
+            ("counter", Self::Counter),
+            ("hash", Self::Hash),
+            ("lock", Self::Lock),
+            ("queue", Self::Queue),
+            ("load", Self::Load),
+        ];
+        one_of("type", text, &kinds)
+    }
+}
+
+impl FromText for Shutdown {
+    fn from_text(text: &str) -> Result<Self, String> {
+        one_of("shutdown", text, &[("stop", Self::Stop), ("leave", Self::Leave), ("crash", Self::Crash)])
+    }
+}
+
+impl FromText for u32 {
+    fn from_text(text: &str) -> Result<Self, String> {
+        text.parse().map_err(|_| format!("{text:?} is not a whole number from 0 to {}", Self::MAX))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use super::axis::{self, Axis, LEFT, RIGHT, WIDTH, moment};
 use super::markup::{Markup, Pixels};
-use crate::study::figures::Unit;
+use crate::study::figures::{Topic, Unit};
+use crate::study::plan::Plan;
+use crate::study::tally::Counted;
 use crate::study::timeline::{Interval, Timeline};
 
 const TOP: f64 = 8.0;
@@ -12,20 +14,23 @@ const CLASSES: [&str; 2] = ["first", "second"];
 
 struct Chart {
     title: &'static str,
+    topic: Topic,
     unit: Unit,
     series: &'static [Series],
 }
 
 type Series = (&'static str, fn(&Interval) -> Option<f64>);
 
-const CHARTS: [Chart; 6] = [
+const CHARTS: [Chart; 11] = [
     Chart {
         title: "Availability",
+        topic: Topic::General,
         unit: Unit::Share,
         series: &[("requests", |one| one.tally.availability())],
     },
     Chart {
         title: "Latency",
+        topic: Topic::General,
         unit: Unit::Milliseconds,
         series: &[
             ("reads, p99", |one| one.tally.reads.percentile(99)),
@@ -34,29 +39,74 @@ const CHARTS: [Chart; 6] = [
     },
     Chart {
         title: "Staleness",
+        topic: Topic::General,
         unit: Unit::Milliseconds,
         series: &[
             ("p99", |one| one.tally.staleness.percentile(99)),
             ("p90", |one| one.tally.staleness.percentile(90)),
         ],
     },
-    Chart { title: "Hit ratio", unit: Unit::Share, series: &[("reads", |one| one.tally.hit_ratio())] },
+    Chart {
+        title: "Hit ratio",
+        topic: Topic::General,
+        unit: Unit::Share,
+        series: &[("reads", |one| one.tally.hit_ratio())],
+    },
+    Chart {
+        title: "Retries",
+        topic: Topic::Retries,
+        unit: Unit::Count,
+        series: &[("per interval", |one| Some(one.tally.count(Counted::Retry)))],
+    },
+    Chart {
+        title: "Locks",
+        topic: Topic::Locks,
+        unit: Unit::Count,
+        series: &[
+            ("grants", |one| Some(one.tally.count(Counted::LockGrant))),
+            ("double holders", |one| Some(one.tally.count(Counted::DoubleHolder))),
+        ],
+    },
+    Chart {
+        title: "Jobs",
+        topic: Topic::Queues,
+        unit: Unit::Count,
+        series: &[
+            ("delivered", |one| Some(one.tally.job_delays.count() as f64)),
+            ("repeated", |one| Some(one.tally.count(Counted::RepeatedJob))),
+        ],
+    },
+    Chart {
+        title: "Delay of jobs",
+        topic: Topic::Queues,
+        unit: Unit::Milliseconds,
+        series: &[("p99", |one| one.tally.job_delays.percentile(99))],
+    },
+    Chart {
+        title: "Database loads",
+        topic: Topic::Loads,
+        unit: Unit::Count,
+        series: &[("per interval", |one| Some(one.tally.loads()))],
+    },
     Chart {
         title: "Memory for entries",
+        topic: Topic::General,
         unit: Unit::Bytes,
         series: &[("all nodes", |one| Some(one.memory_bytes as f64))],
     },
     Chart {
         title: "Bytes between zones",
+        topic: Topic::General,
         unit: Unit::Bytes,
         series: &[("per interval", |one| Some(one.bytes_between_zones as f64))],
     },
 ];
 
-pub(super) fn draw(markup: &mut Markup, axis: Axis, timeline: &Timeline) {
+pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
+    let axis = Axis(plan.duration);
     let interval = Unit::Milliseconds.show(Some(timeline.interval_ms as f64));
     markup.leaf("p", &[], format_args!("Each step is an interval of {interval}. Faults are shaded."));
-    for chart in &CHARTS {
+    for chart in CHARTS.iter().filter(|chart| plan.measures(chart.topic) && chart.has_values(timeline)) {
         markup.element("figure", &[], |markup| {
             markup.element("figcaption", &[], |markup| {
                 markup.leaf("b", &[], chart.title);
@@ -68,6 +118,10 @@ pub(super) fn draw(markup: &mut Markup, axis: Axis, timeline: &Timeline) {
 }
 
 impl Chart {
+    fn has_values(&self, timeline: &Timeline) -> bool {
+        self.series.iter().any(|(_, of)| timeline.intervals.iter().any(|interval| of(interval).is_some()))
+    }
+
     fn draw(&self, markup: &mut Markup, axis: Axis, timeline: &Timeline) {
         let values = self.series.iter().flat_map(|(_, of)| timeline.intervals.iter().filter_map(of));
         let (lowest, highest) = (values.clone().min_by(f64::total_cmp), values.max_by(f64::total_cmp));

@@ -6,7 +6,6 @@ mod lanes;
 mod markup;
 mod space_time;
 
-use self::axis::Axis;
 use self::markup::Markup;
 use super::answers::{Answers, Verdict};
 use super::table::{NOT_MODELLED, Table};
@@ -36,7 +35,7 @@ impl Answers {
             self.verdicts_html(markup);
             let Some(timeline) = self.measured.as_ref().map(|measured| &measured.timeline) else { return };
             section(markup, "Nodes", |markup| lanes::draw(markup, plan, timeline));
-            section(markup, "Over time", |markup| charts::draw(markup, Axis(plan.duration), timeline));
+            section(markup, "Over time", |markup| charts::draw(markup, plan, timeline));
             if !timeline.histories.is_empty() {
                 section(markup, "Keys", |markup| {
                     markup.leaf("p", &[], ABOUT_HISTORIES);

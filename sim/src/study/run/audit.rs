@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::Run;
 use super::clients::Request;
 use super::request::values_in;
+use crate::study::figures::Topic;
 use crate::study::plan::{KeyId, ValueKind};
 use crate::study::timeline::Process;
 
@@ -19,7 +20,8 @@ use crate::study::timeline::Process;
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(600);
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
-const STRONG_READ_RETRIES: usize = 60;
+/// How often an audit repeats the reads that fail.
+pub(super) const READ_RETRIES: usize = 60;
 
 type Entries = BTreeMap<Bytes, Entry>;
 
@@ -128,15 +130,16 @@ pub(super) async fn find_lost_writes(run: &Run, before_ms: u64) -> Result<(), St
     let keys = |workload: usize| {
         (0..run.plan.workloads[workload].keys).map(move |number| KeyId { workload, number })
     };
-    let (strong, ordinary): (Vec<_>, Vec<_>) =
-        (0..run.plan.workloads.len()).partition(|number| run.is_strong(*number));
+    let audited =
+        (0..run.plan.workloads.len()).filter(|number| run.plan.workloads[*number].measures(Topic::Values));
+    let (strong, ordinary): (Vec<_>, Vec<_>) = audited.partition(|number| run.is_strong(*number));
     let entries = merged_entries(run);
     for key in ordinary.into_iter().flat_map(keys) {
         let entry = entries.get(run.plan.key_name(key).as_bytes());
         compare(run, key, &values_in(entry, &run.plan.workloads[key.workload], run.now_ms()), before_ms);
     }
     drop(entries);
-    let (mut rng, mut attempts) = (run.world.rng("audit"), 0..STRONG_READ_RETRIES);
+    let (mut rng, mut attempts) = (run.world.rng("audit"), 0..READ_RETRIES);
     for key in strong.into_iter().flat_map(keys) {
         loop {
             match Request::own(key, 0, &mut rng).read(run).await {

@@ -11,14 +11,14 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Run, audit};
+use super::{Run, audit, operator};
 use crate::net::{LinkFaults, node_address};
-use crate::study::plan::{Effect, Fault, Pick, Plan, Shutdown, Timing, links_between};
+use crate::study::plan::{Command, Effect, Fault, Pick, Plan, Rollout, Shutdown, Timing, links_between};
 use crate::study::timeline::{FaultSpan, Process};
 
 /// How long a node is down in a rolling restart, unless the scenario says otherwise.
 const RESTART_TIME: Duration = Duration::from_secs(1);
-/// How often a rolling restart checks whether the restarted node is ready.
+/// How often a rollout checks whether a started node is ready.
 const READY_POLL: Duration = Duration::from_millis(100);
 
 /// Draws the time between two events of a Poisson process. Returns `None` if it is too long to represent.
@@ -55,7 +55,8 @@ impl<'a> Injector<'a> {
             sleep_until(start + at).await;
             self.strike(number, fault, start + plan.duration).await;
         });
-        let late = plan.nodes.iter().enumerate().filter_map(|(node, late)| Some((node, late.joins_at?)));
+        let listed = plan.nodes.iter().enumerate().filter(|(_, node)| node.replaces.is_none());
+        let late = listed.filter_map(|(node, late)| Some((node, late.joins_at?)));
         let joins = late.map(|(node, at)| async move {
             sleep_until(start + at).await;
             fleet.release(node).await;
@@ -75,9 +76,20 @@ impl<'a> Injector<'a> {
 
     async fn strike(&self, number: usize, fault: Fault, end: Instant) {
         let (fleet, began) = (&self.run.fleet, Instant::now());
-        let until = fault.lasting.map_or(end, |lasting| end.min(began + lasting));
+        let mut until = fault.lasting.map_or(end, |lasting| end.min(began + lasting));
         match fault.effect {
-            Effect::RollingRestart(wait) => return self.restart_in_turn(&fault, wait, end).await,
+            Effect::Rollout(rollout) => return self.roll_out(&fault, rollout, end).await,
+            Effect::Command(command) => {
+                let commands = fault
+                    .nodes
+                    .iter()
+                    .map(|node| operator::issue(self.run, command, *node, &fault.nodes, until));
+                join_all(commands).await;
+                match command {
+                    Command::Maintenance => sleep_until(until).await,
+                    Command::Forget => until = Instant::now(),
+                }
+            }
             Effect::Down(how) => {
                 let back = fault.lasting.map(|_| until);
                 join_all(fault.nodes.iter().map(|node| self.take_down(*node, how, back))).await;
@@ -109,28 +121,62 @@ impl<'a> Injector<'a> {
     }
 
     /// Stops when the workload ends, even if not every node has had its turn.
-    async fn restart_in_turn(&self, fault: &Fault, wait: Duration, end: Instant) {
-        for (turn, node) in fault.nodes.iter().copied().enumerate() {
+    async fn roll_out(&self, fault: &Fault, rollout: Rollout, end: Instant) {
+        let began = Instant::now();
+        let downtime = fault.lasting.unwrap_or(RESTART_TIME);
+        let mut left = fault.nodes.len();
+        for (turn, batch) in fault.nodes.chunks(rollout.batch).enumerate() {
             if turn > 0 {
-                sleep_until(end.min(Instant::now() + wait)).await;
+                sleep_until(end.min(Instant::now() + rollout.wait)).await;
             }
-            let began = Instant::now();
-            if began >= end {
-                let left = fault.nodes.len() - turn;
-                return self.run.remark(format!(
-                    "The run ended before the rolling restart reached its last {left} nodes."
-                ));
+            if Instant::now() >= end {
+                break;
             }
-            self.take_down(
-                node,
-                Shutdown::Stop,
-                Some(end.min(began + fault.lasting.unwrap_or(RESTART_TIME))),
-            )
-            .await;
-            while self.run.fleet.process(node) == Process::NotReady && Instant::now() < end {
-                sleep(READY_POLL).await;
+            if rollout.has_new_names {
+                self.replace(batch, rollout.shutdown, end).await;
+            } else {
+                self.restart(batch, rollout.shutdown, downtime, end).await;
             }
-            self.spans.lock().push(("restart", vec![node], began, Instant::now()));
+            if Instant::now() < end {
+                left -= batch.len();
+            }
+        }
+
+        let mut took_ms = began.elapsed().as_millis() as f64;
+        if left > 0 {
+            self.run.remark(format!("The run ended before a rollout had finished {left} of its nodes."));
+            took_ms = f64::INFINITY;
+        }
+        let mut record = self.run.record.lock();
+        record.rollout_ms = record.rollout_ms.max(took_ms);
+    }
+
+    /// Restarts nodes, and waits until they are ready, unless another fault keeps them down.
+    async fn restart(&self, nodes: &[usize], how: Shutdown, downtime: Duration, end: Instant) {
+        let began = Instant::now();
+        let back = Some(end.min(began + downtime));
+        join_all(nodes.iter().map(|node| self.take_down(*node, how, back))).await;
+        self.await_all(nodes, |process| process != Process::NotReady, end).await;
+        self.spans.lock().push(("restart", nodes.to_vec(), began, Instant::now()));
+    }
+
+    /// Starts the successors of the `old` nodes, and takes those down once all successors are ready.
+    async fn replace(&self, old: &[usize], how: Shutdown, end: Instant) {
+        let Run { plan, fleet, .. } = &**self.run;
+        let began = Instant::now();
+        let is_successor = |node: &usize| plan.nodes[*node].replaces.is_some_and(|one| old.contains(&one));
+        let new = Vec::from_iter((0..plan.nodes.len()).filter(is_successor));
+        join_all(new.iter().map(|node| fleet.release(*node))).await;
+        self.await_all(&new, |process| process == Process::Ready, end).await;
+        if Instant::now() < end {
+            join_all(old.iter().map(|node| self.take_down(*node, how, None))).await;
+        }
+        self.spans.lock().push(("replace", old.to_vec(), began, Instant::now()));
+    }
+
+    async fn await_all(&self, nodes: &[usize], is_done: fn(Process) -> bool, end: Instant) {
+        while !nodes.iter().all(|node| is_done(self.run.fleet.process(*node))) && Instant::now() < end {
+            sleep(READY_POLL).await;
         }
     }
 

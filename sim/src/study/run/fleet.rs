@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::Rng;
@@ -10,8 +11,9 @@ use rumour::disk::DiskSettings;
 use rumour::internals::{Environment, LocalServer};
 use rumour::settings::node_builder::{self_contained, with_schedule};
 use rumour::snapshot::SnapshotSettings;
-use rumour::{ClusterKey, Node, NodeBuilder, NodeError};
+use rumour::{Cache, ClusterKey, Node, NodeBuilder, NodeError};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::record::{Record, Recorder};
 use crate::clock::SimClock;
@@ -65,8 +67,21 @@ struct Running {
 /// A client's way to one incarnation of a node.
 pub(super) struct Port {
     pub(super) server: LocalServer,
-    pub(super) alive: watch::Receiver<()>,
-    pub(super) process: SimProcess,
+    pub(super) cache: Cache,
+    alive: watch::Receiver<()>,
+    process: SimProcess,
+}
+
+impl Port {
+    /// Runs `work` in the node's process. An error is the reason why it did not finish.
+    pub(super) async fn serve<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Result<T, String> {
+        let mut alive = self.alive.clone();
+        tokio::select! {
+            biased;
+            _ = alive.changed() => Err("connection lost".to_owned()),
+            output = timeout(limit, self.process.run(work)) => output.map_err(|_| "timed out".to_owned()),
+        }
+    }
 }
 
 impl Fleet {
@@ -222,8 +237,13 @@ impl Fleet {
 
     pub(super) fn port(&self, node: usize) -> Option<Port> {
         let state = self.machines[node].state.lock();
-        let Running { server, alive, .. } = state.running.as_ref()?;
-        Some(Port { server: server.clone(), alive: alive.subscribe(), process: state.process.clone()? })
+        let Running { node, server, alive } = state.running.as_ref()?;
+        Some(Port {
+            server: server.clone(),
+            cache: node.cache(),
+            alive: alive.subscribe(),
+            process: state.process.clone()?,
+        })
     }
 
     /// Calls `look` for each running node.

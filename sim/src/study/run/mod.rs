@@ -5,6 +5,10 @@ mod clients;
 mod faults;
 mod fleet;
 mod history;
+mod loads;
+mod locks;
+mod operator;
+mod queues;
 mod record;
 mod request;
 mod sampling;
@@ -21,7 +25,7 @@ use self::fleet::Fleet;
 use self::record::Record;
 use super::answers::Measured;
 use super::plan::{KeyId, Plan};
-use super::tally::{ClusterTally, Tally};
+use super::tally::{ClusterTally, Counted, Sample, Tally};
 use super::timeline::Timeline;
 use super::{Histories, Progress};
 use crate::runner::World;
@@ -43,6 +47,11 @@ impl Run {
     /// Returns the milliseconds since the first node started.
     fn now_ms(&self) -> u64 {
         self.world.trace().elapsed_ms()
+    }
+
+    /// Counts an event for the workload of `key`, unless the measurement has yet to begin.
+    fn count(&self, key: KeyId, event: Counted) {
+        self.record.lock().count(key.workload, self.now_ms(), &Sample::Counted(event));
     }
 
     /// Adds a sentence to the output.
@@ -111,6 +120,9 @@ pub(super) async fn run(
     if let Err(reason) = audit::find_lost_writes(&run, u64::MAX).await {
         run.world.violation("lost writes can be counted", format!("strong keys stay unreadable: {reason}"));
     }
+    if let Err(reason) = queues::audit(&run).await {
+        run.world.violation("lost jobs can be counted", format!("a queue stays unreadable: {reason}"));
+    }
 
     let conflicts = run.fleet.conflicts() - conflicts_before;
     let mut record = run.record.lock();
@@ -126,6 +138,7 @@ pub(super) async fn run(
     let cluster = ClusterTally {
         conflicts,
         evictions: record.evictions,
+        rollout_ms: record.rollout_ms,
         converged_after_ms: converged_after.as_ref().ok().map(|time| time.as_millis() as u64),
         bytes_between_zones: intervals.iter().map(|interval| interval.bytes_between_zones).sum(),
         availability_lowest: lowest(Tally::availability, Tally::requests),

@@ -1,5 +1,6 @@
 //! What the clients and the nodes report during a run.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,10 @@ use rumour::internals::{Observer, Removal};
 use rumour_crdt::{Entry, Stamp};
 
 use super::history::EventLog;
+use super::queues::Job;
 use super::request::values_in;
 use super::writes::KeyLog;
+use crate::check::locks::LockModel;
 use crate::net::FixedTime;
 use crate::study::Histories;
 use crate::study::plan::{KeyId, Plan};
@@ -23,6 +26,11 @@ pub(super) struct Record {
     plan: Arc<Plan>,
     /// By workload and key number.
     keys: Vec<Vec<KeyLog>>,
+    pub(super) locks: LockModel,
+    /// By queue and job number.
+    pub(super) jobs: BTreeMap<(KeyId, u64), Job>,
+    /// The duration of the longest rollout. Infinite if one did not finish.
+    pub(super) rollout_ms: f64,
     /// When the measurement begins, or `u64::MAX` while that is unknown.
     start_ms: u64,
     interval_ms: u64,
@@ -41,6 +49,9 @@ impl Record {
         let logs = |keys| std::iter::repeat_with(KeyLog::default).take(keys).collect();
         Self {
             keys: plan.workloads.iter().map(|workload| logs(workload.keys)).collect(),
+            locks: LockModel::default(),
+            jobs: BTreeMap::new(),
+            rollout_ms: 0.0,
             start_ms: u64::MAX,
             interval_ms: 1,
             total: Tally::default(),
@@ -78,6 +89,8 @@ impl Record {
         for (tally, keys) in self.workloads.iter_mut().zip(&self.keys) {
             tally.lost_writes = keys.iter().map(KeyLog::lost).sum();
             self.total.lost_writes += tally.lost_writes;
+            tally.repeated_increments = keys.iter().map(|log| log.increments_repeated).sum();
+            self.total.repeated_increments += tally.repeated_increments;
         }
         (std::mem::take(&mut self.total), std::mem::take(&mut self.workloads))
     }

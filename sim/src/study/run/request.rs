@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use rumour::Consistency;
 use rumour_crdt::Entry;
-use tokio::time::timeout;
 
 use super::fleet::Port;
 use crate::check::shown_of;
 use crate::net::FixedTime;
 use crate::study::plan::{ValueKind, Workload};
+use crate::workload::{Reply, parse_reply};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -31,7 +31,7 @@ pub(super) fn value(workload: &Workload, number: u64, rng: &mut impl rand::RngCo
 pub(super) fn number_in(workload: &Workload, value: &[u8]) -> Option<u64> {
     match workload.kind {
         ValueKind::Counter => std::str::from_utf8(value).ok()?.parse().ok(),
-        ValueKind::String | ValueKind::Hash => value.first_chunk().copied().map(u64::from_le_bytes),
+        _ => value.first_chunk().copied().map(u64::from_le_bytes),
     }
 }
 
@@ -51,57 +51,58 @@ pub(super) fn encode(
     (key, field): (&str, usize),
     value: &[u8],
 ) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut command = |words: &[&[u8]]| {
-        bytes.extend(format!("*{}\r\n", words.len()).bytes());
-        for word in words {
-            bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
-        }
-    };
-    let level =
-        |level: Option<Consistency>| level.map_or_else(|| "default".to_owned(), |level| level.to_string());
-    command(&[
-        b"RUMOUR.CONSISTENCY",
-        b"READ",
-        level(workload.read).as_bytes(),
-        b"WRITE",
-        level(workload.write).as_bytes(),
-    ]);
+    let mut bytes = select_levels(workload);
+    let mut command = |words: &[&[u8]]| append(&mut bytes, words);
     let (field, ttl) = (field.to_string(), workload.ttl.map(|ttl| ttl.as_millis().to_string()));
     let (key, field, ttl) = (key.as_bytes(), field.as_bytes(), ttl.as_deref().map(str::as_bytes));
     match (workload.kind, action, ttl) {
         (ValueKind::Hash, Action::Read, _) => command(&[b"HGET", key, field]),
         (ValueKind::Hash, Action::Write, _) => command(&[b"HSET", key, field, value]),
         (ValueKind::Hash, Action::Delete, _) => command(&[b"HDEL", key, field]),
+        (ValueKind::Lock, Action::Write, Some(lease)) => command(&[b"SET", key, value, b"NX", b"PX", lease]),
+        (ValueKind::Lock, Action::Delete, _) => command(&[b"DELEX", key, b"IFEQ", value]),
+        (ValueKind::Queue, Action::Write, _) => command(&[b"LPUSH", key, value]),
         (_, Action::Read, _) => command(&[b"GET", key]),
         (_, Action::Delete, _) => command(&[b"DEL", key]),
         (ValueKind::Counter, Action::Write, _) => command(&[b"INCR", key]),
-        (ValueKind::String, Action::Write, None) => command(&[b"SET", key, value]),
-        (ValueKind::String, Action::Write, Some(ttl)) => command(&[b"SET", key, value, b"PX", ttl]),
+        (_, Action::Write, None) => command(&[b"SET", key, value]),
+        (_, Action::Write, Some(ttl)) => command(&[b"SET", key, value, b"PX", ttl]),
     }
-    if let Some(ttl) = ttl.filter(|_| action == Action::Write && workload.kind != ValueKind::String) {
+    let expires_separately = matches!(workload.kind, ValueKind::Counter | ValueKind::Hash);
+    if let Some(ttl) = ttl.filter(|_| action == Action::Write && expires_separately) {
         command(&[b"PEXPIRE", key, ttl, b"NX"]);
     }
     bytes
 }
 
-/// A successful reply.
-pub(super) enum Reply {
-    Value(Bytes),
-    /// The key or field is absent, or a delete found nothing to delete.
-    Nothing,
-    Done,
+/// Encodes a request with any one command.
+pub(super) fn command(workload: &Workload, words: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = select_levels(workload);
+    append(&mut bytes, words);
+    bytes
+}
+
+fn select_levels(workload: &Workload) -> Vec<u8> {
+    let level =
+        |level: Option<Consistency>| level.map_or_else(|| "default".to_owned(), |level| level.to_string());
+    let read = level(workload.read);
+    let write = level(workload.write);
+    let mut bytes = Vec::new();
+    append(&mut bytes, &[b"RUMOUR.CONSISTENCY", b"READ", read.as_bytes(), b"WRITE", write.as_bytes()]);
+    bytes
+}
+
+fn append(bytes: &mut Vec<u8>, words: &[&[u8]]) {
+    bytes.extend(format!("*{}\r\n", words.len()).bytes());
+    for word in words {
+        bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+    }
 }
 
 /// Sends a request over a new connection. An error is the reason for the failure, in a word or two.
 pub(super) async fn send(port: Port, request: &[u8], limit: Duration) -> Result<Reply, String> {
-    let Port { server, mut alive, process } = port;
-    let exchange = process.run(async { server.connect().exchange(request).await });
-    tokio::select! {
-        biased;
-        _ = alive.changed() => Err("connection lost".to_owned()),
-        replies = timeout(limit, exchange) => decode(&replies.map_err(|_| "timed out")?),
-    }
+    let replies = port.serve(limit, async { port.server.connect().exchange(request).await }).await?;
+    decode(&replies)
 }
 
 /// Decodes the reply after that to the consistency levels.
@@ -109,14 +110,12 @@ fn decode(replies: &Bytes) -> Result<Reply, String> {
     let reply = replies.strip_prefix(b"+OK\r\n").unwrap_or(replies);
     let line = reply.split(|byte| *byte == b'\r').next().unwrap_or_default();
     match line {
-        b"$-1" | b":0" => Ok(Reply::Nothing),
         [] => Err("connection lost".to_owned()),
-        [b'+' | b':', ..] => Ok(Reply::Done),
-        [b'$', ..] => Ok(Reply::Value(replies.slice_ref(&reply[line.len() + 2..reply.len() - 2]))),
         // The generic prefix says nothing about the cause.
         [b'-', b'E', b'R', b'R', b' ', message @ ..] => {
             Err(String::from_utf8_lossy(message).chars().take(80).collect())
         }
-        _ => Err(String::from_utf8_lossy(line).trim_start_matches('-').split(' ').take(1).collect()),
+        [b'-', message @ ..] => Err(String::from_utf8_lossy(message).split(' ').take(1).collect()),
+        _ => parse_reply(&mut replies.slice_ref(reply)).map_err(|error| error.to_string()),
     }
 }

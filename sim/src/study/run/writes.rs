@@ -11,6 +11,10 @@ pub(super) struct KeyLog {
     /// When each increment of a counter was acknowledged.
     increments: Vec<u64>,
     increments_lost: u64,
+    /// The increments that clients have asked for, without their retries.
+    pub(super) increments_requested: u64,
+    /// By how much the total exceeded those at the latest audit.
+    pub(super) increments_repeated: u64,
     /// When the key was last evicted or expired at any node.
     dropped_ms: Option<u64>,
     /// When the latest write expires.
@@ -131,6 +135,17 @@ impl KeyLog {
         Some(if missing == 0 { 0 } else { began_ms - self.increments[acknowledged - missing] })
     }
 
+    /// Returns the version that the database has of a loaded key: the number of its latest change, or 0.
+    pub(super) fn version(&self) -> u64 {
+        self.fields.first().map_or(0, |log| log.writes.len() as u64)
+    }
+
+    /// Like `staleness`, for a loaded key. The database orders its changes, even those that overlap.
+    pub(super) fn loaded_staleness(&self, version: u64, began_ms: u64) -> u64 {
+        let later = self.fields.iter().flat_map(|log| &log.writes).skip(version as usize);
+        later.map(|write| began_ms.saturating_sub(write.ended_ms)).max().unwrap_or(0)
+    }
+
     fn missing_increments(&self, total: u64, before_ms: u64) -> Option<(usize, usize)> {
         let acknowledged = self.increments.partition_point(|at_ms| *at_ms < before_ms);
         let missing = acknowledged.saturating_sub(usize::try_from(total).unwrap_or(usize::MAX));
@@ -151,6 +166,7 @@ impl KeyLog {
 
     /// Like `audit`, for a counter. Later increments could make up for lost ones, so all acknowledged ones count.
     pub(super) fn audit_counter(&mut self, total: u64) -> bool {
+        self.increments_repeated = total.saturating_sub(self.increments_requested);
         let Some((_, missing)) = self.missing_increments(total, u64::MAX) else { return false };
         std::mem::replace(&mut self.increments_lost, missing as u64) < missing as u64
     }
