@@ -106,13 +106,14 @@ impl<T: CvRDT, C: Encode<T> + Decode<T>> Crdt<'_, T, C> {
         mut change: impl FnMut(&mut T, u64) -> R,
     ) -> Result<R, CacheError> {
         let actors = self.cache.engine.crdt_actors();
-        let mut last = actors.last_update(&self.key).lock_owned().await;
+        let _caller = self.cache.engine.update_turns().enter(&self.key).await;
+        let last = actors.last_update(&self.key);
         let mut siblings: Vec<Sibling> = self.cache.query(&self.key, Query::Siblings).await?;
 
         for _ in 0..ATTEMPTS_LIMIT {
             let merged = self.merge(&siblings)?;
             let mut state = merged.unwrap_or_else(|| State { clock: VClock::new(), value: initial() });
-            let next = actors.next_update(*last, &state.clock);
+            let next = actors.next_update(last, &state.clock);
             state.clock.apply(next);
             let result = change(&mut state.value, next.actor);
             let stored = self
@@ -121,12 +122,14 @@ impl<T: CvRDT, C: Encode<T> + Decode<T>> Crdt<'_, T, C> {
             self.cache.engine.limits().check_value(stored.len())?;
 
             // Record the update first, because a write that is cancelled or unconfirmed may still take effect.
-            let previous = last.replace(next);
+            actors.record(&self.key, next);
             let read = siblings.iter().map(|(stamp, _)| *stamp).collect();
             let outcome: Result<Option<Vec<Sibling>>, CacheError> =
                 self.cache.update(&self.key, Update::ReplaceSiblings(read, stored)).await;
-            if matches!(outcome, Ok(Some(_)) | Err(CacheError::OutOfMemory | CacheError::KeyFull { .. })) {
-                *last = previous;
+            if matches!(outcome, Ok(Some(_)) | Err(CacheError::OutOfMemory | CacheError::KeyFull { .. }))
+                && let Some(last) = last
+            {
+                actors.record(&self.key, last);
             }
             let Some(current) = outcome? else { return Ok(result) };
             siblings = current;

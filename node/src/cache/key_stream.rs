@@ -1,6 +1,7 @@
 //! The keys with a prefix, as a stream over the pages of a scan.
 
 use std::fmt;
+use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -19,7 +20,7 @@ const PAGE_KEYS: usize = 1_000;
 
 /// A [`Stream`] of keys, returned by [`Cache::keys`]. It ends after an error.
 #[must_use = "nothing is listed until it is polled"]
-pub struct KeyStream(BoxStream<'static, Result<Bytes, CacheError>>);
+pub struct KeyStream<K = Bytes>(BoxStream<'static, Result<K, CacheError>>);
 
 impl Cache {
     /// Lists the keys of the whole cluster that start with `prefix`, in no particular order, one page at a time.
@@ -56,25 +57,35 @@ async fn next_page(
 }
 
 impl KeyStream {
+    /// Converts the keys, and skips those for which `convert` returns `None`.
+    pub(super) fn converted<K: Send + 'static>(
+        self,
+        convert: impl Fn(Bytes) -> Option<K> + Send + 'static,
+    ) -> KeyStream<K> {
+        KeyStream(self.0.try_filter_map(move |key| ready(Ok(convert(key)))).boxed())
+    }
+}
+
+impl<K> KeyStream<K> {
     /// Returns the next key, or `None` at the end. This method is cancel-safe.
     ///
     /// # Errors
     /// [`CacheError::Unanswered`] if no owner of some keys responds, and [`CacheError::Strong`] for a prefix in a
     /// strong namespace.
-    pub async fn try_next(&mut self) -> Result<Option<Bytes>, CacheError> {
+    pub async fn try_next(&mut self) -> Result<Option<K>, CacheError> {
         self.0.next().await.transpose()
     }
 }
 
-impl Stream for KeyStream {
-    type Item = Result<Bytes, CacheError>;
+impl<K> Stream for KeyStream<K> {
+    type Item = Result<K, CacheError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_next_unpin(context)
     }
 }
 
-impl fmt::Debug for KeyStream {
+impl<K> fmt::Debug for KeyStream<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyStream").finish_non_exhaustive()
     }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crdts::{Dot, VClock};
@@ -13,13 +12,11 @@ use parking_lot::Mutex;
 use rumour_crdt::ActorId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The number of keys in each of the two generations. A key takes about 120 bytes.
+/// The number of keys in each of the two generations. A key takes about 40 bytes.
 const GENERATION_KEYS_LIMIT: usize = 128 * 1024;
 
-/// The last update of a key that this node may have stored. An update holds the lock from its read to its write.
-type LastUpdate = Arc<tokio::sync::Mutex<Option<Dot<u64>>>>;
-
-/// The last updates of the most recently updated keys.
+/// The last updates that this node may have stored, for the most recently updated keys. A caller holds the key's
+/// [`CallerGuard`](super::update_turns::CallerGuard) from its read to its write.
 pub(crate) struct CrdtActors {
     incarnation: ActorId,
     created: AtomicU64,
@@ -29,8 +26,8 @@ pub(crate) struct CrdtActors {
 /// Keys are represented by their hashes, because a collision only causes new actors.
 #[derive(Default)]
 struct Generations {
-    current: BTreeMap<u64, LastUpdate>,
-    previous: BTreeMap<u64, LastUpdate>,
+    current: BTreeMap<u64, Dot<u64>>,
+    previous: BTreeMap<u64, Dot<u64>>,
 }
 
 impl CrdtActors {
@@ -38,17 +35,22 @@ impl CrdtActors {
         Self { incarnation, created: AtomicU64::new(0), generations: Mutex::default() }
     }
 
-    pub(crate) fn last_update(&self, key: &[u8]) -> LastUpdate {
+    pub(crate) fn last_update(&self, key: &[u8]) -> Option<Dot<u64>> {
+        let hash = xxh3_64(key);
+        let generations = self.generations.lock();
+        generations.current.get(&hash).or_else(|| generations.previous.get(&hash)).copied()
+    }
+
+    pub(crate) fn record(&self, key: &[u8], update: Dot<u64>) {
         let hash = xxh3_64(key);
         let mut generations = self.generations.lock();
         let Generations { current, previous } = &mut *generations;
-        let last = current.entry(hash).or_insert_with(|| previous.remove(&hash).unwrap_or_default()).clone();
+        current.insert(hash, update);
         if current.len() >= GENERATION_KEYS_LIMIT {
             let _forgotten = mem::replace(previous, mem::take(current));
             // Other keys need not wait while the old generation is freed.
             drop(generations);
         }
-        last
     }
 
     /// Returns the actor and the number for the next update of a state that contains the updates in `clock`.
@@ -68,15 +70,18 @@ mod tests {
     #[test]
     fn table_forgets_only_idle_keys() {
         let actors = CrdtActors::new(ActorId::new(1));
-        let idle = actors.last_update(b"idle");
-        let busy = actors.last_update(b"busy");
+        let mut last = Dot::new(7, 1);
+        actors.record(b"idle", last);
+        actors.record(b"busy", last);
         for number in 0..2 * GENERATION_KEYS_LIMIT {
-            actors.last_update(&number.to_le_bytes());
+            actors.record(&number.to_le_bytes(), last);
             if number % 100_000 == 1 {
-                assert!(Arc::ptr_eq(&busy, &actors.last_update(b"busy")));
+                assert_eq!(actors.last_update(b"busy"), Some(last));
+                last = last.inc();
+                actors.record(b"busy", last);
             }
         }
-        assert_eq!(Arc::strong_count(&idle), 1);
-        assert_eq!(Arc::strong_count(&busy), 2);
+        assert_eq!(actors.last_update(b"idle"), None);
+        assert_eq!(actors.last_update(b"busy"), Some(last));
     }
 }

@@ -1,7 +1,8 @@
 //! The order of the read-modify-writes of each key. Callers queue at their own node, and the first caller of each node
 //! queues at the key's primary. Without these turns, the callers nearest to the primary would win every race.
 //!
-//! Turns only provide fairness. A write compares the value that it has read, so a lost turn merely causes a retry.
+//! Turns at the primary only provide fairness. A write compares the value that it has read, so a lost turn merely
+//! causes a retry. Updates of CRDT values queue only at their own node, and rely on that to share an actor.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,7 +28,8 @@ pub(crate) struct UpdateTurns {
 #[derive(Default)]
 struct Callers {
     count: usize,
-    lock: Arc<AsyncMutex<()>>,
+    /// Holds the time at which a caller last gave up waiting for a primary.
+    lock: Arc<AsyncMutex<Option<Instant>>>,
 }
 
 #[derive(Default)]
@@ -45,7 +47,7 @@ struct Place {
 pub(crate) struct CallerGuard {
     turns: Arc<UpdateTurns>,
     hash: u64,
-    held: Option<OwnedMutexGuard<()>>,
+    held: Option<OwnedMutexGuard<Option<Instant>>>,
 }
 
 impl UpdateTurns {
@@ -95,6 +97,19 @@ impl UpdateTurns {
         if queue.get().is_empty() {
             queue.remove();
         }
+    }
+}
+
+impl CallerGuard {
+    /// Records, for the waiting callers, that this one has given up waiting for a primary.
+    pub(crate) fn record_no_primary(&mut self, now: Instant) {
+        if let Some(failed_at) = self.held.as_deref_mut() {
+            *failed_at = Some(now);
+        }
+    }
+
+    pub(crate) fn had_no_primary_since(&self, since: Instant) -> bool {
+        self.held.as_deref().is_some_and(|failed_at| *failed_at > Some(since))
     }
 }
 

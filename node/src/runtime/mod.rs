@@ -71,6 +71,8 @@ pub(crate) struct Runtime {
     transport: Arc<Transport>,
     pub(crate) peers: Arc<Peers>,
     services: Services,
+    /// Every handle is a clone of this one, so that all share the state for strong keys.
+    engine: OnceLock<Engine>,
     /// `None` if certificates are derived from a cluster key.
     certificate: Mutex<Option<Expiry>>,
     gossip: OnceLock<ChitchatHandle>,
@@ -116,7 +118,8 @@ enum Outcome {
 impl Runtime {
     /// Returns a handle to this node's engine.
     pub(crate) fn engine(self: &Arc<Self>) -> Engine {
-        Engine::new(self.services.clone(), Some(Arc::<Self>::downgrade(self)))
+        let create = || Engine::new(self.services.clone(), Some(Arc::<Self>::downgrade(self)));
+        self.engine.get_or_init(create).clone()
     }
 
     fn emit(&self, event: Event) {

@@ -110,6 +110,7 @@ impl Runtime {
             own_addrs: Mutex::default(),
             serving_peers: Mutex::default(),
             draining: Jobs::default(),
+            engine: OnceLock::new(),
             #[cfg(feature = "redis")]
             answerer: OnceLock::new(),
             snapshots: config.snapshots.map(|settings| Snapshots::new(settings, config.cluster.to_string())),

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rumour::crdts::{CmRDT, Map, Orswot, PNCounter};
-use rumour::{Cache, EvictionPolicy};
+use rumour::{Cache, Consistency, EvictionPolicy};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::determinism::WALL_BUDGET;
@@ -159,5 +160,32 @@ fn evicted_keys_start_again_with_new_actors() {
         after.add_at(&cluster, &NODES).await;
         after.check(&cluster).await;
         assert!(before.actors.is_disjoint(&after.actors));
+    });
+}
+
+/// If two updates had the same dot, a merge of their sets would drop both numbers.
+#[test]
+fn update_after_a_cancelled_one_survives() {
+    simulation().test(async |cluster| {
+        sleep(ADMISSION).await;
+        let mut history = History::default();
+        history.add_at(&cluster, &NODES).await;
+        for node in NODES {
+            let cache = cluster.cache(node).unwrap().with(Consistency::All);
+            let handle = cache.crdt::<Set>(SET);
+            let changed = Notify::new();
+            // The set has this number already, so the expected state does not depend on the outcome.
+            let insert = |set: &mut Set, actor: u64| {
+                set.apply(set.add(node, set.read_ctx().derive_add_ctx(actor)));
+                changed.notify_one();
+            };
+            tokio::select! {
+                biased;
+                () = changed.notified() => {}
+                result = handle.update(insert) => panic!("the update was not cancelled: {result:?}"),
+            }
+            history.add_at(&cluster, &[node]).await;
+        }
+        history.check(&cluster).await;
     });
 }

@@ -35,5 +35,13 @@ fn every_node_lists_each_key_with_the_prefix_once() {
             assert_eq!(keys, expected);
         }
         assert_eq!(cache.keys("absent:").try_next().await, Ok(None));
+
+        cache.set("user:42", "1").await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let users = cache.typed::<u32>("user:");
+        assert_eq!(users.keys().try_collect::<Vec<_>>().await.unwrap(), ["42"]);
+        cache.set("user:ada", "1").await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(users.keyed_by::<u64>().keys().try_collect::<Vec<_>>().await, Ok(vec![42]));
     }));
 }

@@ -1,4 +1,4 @@
-//! Concurrent read-modify-writes of one typed value in a healthy cluster.
+//! Concurrent read-modify-writes of one typed value, in a healthy cluster and under faults.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use rumour::cache::{Computed, Op};
-use rumour::{Route, TypedCache};
+use rumour::{CacheError, EvictionPolicy, Partition, Replicas, Route, TypedCache};
 use rumour_sim::Simulation;
-use rumour_sim::cluster::Cluster;
+use rumour_sim::cluster::{Cluster, Cut};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::output_of;
@@ -121,4 +121,68 @@ fn cancelled_caller_releases_its_turn() {
             assert!(began.elapsed() < SECOND, "the turn had to expire");
         }
     }));
+}
+
+#[test]
+fn queued_callers_without_a_primary_fail_together() {
+    let strict = Simulation::new(1)
+        .nodes(3)
+        .configure(|_, node| node.replicas(Replicas::All).route(Route::All).partition(Partition::Majority));
+    output_of(strict.run(|cluster| async move {
+        let handles = handles(&cluster).await;
+        cluster.cut(Cut::BothWays, &[0], &[1, 2]);
+        sleep(15 * SECOND).await;
+        let callers = join_all((0..CALLERS_PER_NODE).map(|_| handles[0].update("key", None, |_| 7)));
+        for result in timeout(12 * SECOND, callers).await.unwrap() {
+            assert_eq!(result, Err(CacheError::NoPrimary));
+        }
+
+        cluster.heal();
+        sleep(20 * SECOND).await;
+        assert_eq!(handles[0].update("key", None, |count| count.unwrap() + 1).await, Ok(1));
+    }));
+}
+
+/// The node that crashes is the primary in one of the runs.
+#[test]
+fn crash_between_read_and_write_loses_and_repeats_no_update() {
+    for victim in 0..3 {
+        output_of(simulation(3, 3, Route::Local).run(move |cluster| async move {
+            let handles = handles(&cluster).await;
+            let survivor = &handles[(victim + 1) % 3];
+            handles[victim].update("key", None, |_| 10).await.unwrap();
+            let add_one = |count: Option<usize>| {
+                cluster.crash(victim);
+                count.unwrap() + 1
+            };
+            let result = survivor.update("key", None, add_one).await;
+            assert!(matches!(result, Ok(11) | Err(CacheError::Unconfirmed { .. })), "{result:?}");
+
+            sleep(10 * SECOND).await;
+            let next = survivor.update("key", None, |count| count.unwrap() + 1).await;
+            assert_eq!(next, Ok(result.unwrap_or(10) + 1));
+        }));
+    }
+}
+
+/// The node that evicts is the primary in one of the runs.
+#[test]
+fn update_continues_from_a_value_that_one_owner_has_evicted() {
+    for small in 0..2 {
+        let uneven = Simulation::new(1).nodes(2).configure(move |index, node| {
+            let bytes = if index == small { 100_000 } else { 10_000_000 };
+            node.max_memory(bytes).eviction(EvictionPolicy::AllKeysLru)
+        });
+        output_of(uneven.run(move |cluster| async move {
+            let handles = handles(&cluster).await;
+            sleep(10 * SECOND).await;
+            let cache = cluster.cache(small).unwrap();
+            for number in 0..200 {
+                cache.set(format!("filler-{number}"), vec![b'v'; 4_000]).await.unwrap();
+                sleep(SECOND / 10).await;
+            }
+            assert_eq!(cache.engine().get(b"count:key"), None, "the key was not evicted");
+            assert_eq!(handles[small].update("key", None, |count| count.unwrap() + 1).await, Ok(1));
+        }));
+    }
 }

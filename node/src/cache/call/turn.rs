@@ -111,10 +111,34 @@ pub(in crate::cache) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// Waits for the earlier callers of this node.
-    pub(in crate::cache) async fn enter(cache: &'a Cache, key: &'a [u8]) -> Self {
-        let caller = Some(cache.engine.update_turns().enter(key).await);
-        Self { cache, key, caller, is_queued: false, lease: LEASE, asked_at: Instant::now() }
+    /// Waits for the earlier callers of this node. Fails with them if they find no primary, because the callers would
+    /// otherwise wait for one in sequence.
+    pub(in crate::cache) async fn enter(cache: &'a Cache, key: &'a [u8]) -> Result<Self, CacheError> {
+        let began = Instant::now();
+        let caller = cache.engine.update_turns().enter(key).await;
+        if caller.had_no_primary_since(began) {
+            return Err(CacheError::NoPrimary);
+        }
+        Ok(Self {
+            cache,
+            key,
+            caller: Some(caller),
+            is_queued: false,
+            lease: LEASE,
+            asked_at: Instant::now(),
+        })
+    }
+
+    async fn send<R: TryFrom<Reply, Error = CacheError>>(&mut self, step: TurnStep) -> Result<R, CacheError> {
+        let call = Call::Turn(self.cache.engine.incarnation(), step);
+        let result = self.cache.call::<R>(self.key, call).await;
+        if matches!(result, Err(CacheError::NoPrimary))
+            && let Some(caller) = &mut self.caller
+        {
+            caller.record_no_primary(Instant::now());
+            self.is_queued = false;
+        }
+        result
     }
 
     /// Waits for this node's turn, and returns the primary's value.
@@ -126,8 +150,8 @@ impl<'a> Turn<'a> {
             // With a fixed lease, a caller with a slow link or closure would lose every turn.
             self.lease = self.lease.max(LEASE + self.asked_at.elapsed() * 2);
             self.asked_at = Instant::now();
-            let call = Call::Turn(self.cache.engine.incarnation(), TurnStep::Read { lease: self.lease });
-            let ahead = match self.cache.call::<ReadReply>(self.key, call).boxed().await? {
+            let step = TurnStep::Read { lease: self.lease };
+            let ahead = match self.send::<ReadReply>(step).boxed().await? {
                 ReadReply::Value(value) => return Ok(value),
                 ReadReply::Behind(ahead) => ahead,
             };
@@ -148,11 +172,9 @@ impl<'a> Turn<'a> {
         value: Option<Bytes>,
         ttl: Option<Duration>,
     ) -> Result<bool, CacheError> {
-        let engine = &self.cache.engine;
-        engine.limits().check_value(value.as_ref().map_or(0, Bytes::len))?;
+        self.cache.engine.limits().check_value(value.as_ref().map_or(0, Bytes::len))?;
         let step = TurnStep::Write { expected: read.map(digest), value, ttl };
-        let is_written =
-            self.cache.call::<bool>(self.key, Call::Turn(engine.incarnation(), step)).boxed().await?;
+        let is_written = self.send::<bool>(step).boxed().await?;
         self.is_queued = false;
         Ok(is_written)
     }

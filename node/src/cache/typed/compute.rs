@@ -89,7 +89,7 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     ) -> Result<Computed<T>, CacheError> {
         let key = self.full(key);
         self.cache.engine.check_call(&key, Access::Write)?;
-        let mut turn = Turn::enter(&self.cache, &key).await;
+        let mut turn = Turn::enter(&self.cache, &key).await?;
         for _ in 0..ATTEMPTS_LIMIT {
             let read = turn.read().await?;
             let present = self.decode_for_update(&key, read.as_deref())?;

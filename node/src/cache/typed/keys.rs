@@ -2,11 +2,13 @@
 
 use std::fmt::Display;
 use std::marker::PhantomData;
+use std::str::{FromStr, from_utf8};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::TypedCache;
+use crate::cache::KeyStream;
 
 /// The default key type of a [`TypedCache`], whose methods then take any text or bytes.
 #[derive(Debug)]
@@ -68,5 +70,23 @@ impl<T, C, K> TypedCache<T, C, K> {
         let mut full = SmallVec::from_slice(&self.prefix);
         key.with_bytes(|key| full.extend_from_slice(key));
         full
+    }
+}
+
+impl<T, C> TypedCache<T, C, ByteKeys> {
+    /// Lists the keys without their prefix, whatever their values. See [`Cache::keys`](crate::Cache::keys).
+    pub fn keys(&self) -> KeyStream {
+        let start = self.prefix.len();
+        self.cache.keys(&self.prefix).converted(move |key| key.get(start..).map(Bytes::copy_from_slice))
+    }
+}
+
+impl<T, C, K: FromStr + Send + 'static> TypedCache<T, C, K> {
+    /// Lists the keys that parse as a `K`, whatever their values. See [`Cache::keys`](crate::Cache::keys).
+    pub fn keys(&self) -> KeyStream<K> {
+        let start = self.prefix.len();
+        self.cache
+            .keys(&self.prefix)
+            .converted(move |key| from_utf8(key.get(start..)?).ok()?.parse::<K>().ok())
     }
 }

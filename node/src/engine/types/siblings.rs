@@ -51,3 +51,25 @@ impl Writer<'_> {
         Ok(None)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::engine_at;
+
+    #[test]
+    fn write_at_the_sibling_limit_must_read_the_others_first() {
+        let replica = engine_at(1, 1_000_000);
+        let engine = replica.engine();
+        let replace = |read: &[Stamp]| {
+            engine.write(b"key", |key| key.replace_siblings(read, "state".into())).unwrap().unwrap()
+        };
+        for _ in 0..SIBLINGS_LIMIT {
+            assert_eq!(replace(&[]), None);
+        }
+        let read: Vec<Stamp> = replace(&[]).unwrap().iter().map(|(stamp, _)| *stamp).collect();
+        assert_eq!(read.len(), SIBLINGS_LIMIT);
+        assert_eq!(replace(&read), None);
+        assert_eq!(engine.read(b"key", |view| siblings_of(view.unwrap().values()).len()), 1);
+    }
+}
