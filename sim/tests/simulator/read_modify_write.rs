@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use rumour::cache::{Computed, Op};
-use rumour::{CacheError, EvictionPolicy, Partition, Replicas, Route, TypedCache};
+use rumour::{CacheError, EvictionPolicy, Partition, Route, TypedCache};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use tokio::time::{Instant, sleep, timeout};
@@ -127,7 +127,7 @@ fn cancelled_caller_releases_its_turn() {
 fn queued_callers_without_a_primary_fail_together() {
     let strict = Simulation::new(1)
         .nodes(3)
-        .configure(|_, node| node.replicas(Replicas::All).route(Route::All).partition(Partition::Majority));
+        .configure(|_, node| node.route(Route::All).partition(Partition::Majority));
     output_of(strict.run(|cluster| async move {
         let handles = handles(&cluster).await;
         cluster.cut(Cut::BothWays, &[0], &[1, 2]);
