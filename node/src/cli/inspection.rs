@@ -104,6 +104,9 @@ fn print_report(report: &Verification) -> Result<(), Failure> {
     for (owner, reason) in &report.unchecked {
         outln!("{owner} was not compared: {reason}")?;
     }
+    if report.agreement == Agreement::Agree && report.changing > 0 {
+        return outln!("The owners agree on all keys that could be compared.");
+    }
     outln!("{}", conclusion(report.agreement))
 }
 

@@ -50,6 +50,8 @@ pub struct KeyCopy {
     pub entry: Option<EntrySummary>,
     /// Whether the owner has no entry, and may have evicted it.
     pub may_be_evicted: bool,
+    /// Whether the owner may evict the key even if it has no expiry.
+    pub evicts_persistent: bool,
 }
 
 /// The metadata of an entry.

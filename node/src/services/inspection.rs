@@ -42,6 +42,8 @@ pub(crate) struct VersionPage {
     pub(crate) items: Vec<VersionItem>,
     /// The slots in which any absent key may have been evicted.
     pub(crate) evicting: BTreeSet<u16>,
+    /// The slots with entries of the journal. Eviction does not explain why another owner lacks those.
+    pub(crate) with_journal: BTreeSet<u16>,
     /// The first position that did not fit.
     pub(crate) next: Option<Position>,
 }
@@ -160,6 +162,9 @@ fn list_versions(replica: &Replica, request: &SlotVersions) -> Result<VersionPag
         if replica.store.may_have_evicted_any(slot) {
             page.evicting.insert(slot);
         }
+        if replica.store.has_journal_in_slot(slot) {
+            page.with_journal.insert(slot);
+        }
         if page.items.len() > VERSIONS_LIMIT {
             page.next = Some(page.items[VERSIONS_LIMIT].at);
             page.items.truncate(VERSIONS_LIMIT);
@@ -186,7 +191,7 @@ async fn describe(replica: &Replica, key: &[u8]) -> Result<KeyCopy, RequestRefus
         entry = on_disk.map(|(_, entry)| summarize(replica, &entry, now_ms));
     }
     let may_be_evicted = entry.is_none() && replica.store.may_have_evicted_key(key);
-    Ok(KeyCopy { entry, may_be_evicted })
+    Ok(KeyCopy { entry, may_be_evicted, evicts_persistent: replica.store.may_evict_persistent(key) })
 }
 
 fn summarize(replica: &Replica, entry: &Entry, now_ms: u64) -> EntrySummary {

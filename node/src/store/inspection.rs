@@ -4,7 +4,9 @@ use bytes::Bytes;
 use rumour_crdt::Hlc;
 use rumour_crdt::reconcile::Position;
 
-use super::{EvictionPolicy, Store};
+use super::layout::record::Record;
+use super::{SLOTS_PER_SHARD, Store};
+use crate::base::database::{JOURNAL, database_of};
 
 impl Store {
     /// Returns the key of the entry in memory at a position.
@@ -18,11 +20,22 @@ impl Store {
         self.has_horizon(&self.shard(slot), slot, key)
     }
 
-    /// Returns whether eviction can explain the absence of any key of a slot, whatever its namespace.
+    /// Returns whether this node may evict a key even if it has no expiry.
+    pub(crate) fn may_evict_persistent(&self, key: &[u8]) -> bool {
+        self.may_evict(key, || false)
+    }
+
+    /// Returns whether eviction can explain the absence of any key of a slot, except those of the journal.
     pub(crate) fn may_have_evicted_any(&self, slot: u16) -> bool {
         let slot = usize::from(slot);
-        self.memory.limit.bytes.is_some()
-            && self.memory.limit.policy != EvictionPolicy::NoEviction
-            && self.shard(slot).recent.horizon(slot) > Hlc::ZERO
+        self.evicts_any() && self.shard(slot).recent.horizon(slot) > Hlc::ZERO
+    }
+
+    /// Returns whether a slot has entries of the journal, which no policy evicts.
+    pub(crate) fn has_journal_in_slot(&self, slot: u16) -> bool {
+        let slot = usize::from(slot);
+        let shard = self.shard(slot);
+        let mut keys = shard.slot(slot % SLOTS_PER_SHARD).records().map(Record::key);
+        keys.any(|key| database_of(key) == JOURNAL)
     }
 }

@@ -152,6 +152,26 @@ fn evictions_are_no_difference_and_hide_none() {
 }
 
 #[test]
+fn eviction_of_expiring_keys_does_not_excuse_a_persistent_one() {
+    let simulation = without_sync().nodes(2).configure(|number, node| {
+        if number == 1 { node.max_memory(100_000).eviction(EvictionPolicy::VolatileTtl) } else { node }
+    });
+    output_of(simulation.run(|cluster| async move {
+        sleep(Duration::from_secs(15)).await;
+        let cache = cluster.cache(0).unwrap();
+        for key in 0..400 {
+            cache.set(format!("{{tag}}{key}"), vec![b'v'; 500]).ttl(Duration::from_secs(600)).await.unwrap();
+            sleep(Duration::from_millis(10)).await;
+        }
+        sleep(Duration::from_secs(10)).await;
+        cache.engine().plant_difference(b"{tag}persistent", "planted".into());
+        let report = verify(&cluster, 0).await;
+        assert!(report.evicted > 0, "{report:?}");
+        assert_eq!(differing_keys(&report), ["{tag}persistent"]);
+    }));
+}
+
+#[test]
 fn unreachable_owner_never_counts_as_agreeing() {
     output_of(without_sync().run(|cluster| async move {
         fill(&cluster, "key-", 1).await;

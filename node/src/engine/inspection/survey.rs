@@ -63,6 +63,7 @@ impl Survey {
                 }
             }
         }
+        described.values_mut().for_each(rule_out_evictions);
         described
     }
 
@@ -112,6 +113,16 @@ impl Survey {
             }
         }
         answers
+    }
+}
+
+/// Clears `may_be_evicted` at owners that evict only expiring keys, if another copy shows that the key is persistent.
+fn rule_out_evictions(copies: &mut OwnerCopies) {
+    let mut entries = copies.values().filter_map(|copy| copy.entry.as_ref());
+    if entries.any(|entry| entry.is_live && entry.expires_at_ms.is_none()) {
+        for copy in copies.values_mut() {
+            copy.may_be_evicted &= copy.evicts_persistent;
+        }
     }
 }
 

@@ -125,11 +125,12 @@ impl Verifier {
         let positions: BTreeSet<Position> = listed.filter(|at| end.is_none_or(|end| *at < end)).collect();
         let mut unequal = Vec::new();
         for at in positions {
+            let may_be_journal = pages.iter().any(|page| page.reply.with_journal.contains(&at.slot));
             let mut versions = BTreeSet::new();
             let mut is_evicted = false;
             for page in pages.iter().filter(|page| page.asked.binary_search(&at.slot).is_ok()) {
                 let found = page.reply.items.binary_search_by_key(&at, |item| item.at).ok();
-                if found.is_none() && page.reply.evicting.contains(&at.slot) {
+                if found.is_none() && !may_be_journal && page.reply.evicting.contains(&at.slot) {
                     is_evicted = true;
                 } else {
                     versions.insert(found.map(|index| page.reply.items[index].version));
@@ -210,11 +211,51 @@ impl Suspect {
         Self { since: Instant::now(), unchanged: copies, changes }
     }
 
-    /// Starts the wait again once every owner's copy has changed.
+    /// Starts the wait again once every owner's copy has changed, unless all have received the latest writes.
     fn observe(&mut self, copies: OwnerCopies) {
+        // A write to a collection changes every copy, but does not repair an older difference.
+        if have_same_latest_writes(&copies) {
+            return;
+        }
         self.unchanged.retain(|owner, copy| copies.get(owner) == Some(&*copy));
         if self.unchanged.is_empty() {
             *self = Self::new(copies, self.changes + 1);
         }
+    }
+}
+
+/// Compares the timestamps as well as the vector clocks, because the removal of an element advances only the former.
+fn have_same_latest_writes(copies: &OwnerCopies) -> bool {
+    let entries = copies.values().filter(|copy| !copy.may_be_evicted).map(|copy| copy.entry.as_ref());
+    let latest = entries.map(|entry| entry.map(|entry| (entry.written_at_ms, &entry.clock)));
+    BTreeSet::from_iter(latest).len() == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns two unequal copies of a set, given the latest write that each has received.
+    fn unequal_copies(latest_a: u64, latest_b: u64) -> OwnerCopies {
+        let copy = |owner: &str, latest: u64| {
+            let entry = json!({
+                "type": "set", "is_live": true, "bytes": 1, "written_at_ms": latest, "writer": "a",
+                "version": format!("{owner}{latest}"), "clock": [["a", latest]],
+            });
+            json!({ "entry": entry, "may_be_evicted": false, "evicts_persistent": false })
+        };
+        let copies = json!({ "a": copy("a", latest_a), "b": copy("b", latest_b) });
+        serde_json::from_str(&copies.to_string()).unwrap()
+    }
+
+    #[test]
+    fn only_a_write_in_flight_restarts_the_wait() {
+        let mut suspect = Suspect::new(unequal_copies(1, 1), 0);
+        suspect.observe(unequal_copies(2, 2));
+        assert_eq!(suspect.changes, 0);
+        suspect.observe(unequal_copies(4, 3));
+        assert_eq!(suspect.changes, 1);
     }
 }
