@@ -79,6 +79,7 @@ pub struct NodeBuilder {
     lease_limit: Option<Duration>,
     max_nodes: Option<NonZeroUsize>,
     weight: Option<NonZeroU16>,
+    owns_nothing: bool,
     zone: String,
     tuning: Tuning,
     max_memory: Option<u64>,
@@ -246,6 +247,19 @@ impl NodeBuilder {
     /// weight 1. Default 1.
     pub fn weight(mut self, weight: NonZeroU16) -> Self {
         self.weight = Some(weight);
+        self.owns_nothing = false;
+        self
+    }
+
+    /// Makes this a *lite* node, like `--weight 0`: it has the whole API, but no keys and no vote. Use it for workers
+    /// that come and go, because any number of them can start or die without affecting slots or quorums.
+    ///
+    /// A lite node answers a write only once an owner has it, and returns errors while it reaches no owner.
+    /// [`near_memory`](Self::near_memory) lets it keep copies for reads. It needs a [`seed`](Self::seed), takes no
+    /// [`snapshots`](Self::snapshots), and ignores [`bootstrap_expect`](Self::bootstrap_expect). A later call of
+    /// [`weight`](Self::weight) undoes this one.
+    pub fn own_nothing(mut self) -> Self {
+        self.owns_nothing = true;
         self
     }
 
@@ -432,6 +446,7 @@ impl NodeBuilder {
                 remove the seeds, or set it to the number of nodes that start together";
             return Err(NodeError::Config(text.into()));
         }
+        self.check_lite()?;
         if self.partition == Partition::Majority && self.replicas != Some(Replicas::All) {
             let text = "partition majority needs one primary for all keys: set replicas to all";
             return Err(NodeError::Config(text.into()));
@@ -494,6 +509,7 @@ impl NodeBuilder {
             handover_timeout: self.handover_timeout.unwrap_or(HANDOVER_TIMEOUT),
             locks,
             weight: self.weight.unwrap_or(NonZeroU16::MIN),
+            owns_nothing: self.owns_nothing,
             zone: self.zone,
             tuning: self.tuning,
             memory,
@@ -511,6 +527,18 @@ impl NodeBuilder {
             traces: self.traces,
         };
         Ok((config, self.environment))
+    }
+
+    fn check_lite(&self) -> Result<(), NodeError> {
+        if self.owns_nothing && self.seeds.is_empty() {
+            let text = "a node of weight 0 cannot found a cluster: add a seed that owns keys";
+            return Err(NodeError::Config(text.into()));
+        }
+        if self.owns_nothing && self.snapshots.is_some() {
+            let text = "a node of weight 0 has no keys to save: set snapshots only on the other nodes";
+            return Err(NodeError::Config(text.into()));
+        }
+        Ok(())
     }
 }
 

@@ -152,6 +152,7 @@ pub(crate) struct Config {
     pub(crate) handover_timeout: Duration,
     pub(crate) locks: LockSettings,
     pub(crate) weight: NonZeroU16,
+    pub(crate) owns_nothing: bool,
     pub(crate) zone: String,
     pub(crate) tuning: Tuning,
     pub(crate) memory: MemoryLimit,

@@ -63,6 +63,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<reads::KeysRequest>(),
     rpc::<reads::ListRequest>(),
     rpc::<invalidation::Invalidated>(),
+    rpc::<invalidation::flush::ConfirmFlush>(),
     rpc::<loading::LoadRequest>(),
     rpc::<Poll>(),
     rpc::<rate_limits::RateLimitCounts>(),

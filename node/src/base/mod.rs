@@ -11,6 +11,7 @@ pub(crate) mod glob;
 pub(crate) mod keyspace_events;
 #[cfg(feature = "scripts")]
 pub(crate) mod kill_switch;
+pub(crate) mod lite;
 pub(crate) mod lock_order;
 #[cfg(feature = "objects")]
 pub(crate) mod object_location;

@@ -309,9 +309,11 @@ impl Cache {
     /// receive it, including nodes that are currently partitioned.
     ///
     /// # Errors
-    /// See [`CacheError`]: nothing was deleted.
+    /// See [`CacheError`]: nothing was deleted, except possibly after [`CacheError::Unconfirmed`].
     pub async fn flush(&self) -> Result<(), CacheError> {
-        self.engine.flush()
+        let mut own = self.engine.at(self.engine.levels());
+        own.flush()?;
+        own.confirm().await
     }
 
     /// Returns the engine handle used by the Redis and admin ports. Not part of the public API.

@@ -73,6 +73,7 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
             let member = match (known.is_member, known.caught_up) {
                 (true, true) => "",
                 (true, false) => "; this node is catching up",
+                (false, _) if status.owns_nothing() => "; this node owns nothing",
                 (false, _) => "; this node is not admitted yet",
             };
             outln!(

@@ -126,6 +126,8 @@ impl Engine {
     /// nodes while nodes that are down block membership changes. A node whose seeds all lead back to itself is
     /// ready after `join_patience`. A node that is ready without having caught up does not count towards quorums.
     ///
+    /// A node that [owns nothing](crate::NodeBuilder::own_nothing) is ready while it is connected to a member.
+    ///
     /// With [`Partition::Majority`](crate::Partition::Majority), this includes
     /// [`check_majority`](Self::check_majority).
     ///
@@ -147,6 +149,9 @@ impl Engine {
         let cluster = self.inner.cluster.lock();
         if cluster.is_stopping() {
             return Err(CacheError::Closed.into());
+        }
+        if cluster.is_lite() {
+            return if cluster.is_stranded() { Err(NotReady::NoCluster) } else { Ok(()) };
         }
         let established = check_member(&cluster, ClusterConfig::is_established);
         if established.is_err() && cluster.is_ready_early() {
@@ -235,6 +240,15 @@ impl Engine {
         self.inner.clock.check().inspect_err(|_| self.inner.counters.refused_clock.add(1))
     }
 
+    /// Checks that the node accepts flushes and invalidations.
+    pub(super) fn check_accepts_removals(&self) -> Result<(), CacheError> {
+        self.check_accepts_writes()?;
+        if self.inner.is_lite() && self.inner.cluster.lock().is_stranded() {
+            return Err(CacheError::Unanswered);
+        }
+        Ok(())
+    }
+
     /// Returns a future that writers should await while memory evicts faster than the disk writes, while tombstones
     /// hold the store above its limit, or while the store may not grow.
     #[inline]
@@ -297,7 +311,7 @@ impl Engine {
 fn check_member(cluster: &ClusterConfig, has_caught_up: fn(&ClusterConfig) -> bool) -> Result<(), NotReady> {
     match cluster.configuration() {
         None => Err(NotReady::NoCluster),
-        Some(_) if !cluster.is_member() => Err(NotReady::NoMember),
+        Some(_) if !cluster.is_member() && !cluster.is_lite() => Err(NotReady::NoMember),
         Some(_) if has_caught_up(cluster) => Ok(()),
         Some(_) => Err(NotReady::CatchingUp),
     }

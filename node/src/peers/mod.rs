@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::env::Observer;
+use crate::base::lite::is_lite;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::base::worker;
 use crate::cluster::membership::{Member, MembershipView};
@@ -74,9 +75,29 @@ impl Peers {
         peers
     }
 
+    /// Like [`connected`](Self::connected), without the lite nodes.
+    pub(crate) fn connected_owners(&self) -> Vec<Peer> {
+        let mut peers = self.connected();
+        peers.retain(|peer| !is_lite(peer.info().incarnation));
+        peers
+    }
+
+    /// Like [`met`](Self::met), without the lite nodes.
+    pub(crate) fn met_owners(&self) -> Vec<Peer> {
+        let mut peers = self.connected_owners();
+        peers.retain(|peer| self.is_met(peer.node()));
+        peers
+    }
+
+    /// Returns `false` if both this node and the peer are lite, so that no entries travel between them.
+    pub(crate) fn exchanges_data_with(&self, peer: &Peer) -> bool {
+        !(self.replica.is_lite() && is_lite(peer.info().incarnation))
+    }
+
     /// Returns whether a peer has reported that it belongs to this cluster. No data is sent to other peers.
     pub(crate) fn is_met(&self, node: &NodeId) -> bool {
-        self.replica.cluster.lock().is_met(node)
+        let cluster = self.replica.cluster.lock();
+        cluster.is_met(node) || cluster.has_lite_peer(node)
     }
 
     pub(crate) fn by_name(&self, node: &NodeId) -> Option<Peer> {
@@ -119,6 +140,10 @@ impl Peers {
     /// Brings the store's list of owners up to date. Returns the connected members.
     pub(crate) fn track_owners(&self) -> Vec<Peer> {
         let mut peers = self.connected();
+        peers.retain(|peer| self.exchanges_data_with(peer));
+        let lite = peers.iter().filter(|peer| is_lite(peer.info().incarnation) && self.is_met(peer.node()));
+        let lite = Vec::from_iter(lite.map(actor_of));
+        self.replica.progress().track_lite(&lite, self.replica.clock.latest());
         self.replica.track_owners(|actor| peers.iter().any(|peer| actor_of(peer) == actor));
         peers.retain(|peer| self.is_met(peer.node()));
         peers

@@ -5,6 +5,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{Capacity, Confirmed, OwnerTable, Progress, Transfer};
+use crate::base::lite::is_lite;
 use crate::cluster::slot_set::SlotSet;
 
 /// Members and slots.
@@ -18,12 +19,17 @@ impl Progress {
         clock: Hlc,
     ) {
         let mut watermarks = self.watermarks.lock();
-        if let Some(actor) = actor {
+        if let Some(actor) = actor.filter(|actor| !is_lite(actor.get())) {
             watermarks.met(node, actor, clock);
         }
         if let Some(replaced) = replaces {
             watermarks.retire(replaced, clock);
         }
+    }
+
+    /// Sets the connected lite nodes. They count as owners without slots, until they disconnect.
+    pub(crate) fn track_lite(&self, connected: &[ActorId], clock: Hlc) {
+        self.watermarks.lock().track_lite(connected, clock);
     }
 
     /// An unreachable member still counts as an owner of its data.

@@ -9,6 +9,7 @@ pub(crate) mod handed_keys;
 mod invalidation;
 mod journal;
 pub(crate) mod limits;
+mod lite;
 mod loading;
 mod lost_edits;
 mod near_reads;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Replica;
 use crate::base::consistency::Consistency;
+use crate::base::lite::is_lite;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot::slot_of;
@@ -47,6 +48,10 @@ impl Departing {
     /// Records that the owners of these slots have all local data, or that it is waiting in `unsent`.
     pub(super) fn note_shown(&mut self, slots: &SlotSet) {
         self.shown = Some(self.shown.iter().fold(slots.clone(), |slots, shown| &slots | shown));
+    }
+
+    pub(super) fn forget_unsent(&mut self) {
+        self.unsent.clear();
     }
 
     fn is_unsent(&self, key: &[u8]) -> bool {
@@ -164,7 +169,7 @@ impl Replica {
     /// Returns whether `writer` does not hold a key, so that its plain sets have seen no earlier write.
     pub(super) fn sets_blindly(&self, key: &[u8], writer: ActorId) -> bool {
         let cluster = self.cluster.lock();
-        cluster.is_partial() && !cluster.is_held_by(slot_of(key), writer.get())
+        is_lite(writer.get()) || cluster.is_partial() && !cluster.is_held_by(slot_of(key), writer.get())
     }
 
     /// Returns the time on this node's clock up to which the owners have received all of its foreign copies.
@@ -208,6 +213,10 @@ impl Replica {
     /// Registers a new link of `queue` to `incarnation`, and returns its number. A queue that is new or has dropped
     /// changes first gets the foreign copies that wait for other owners, or they would count as delivered to it.
     pub(crate) fn link_queue(&self, queue: &PeerQueue, incarnation: u64) -> u64 {
+        if self.is_lite() {
+            self.drop_undelivered();
+        }
+        queue.set_lite(is_lite(incarnation));
         let link = queue.outbox.lock().connected(incarnation);
         if !queue.outbox.lock().has_all_waiting() {
             self.store_unstored();
@@ -368,6 +377,10 @@ impl Replica {
     /// Runs one pass over the foreign copies: drops the slots that their owners have completely, and sends
     /// the other keys to their owners. Returns whether another pass should run immediately.
     pub(crate) fn clear_foreign(&self) -> bool {
+        if self.is_lite() {
+            self.drop_undelivered();
+            return false;
+        }
         self.store_unstored();
         let (shown, from, unsent) = {
             let mut departing = self.departing.lock();

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
+use crate::base::lite::is_lite;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
 use crate::replica::clock::{ClockChange, SkewSample};
 use crate::report::events::Event;
@@ -51,7 +52,7 @@ impl Runtime {
     }
 
     fn read_clocks(self: &Arc<Self>, turn: &mut usize) {
-        let peers = self.peers.connected();
+        let peers = self.peers.connected_owners();
         let wanted = if self.replica.clock.is_in_doubt() {
             PEERS_PER_ROUND
         } else {
@@ -75,6 +76,10 @@ impl Runtime {
 
     /// Reads a peer's clock once. Returns whether the reading was usable.
     pub(super) async fn measure(&self, peer: &Peer) -> bool {
+        // The clock of a lite node has no vote either.
+        if is_lite(peer.info().incarnation) {
+            return true;
+        }
         let clock = &self.replica.clock;
         let sent_ms = clock.steady_ms();
         let asked = ReadClock.send(peer, READING_TIMEOUT).await;

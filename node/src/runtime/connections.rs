@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
+use crate::base::lite::is_lite;
 use crate::cluster::configuration::ConfigOutcome;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
@@ -163,7 +164,7 @@ impl Runtime {
         if !self.replica.phase.is_serving() {
             self.measure_with_retries(peer).await;
         }
-        match self.greeting().send(peer, GREET_TIMEOUT).await {
+        match self.greeting(peer.info()).send(peer, GREET_TIMEOUT).await {
             Ok(greeting) => {
                 self.handle_greeting(peer.info(), &greeting);
                 let mut joining = self.joining.lock();
@@ -178,8 +179,10 @@ impl Runtime {
     }
 
     /// Returns this node's greeting.
-    fn greeting(&self) -> Greeting {
-        let members = self.peers.connected();
+    fn greeting(&self, to: &PeerInfo) -> Greeting {
+        // The join of an owner waits for every listed node.
+        let members =
+            if is_lite(to.incarnation) { self.peers.connected() } else { self.peers.connected_owners() };
         let members = members.iter().map(Peer::info).map(|info| (info.node.clone(), info.addr));
         let clock = self.replica.clock.send_time();
         let mut owners = self.replica.progress().publish_table(Instant::now(), clock);
@@ -211,7 +214,9 @@ impl Runtime {
             let others = greeting.members.iter().filter(|(node, _)| *node != self.me.node);
             joining.learn(others.take(GREETING_MEMBERS_LIMIT).map(|(_, addr)| *addr));
         }
-        self.serving_peers.lock().insert(peer.node.clone(), greeting.serving);
+        if !is_lite(peer.incarnation) {
+            self.serving_peers.lock().insert(peer.node.clone(), greeting.serving);
+        }
         let reported = if greeting.serving { Reported::Ready } else { Reported::Joining };
         let events = self.peers.view.lock().reported(peer, reported, Instant::now());
         self.view_changed(events);
@@ -221,6 +226,9 @@ impl Runtime {
     /// Handles a new connection: gossips with the peer and, if it belongs to this cluster, replicates to it
     /// and compares digests.
     pub(super) fn peer_connected(self: &Arc<Self>, peer: &Peer) {
+        if let Err(error) = self.check_supports_lite(peer) {
+            return self.fail(&error);
+        }
         let info = peer.info();
         tracing::info!(peer = %info.node, addr = %info.addr, "connected");
         self.replica.conflicts.record_writer_name(ActorId::new(info.incarnation), &info.node);
@@ -245,8 +253,12 @@ impl Runtime {
                     runtime.services.libraries.offer(&link);
                     runtime.services.routing.handle_members_changed();
                     runtime.services.pubsub.handle_connected(&link);
-                    runtime.services.sync.handle_connected();
-                    runtime.replicate_to(&link).await;
+                    if !is_lite(link.info().incarnation) {
+                        runtime.services.sync.handle_connected();
+                    }
+                    if runtime.peers.exchanges_data_with(&link) {
+                        runtime.replicate_to(&link).await;
+                    }
                 }
                 Ok(ConfigOutcome::Forgotten) => {}
                 Err(error) => {
@@ -284,7 +296,7 @@ impl Runtime {
     /// Picks a random connected, serving peer to fill this node from. If no peer serves, picks any connected
     /// peer: one that started before this node may hold the data of nodes that served earlier.
     pub(super) fn pick_fill_peer(&self) -> Option<NodeId> {
-        let peers = self.peers.connected();
+        let peers = self.peers.connected_owners();
         let serving = self.serving_peers.lock();
         let nobody_serves = !serving.values().any(|serves| *serves);
         let nodes = peers.iter().map(|peer| &peer.info().node);
@@ -328,6 +340,6 @@ impl Serve<Greeting> for Runtime {
         greeting: Greeting,
     ) -> Result<Greeting, RequestRefused> {
         self.handle_greeting(from, &greeting);
-        Ok(self.greeting())
+        Ok(self.greeting(from))
     }
 }

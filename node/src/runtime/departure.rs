@@ -60,6 +60,9 @@ impl Runtime {
             return Release::OthersStay(Ok(()));
         }
         self.replica.cluster.lock().set_stop_stage(StopStage::Announced);
+        if self.replica.is_lite() {
+            return Release::OthersStay(Ok(()));
+        }
         if departure.is_leave {
             tracing::info!("handing over this node's slots before leaving");
         }

@@ -29,6 +29,7 @@ use crate::services::forwarding::{
 };
 use crate::services::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
 use crate::services::invalidation::Invalidated;
+use crate::services::invalidation::flush::ConfirmFlush;
 use crate::services::libraries::LibraryExchange;
 use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
@@ -118,6 +119,7 @@ impl Runtime {
             ListRequest::KIND => request.serve::<ListRequest>(reads).await,
             ExportRequest::KIND => request.serve::<ExportRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
+            ConfirmFlush::KIND => request.serve::<ConfirmFlush>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,
             Poll::KIND => request.serve::<Poll>(tracking).await,
             RateLimitCounts::KIND => request.serve::<RateLimitCounts>(rate_limits).await,

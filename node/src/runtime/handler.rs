@@ -12,6 +12,7 @@ use rumour_transport::{
 use tokio::time::Instant;
 
 use super::Runtime;
+use crate::base::lite::is_lite;
 use crate::base::worker;
 use crate::peers::{Probe, Rpc, malformed};
 use crate::services::replication;
@@ -22,6 +23,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Gossip digest size above which new nodes are refused: about 600 incarnations. Beyond 65,000 bytes gossip
 /// would fail on all nodes at once. The margin allows for nodes that peers admit concurrently.
 const GOSSIP_BYTES_LIMIT: usize = 45_000;
+
+/// Lite nodes are refused sooner, so that their starts leave room for those of the owners.
+const LITE_GOSSIP_BYTES_LIMIT: usize = 40_000;
 
 /// The node's transport handler. Holds a weak reference because the node owns the transport.
 #[derive(Default)]
@@ -66,7 +70,9 @@ impl Handler for Inbox {
             runtime.services.forwarding.handle_disconnected(&peer.node);
             runtime.replica.cluster.lock().lost(&peer.node, peer.incarnation);
             runtime.replica.drop_leases_of(peer.incarnation);
-            runtime.services.tracking.handle_missed_notices();
+            if !is_lite(peer.incarnation) {
+                runtime.services.tracking.handle_missed_notices();
+            }
             let clock = runtime.replica.clock.send_time();
             runtime.replica.progress().handle_lost_link(ActorId::new(peer.incarnation), clock);
             runtime.replica.apply_configuration(false);
@@ -121,7 +127,8 @@ impl Runtime {
             return Err(Refusal::name_taken(self.me.clone()));
         }
         let is_known = self.peers.view.lock().incarnation(&newcomer.node) == Some(newcomer.incarnation);
-        if !is_known && self.gossip_bytes.load(Relaxed) > GOSSIP_BYTES_LIMIT {
+        let limit = if is_lite(newcomer.incarnation) { LITE_GOSSIP_BYTES_LIMIT } else { GOSSIP_BYTES_LIMIT };
+        if !is_known && self.gossip_bytes.load(Relaxed) > limit {
             tracing::warn!(name = %newcomer.node, "refused a node: the gossip state holds too many node incarnations");
             let text = "the cluster cannot track any more node starts: old ones expire within ten minutes";
             return Err(Refusal::new(RefusalCode::Full, text));

@@ -34,7 +34,7 @@ impl Runtime {
         }
         // Ask before the fill, because the keys that a peer reads from disk for the fill evict its own hot
         // keys.
-        let peers = self.peers.connected();
+        let peers = self.peers.connected_owners();
         let peers = peers.iter().take(PEERS_TO_QUERY);
         // If a request fails, each key is loaded on its first read instead.
         let request = HotKeysRequest(max_bytes);

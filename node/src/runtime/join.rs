@@ -28,8 +28,11 @@ const FILL_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {
         self.start_decided().await;
+        if self.replica.is_lite() {
+            self.await_links().await;
+        }
         loop {
-            if self.may_serve() {
+            if self.replica.is_lite() || self.may_serve() {
                 break;
             }
             let has_all_clocks = {

@@ -76,7 +76,7 @@ impl Runtime {
                 ViewEvent::Joined { node, replaces } => {
                     tracing::info!(peer = %node, restarted = replaces.is_some(), "member joined");
                     self.mark_owner_reachable(&node, replaces);
-                    self.replica.fanout.queue(&node);
+                    self.replica.fanout.queue(&node).set_lite(self.is_lite_peer(&node));
                     if replaces.is_some() {
                         self.replica.restart_queue(&node);
                         self.serving_peers.lock().remove(&node);
@@ -89,7 +89,7 @@ impl Runtime {
                         MemberState::Down => self.mark_owner_unreachable(&node),
                         _ => self.mark_owner_reachable(&node, None),
                     }
-                    if to == MemberState::Healthy {
+                    if to == MemberState::Healthy && !self.is_lite_peer(&node) {
                         self.serving_peers.lock().insert(node.clone(), true);
                         if from != MemberState::Joining {
                             self.sync_after_return(&node);

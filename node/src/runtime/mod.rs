@@ -18,6 +18,7 @@ mod handler;
 mod hot_keys;
 mod housekeeping;
 mod join;
+mod lite;
 mod maintenance;
 mod members;
 mod open;

@@ -19,6 +19,7 @@ use super::write_behind::check_sources;
 use super::{Outcome, Runtime, Seed, certificate};
 use crate::base::counters::Counters;
 use crate::base::env::Environment;
+use crate::base::lite::new_incarnation;
 use crate::base::lock_order::RankedMutex;
 use crate::base::timeouts::COVERED_SKEW_MAX;
 use crate::base::traces::Tracer;
@@ -60,7 +61,7 @@ impl Runtime {
             Some(seed) => SmallRng::seed_from_u64(seed),
             None => rand::make_rng(),
         };
-        let incarnation: u64 = rng.random();
+        let incarnation = new_incarnation(rng.random(), config.owns_nothing);
         let started_ms = environment.wall.now_ms();
         let identity = certificate::identity(&config.credentials, &config.name, incarnation)?;
         let expiry = certificate::expiry(&config.credentials, &identity);
@@ -251,11 +252,16 @@ fn replica(
         awaited: Mutex::default(),
     });
     replica.install_store_callbacks();
+    if config.owns_nothing {
+        // Other nodes hold every slot until they know a cluster.
+        replica.apply_configuration(false);
+    }
     replica
 }
 
 fn cluster(config: &Config, incarnation: u64) -> ClusterConfig {
     let founding = match config.bootstrap_expect {
+        _ if config.owns_nothing => Founding::Others,
         Some(nodes) if nodes.get() > 1 => Founding::Together(nodes.get()),
         _ if config.seeds.is_empty() => Founding::Alone,
         _ => Founding::Others,

@@ -6,6 +6,7 @@ use rumour_transport::Peer;
 use tokio::time::Instant;
 
 use super::Runtime;
+use crate::base::lite::is_lite;
 use crate::cluster::membership::Member;
 use crate::report::status::{CertificateStatus, LinkStatus, MemberStatus, SeedStatus, Status};
 
@@ -55,7 +56,11 @@ impl Runtime {
             queued: self.replica.fanout.queued_for(&member.node) as u64,
             clock_off_ms: clock.map(|(off_ms, _)| *off_ms),
             clock_fault: clock.is_some_and(|(_, faulty)| *faulty),
-            weight: share.as_ref().map(|share| share.weight.get()),
+            weight: if is_lite(member.incarnation) {
+                Some(0)
+            } else {
+                share.as_ref().map(|share| share.weight.get())
+            },
             zone: share.map(|share| share.zone).unwrap_or_default(),
             slots: slots as u64,
             maintenance_until_ms,

@@ -80,7 +80,10 @@ impl Runtime {
         if peers.is_empty() {
             return;
         }
-        let sessions = if self.replica.store.has_evicted_keys() || self.replica.cluster.lock().is_partial() {
+        let sessions = if self.replica.is_lite()
+            || self.replica.store.has_evicted_keys()
+            || self.replica.cluster.lock().is_partial()
+        {
             SESSIONS_PER_ROUND
         } else {
             1
@@ -95,8 +98,9 @@ impl Runtime {
         }
     }
 
+    /// Returns the names of the connected peers that are not lite.
     pub(super) fn connected_peers(&self) -> Vec<NodeId> {
-        let peers = self.peers.connected();
+        let peers = self.peers.connected_owners();
         peers.iter().map(|peer| peer.info().node.clone()).collect()
     }
 

@@ -56,7 +56,7 @@ impl TrackingService {
         if self.wanted_notices().is_none() {
             return;
         }
-        let peers = self.peers.connected();
+        let peers = self.peers.connected_owners();
         if let Some(near) = &self.replica.near {
             let mut copies = near.copies();
             copies.connected(peers.iter().map(|peer| peer.info().incarnation));

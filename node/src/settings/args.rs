@@ -1,6 +1,6 @@
 //! The settings of a node, as flags and environment variables.
 
-use std::num::{NonZeroU16, NonZeroU32, NonZeroU64, NonZeroUsize};
+use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -62,10 +62,10 @@ pub struct RunArgs {
     /// different zones if there are enough zones
     #[arg(long, env = "RUMOUR_ZONE")]
     pub zone: Option<String>,
-    /// This node's relative share of the data: a node of weight 2 owns twice as much as a node of weight 1
-    /// [default: 1]
+    /// This node's relative share of the data: a node of weight 2 owns twice as much as a node of weight 1,
+    /// and a node of weight 0 owns nothing and has no vote [default: 1]
     #[arg(long, env = "RUMOUR_WEIGHT", value_name = "N", value_parser = weight)]
-    pub weight: Option<NonZeroU16>,
+    pub weight: Option<u16>,
     /// TCP address for Redis clients, or "off" [default: 127.0.0.1:6379]
     #[arg(long, env = "RUMOUR_REDIS", value_name = "ADDR")]
     pub redis: Option<String>,
@@ -296,8 +296,8 @@ fn replicas_help() -> String {
     )
 }
 
-fn weight(text: &str) -> Result<NonZeroU16, String> {
-    text.parse().map_err(|_| format!("expected a whole number from 1 to {}", u16::MAX))
+fn weight(text: &str) -> Result<u16, String> {
+    text.parse().map_err(|_| format!("expected a whole number from 0 to {}", u16::MAX))
 }
 
 pub fn size(text: &str) -> Result<ByteSize, String> {

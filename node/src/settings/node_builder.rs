@@ -91,7 +91,10 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
         node = node.zone(zone);
     }
     if let Some(weight) = args.weight {
-        node = node.weight(weight);
+        node = match std::num::NonZeroU16::new(weight) {
+            Some(weight) => node.weight(weight),
+            None => node.own_nothing(),
+        };
     }
     if let Some(limit) = args.max_memory {
         node = node.max_memory(limit.as_u64());

@@ -222,6 +222,14 @@ impl Store {
         self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go) > 0
     }
 
+    /// Drops a foreign copy even if it is pinned. The requests that have pinned it must fail.
+    pub(crate) fn discard_foreign(&self, key: &[u8]) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let may_go = |name: &[u8], _: &Entry| name == key;
+        self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go);
+    }
+
     /// Evicts a foreign copy that only disconnected owners lack, if this node's policy allows it and the copy is not in
     /// use. `is_needed` is called under the shard's lock and must not block.
     pub(crate) fn evict_foreign(&self, key: &[u8], is_needed: impl Fn(&[u8]) -> bool) {

@@ -154,6 +154,22 @@ fn placement_settings_are_applied_and_visible_to_all() {
     assert_eq!(client.say("CLUSTER KEYSLOT foo"), Reply::Number(12_182));
 }
 
+#[test]
+fn node_of_weight_0_serves_without_becoming_a_member() {
+    let dir = TempDir::new();
+    let servers = settled_cluster(&dir, 1, |spec| spec);
+    let worker = Spec::keyed(&dir, "worker").with("--weight", "0").seed(servers[0].spec.peer()).start();
+    worker.wait_members(&["a healthy", "worker healthy"], PATIENCE);
+    assert_eq!(worker.client().say("INCR hits"), Reply::Number(1));
+    assert_eq!(servers[0].client().say("INCR hits"), Reply::Number(2));
+
+    let status = servers[0].status();
+    assert_eq!(status["members"][1]["weight"], 0);
+    assert_eq!(status["configuration"]["members"], serde_json::json!(["a"]));
+    assert_eq!(status["membership"]["awaiting_admission"], serde_json::json!([]));
+    assert_eq!(worker.status()["slots"]["held"], 0);
+}
+
 /// Runs a full `SCAN` through one node. Returns the keys and the largest cursor.
 fn walk(node: &Node) -> (BTreeSet<Vec<u8>>, u64) {
     let (keys, greatest) = node.client().scan("MATCH key:* COUNT 50");

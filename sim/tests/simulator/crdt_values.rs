@@ -119,6 +119,21 @@ fn three_types_converge_through_a_partition_and_a_restart() {
     });
 }
 
+#[test]
+fn node_that_owns_nothing_keeps_its_actor_beside_near_copies() {
+    let simulation = simulation()
+        .configure(|number, node| if number == 3 { node.own_nothing().near_memory(1 << 20) } else { node });
+    simulation.test(async |cluster| {
+        sleep(5 * SECOND).await;
+        let mut history = History::default();
+        for _ in 0..3 {
+            history.add_at(&cluster, &NODES).await;
+            history.check(&cluster).await;
+        }
+        assert_eq!(history.actors.len(), NODES.len());
+    });
+}
+
 /// The other side's later updates keep the old state, which must not hide the updates that follow the delete.
 #[test]
 fn updates_after_a_delete_survive_a_merge_with_the_old_state() {

@@ -16,6 +16,7 @@ mod inspection;
 mod key_stream;
 mod lagging_owners;
 mod large_differences;
+mod lite_nodes;
 mod loads;
 mod notifications;
 mod parts;

@@ -87,6 +87,9 @@ pub(super) fn members(
         let is_away = matches!(state, MemberState::Down | MemberState::Suspect);
         let figures = history.of(node).filter(|_| !is_away);
         let (ailment, problem) = match state {
+            _ if listed.is_some_and(|member| member.weight == Some(0) && !member.clock_fault) => {
+                (MemberProblem::None, "")
+            }
             _ if is_away && place.is_kept => (MemberProblem::Maintenance, "away for maintenance"),
             _ if listed.is_none() => (MemberProblem::Away, "stopped, or not seen yet"),
             _ if is_away && place.slots == 0 => {

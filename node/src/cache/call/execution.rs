@@ -98,7 +98,7 @@ pub(super) async fn execute(
     drop(gate);
 
     let confirmed = match &mut own {
-        Some(own) if result.is_ok() && own.level(key, access) != Consistency::One => own.confirm().await,
+        Some(own) if result.is_ok() && own.awaits_owners_at(own.level(key, access)) => own.confirm().await,
         _ => Ok(()),
     };
     if let Some(mandate) = mandate {

@@ -107,7 +107,9 @@ impl ClusterConfig {
             suspended,
             slots_lost: self.slots_lost,
             awaiting_admission: names_of(
-                connected.chain([&self.me].into_iter().filter(|_| !self.departs)).filter(is_outside),
+                connected
+                    .chain([&self.me].into_iter().filter(|_| !self.departs && !self.is_lite()))
+                    .filter(is_outside),
             ),
         }
     }

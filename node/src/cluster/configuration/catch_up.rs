@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::suspension::{Holder, Move};
 use super::{ClusterConfig, Notice, names_of};
 use crate::base::consistency::Consistency;
+use crate::base::lite::is_lite;
 use crate::cluster::placement::{Configuration, GroupRecord, Lineage, RingEpoch, Share};
 use crate::cluster::slot_set::SlotSet;
 
@@ -184,12 +185,13 @@ impl ClusterConfig {
 
     /// Whether this node has caught up with the latest configuration.
     pub(crate) fn has_caught_up(&self) -> bool {
-        self.configuration().is_some_and(|known| Some(known.placed()) == self.progress.caught_up)
+        self.configuration()
+            .is_some_and(|known| self.is_lite() || Some(known.placed()) == self.progress.caught_up)
     }
 
     /// Returns whether this node has caught up with any configuration since it was admitted.
     pub(crate) fn is_established(&self) -> bool {
-        self.is_established
+        self.is_established || self.is_lite() && self.has_caught_up()
     }
 
     /// Returns whether an incarnation is known to have caught up with the latest configuration.
@@ -200,7 +202,9 @@ impl ClusterConfig {
 
     /// Returns another incarnation's progress in the latest move of slots.
     pub(crate) fn progress_of(&self, incarnation: u64) -> OwnerProgress {
-        let Some(owners) = &self.owners else { return OwnerProgress::default() };
+        let Some(owners) = self.owners.as_ref().filter(|_| !is_lite(incarnation)) else {
+            return OwnerProgress::default();
+        };
         let stands = self.stands(incarnation);
         let placed = Some(owners.placed());
         let reported = self.progress.others.get(&incarnation).filter(|_| stands.caught_up >= placed);

@@ -136,7 +136,8 @@ impl ClusterConfig {
 
     /// Returns the longest lease that this node or a peer allows, in milliseconds.
     pub(crate) fn longest_lease_ms(&self) -> u64 {
-        let theirs = self.peers.values().map(|peer| peer.declared.lease_limit_ms);
+        let theirs =
+            self.peers.values().chain(self.lite_peers.values()).map(|peer| peer.declared.lease_limit_ms);
         theirs.fold(self.settings.locks.declared.lease_limit_ms, u64::max)
     }
 

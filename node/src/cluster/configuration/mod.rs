@@ -21,6 +21,7 @@ mod full_replication;
 mod group;
 mod history;
 mod lease;
+mod lite;
 mod maintenance;
 #[cfg(feature = "admin")]
 mod margins;
@@ -46,6 +47,7 @@ use rand::RngExt;
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
+use crate::base::lite::is_lite;
 use crate::cluster::agreement::{Acceptor, Learned, Proposal, ProposalProgress, Reply, Request};
 use crate::cluster::placement::{Configuration, Owners, Replicas, Share};
 use crate::cluster::slot_set::SlotSet;
@@ -140,6 +142,8 @@ pub(crate) struct ClusterConfig {
     acceptor: Acceptor,
     /// The latest incarnation seen of each node.
     peers: BTreeMap<NodeId, Peer>,
+    /// The connected [`lite`] nodes, which are not in `peers`.
+    lite_peers: BTreeMap<NodeId, Peer>,
     ended: Ended,
     /// When each unreachable member or former member became unreachable.
     away: BTreeMap<u64, Instant>,
@@ -216,6 +220,7 @@ impl ClusterConfig {
             me,
             settings,
             peers: BTreeMap::new(),
+            lite_peers: BTreeMap::new(),
             ended: Ended::default(),
             away: BTreeMap::new(),
             had_majority: false,
@@ -264,7 +269,7 @@ impl ClusterConfig {
 
     /// Returns the share (weight and zone) that a node has announced.
     pub(crate) fn share(&self, node: &NodeId) -> Option<&Share> {
-        let met = || self.peers.get(node).map(|peer| &peer.share);
+        let met = || self.lite_peers.get(node).or_else(|| self.peers.get(node)).map(|peer| &peer.share);
         if *node == self.me.node { Some(&self.me) } else { met() }
     }
 
@@ -295,6 +300,7 @@ impl ClusterConfig {
 
     /// Records that the connection to an incarnation was lost.
     pub(crate) fn lost(&mut self, node: &NodeId, incarnation: u64) {
+        self.lite_peers.retain(|_, peer| peer.share.incarnation != incarnation);
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.share.incarnation == incarnation) {
             peer.connected = false;
             let share = peer.share.clone();
@@ -333,13 +339,13 @@ impl ClusterConfig {
 
     /// Records that an incarnation is known to be dead.
     fn end(&mut self, incarnation: u64, end: End) {
-        if incarnation != self.me.incarnation {
+        if incarnation != self.me.incarnation && !is_lite(incarnation) {
             self.ended.insert(incarnation, end);
             self.candidacy.release(incarnation);
         }
     }
 
-    /// Returns whether a peer is connected and has sent its standing.
+    /// Returns whether a peer that is not lite is connected and has sent its standing.
     pub(crate) fn is_met(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.connected)
     }
@@ -438,7 +444,7 @@ impl ClusterConfig {
                 return self.ask(now, now_ms, rng);
             }
         }
-        if self.attempt.is_some() || self.paused_until.is_some_and(|until| now < until) {
+        if self.is_lite() || self.attempt.is_some() || self.paused_until.is_some_and(|until| now < until) {
             return (Vec::new(), ConfigOutcome::Nothing);
         }
         let Some(wish) = self.due_proposal(now, now_ms).or_else(|| self.group_proposal()) else {

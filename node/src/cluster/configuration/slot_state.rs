@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ClusterConfig;
+use crate::base::lite::is_lite;
 use crate::cluster::placement::{Lineage, Owners, RingEpoch, Share};
 use crate::cluster::slot_set::SlotSet;
 
@@ -62,6 +63,9 @@ pub(crate) struct Routes {
 impl ClusterConfig {
     /// Returns the slots that this node holds and serves.
     pub(crate) fn slot_state(&self) -> SlotState {
+        if self.is_lite() {
+            return SlotState { holds: SlotSet::none(), serves: SlotSet::none() };
+        }
         let Some(owners) = self.partial() else { return SlotState::everything() };
         let me = self.me.incarnation;
         let epoch = Some(owners.placed());
@@ -98,7 +102,8 @@ impl ClusterConfig {
 
     /// Returns this node's view of the inputs from which `asker` and `answerer` compute their common slots.
     pub(crate) fn common(&self, asker: u64, answerer: u64) -> Common {
-        let Some(owners) = self.partial() else { return Common::default() };
+        let may_share = !is_lite(asker) && !is_lite(answerer);
+        let Some(owners) = self.partial().filter(|_| may_share) else { return Common::default() };
         let lineage = owners.configuration().lineage();
         let epoch = owners.configuration().epoch();
         let moved_on = |incarnation| self.stands(incarnation).moved_on >= Some(owners.placed());
@@ -111,6 +116,9 @@ impl ClusterConfig {
 
     /// Returns the slots that both incarnations hold.
     pub(crate) fn slots_in_common(&self, common: &Common, asker: u64, answerer: u64) -> SlotSet {
+        if is_lite(asker) || is_lite(answerer) {
+            return SlotSet::none();
+        }
         let Some(owners) = self.partial() else { return SlotSet::all() };
         let owned = |incarnation| owners.slots_of(self.place_of(incarnation));
         let held = |incarnation, moved_on| {
@@ -215,7 +223,9 @@ impl ClusterConfig {
     /// owners that count towards quorums, former owners, and then owners that do not count yet. Also returns
     /// the number of nodes in the first two groups.
     pub(crate) fn sources(&self, slot: u16) -> (Vec<NodeId>, usize) {
-        let Some(owners) = self.partial() else { return (Vec::new(), 0) };
+        let Some(owners) = self.owners.as_ref().filter(|owners| owners.is_partial() || self.is_lite()) else {
+            return (Vec::new(), 0);
+        };
         let epoch = Some(owners.placed());
         let is_here = |member: &&Share| {
             let peer = self.peers.get(&member.node);

@@ -11,6 +11,7 @@ use super::ended::End;
 use super::founding::Campaign;
 use super::lease::Lease;
 use super::{ClusterConfig, ConfigOutcome, ConfigProgress, Declared, Peer, StopStage};
+use crate::base::lite::is_lite;
 use crate::cluster::placement::{Configuration, Quiet, RingEpoch, Share};
 
 /// The cluster state that two nodes exchange when they connect and whenever it changes.
@@ -77,6 +78,10 @@ impl ClusterConfig {
         let Standing { share, configuration, knows_you, forgot_you, campaign, clock, .. } = standing;
         let Standing { caught_up, moved_on, departs, ended, announced, has_drained, declared, quiet, .. } =
             standing;
+        if is_lite(share.incarnation) {
+            self.meet_lite(share, declared);
+            return ConfigOutcome::Nothing;
+        }
         if forgot_you && self.is_outdated_by(configuration.as_ref()) {
             return ConfigOutcome::Forgotten;
         }
@@ -156,7 +161,7 @@ impl ClusterConfig {
             return self.learn(configuration, now_ms);
         };
         let goes_over = !ours.alone || knows_me || from.incarnation == ours.founder;
-        if theirs < ours && goes_over {
+        if theirs < ours && goes_over || self.has_outlived_members(from) {
             tracing::warn!(
                 peer = %from.node,
                 "joining a peer's older cluster, and abandoning the one that was founded separately"

@@ -132,6 +132,9 @@ impl ClusterConfig {
 
     /// Returns the incarnations to which this node must send its notice.
     pub(crate) fn unnotified_peers(&self) -> Vec<u64> {
+        if self.is_lite() {
+            return Vec::new();
+        }
         let stops = &self.stops;
         let is_due = |peer: &u64| {
             stops.answered.get(peer) != Some(&stops.number)

@@ -89,7 +89,7 @@ impl Engine {
     /// [`CacheError::NotInvalidated`], or any error of a write. After [`CacheError::Unconfirmed`], the
     /// invalidation may still take effect.
     pub(crate) async fn invalidate(&self, scope: Scope, soft: bool) -> Result<(), CacheError> {
-        self.check_accepts_writes()?;
+        self.check_accepts_removals()?;
         let invalidations = self.inner.store.invalidations();
         let is_full = |Full| CacheError::NotInvalidated {
             problem: "too many prefix or pattern invalidations have not reached all members yet: try again \
@@ -110,9 +110,10 @@ impl Engine {
         let stamp = self.inner.clock.mint(None);
         let one = if soft { Invalidation::soft(scope, stamp) } else { Invalidation::new(scope, stamp) };
         self.inner.apply_local_invalidations(&[one]);
-        match level {
-            Consistency::One => Ok(()),
-            _ => service.await_acked(invalidations.last(), level).await,
+        if self.awaits_owners_at(level) {
+            service.await_acked(invalidations.last(), level).await
+        } else {
+            Ok(())
         }
     }
 

@@ -111,7 +111,10 @@ impl Engine {
     /// # Errors
     /// See [`CacheError`]. On error, nothing is removed.
     pub(crate) fn flush_database(&self, database: u8) -> Result<(), CacheError> {
-        self.check_accepts_writes()?;
+        self.check_accepts_removals()?;
+        if let Some(tracker) = self.tracker.as_ref().filter(|_| self.inner.is_lite()) {
+            tracker.add_flush();
+        }
         if database != 0 {
             self.drop_databases(Some(database));
             return Ok(());

@@ -68,7 +68,7 @@ impl Engine {
     pub fn asks_others(&self) -> bool {
         let by_namespace = self.inner.namespaces.now().ask();
         let asks = |level: Option<Consistency>| level.map_or(by_namespace, |level| level != Consistency::One);
-        asks(self.levels.read) || asks(self.levels.write)
+        asks(self.levels.read) || asks(self.levels.write) || self.inner.is_lite()
     }
 
     /// Returns the consistency level of a read or write of `key` with this handle.
@@ -93,7 +93,13 @@ impl Engine {
         let tracker = self.tracker.as_ref()?;
         let level = self.level(key, Access::Write);
         tracker.demand(level);
-        (level != Consistency::One).then_some(tracker)
+        self.awaits_owners_at(level).then_some(tracker)
+    }
+
+    /// Returns whether a write at this level is answered only once another node has it.
+    #[inline]
+    pub(crate) fn awaits_owners_at(&self, level: Consistency) -> bool {
+        level != Consistency::One || self.inner.is_lite()
     }
 
     /// Returns whether the handle must be recreated because a namespace change has altered whether other
@@ -276,6 +282,13 @@ impl Engine {
     /// Like [`confirm`](Self::confirm), for the writes of independent requests. Returns the error of each slot that has
     /// failed. The writes in all other slots are confirmed.
     pub(crate) async fn confirm_by_slot(&mut self) -> BTreeMap<u16, CacheError> {
+        if self.inner.is_lite()
+            && self.tracker.as_ref().is_some_and(|tracker| tracker.take_flush())
+            && let Err(error) = Box::pin(self.services().invalidation.confirm_flush()).await
+        {
+            *self = self.at(self.levels);
+            return BTreeMap::from([(AckTracker::EVERYTHING, error)]);
+        }
         if let Some(tracker) = &self.tracker {
             let unshared = tracker.take_unshared();
             if !unshared.is_empty() {

@@ -240,6 +240,9 @@ impl Engine {
     pub(super) fn check_any_key(&self, key: &[u8]) -> Result<(), CacheError> {
         self.check_accepts_writes()?;
         self.check_ordinary(key)?;
+        if self.inner.is_cut_off_from(key) {
+            return Err(CacheError::Unanswered);
+        }
         if key.len() > KEY_BYTES_LIMIT {
             return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });
         }

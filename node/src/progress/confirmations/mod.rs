@@ -13,6 +13,7 @@ use std::time::Duration;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
+use crate::base::lite::is_lite;
 use crate::base::timeouts::Timeouts;
 use crate::cluster::configuration::OwnerProgress;
 use owner::Owner;
@@ -262,7 +263,8 @@ impl Confirmations {
 
     /// The time through which an owner has all writes of a writer.
     pub(crate) fn until(&self, writer: ActorId, owner: ActorId) -> Hlc {
-        if writer == owner {
+        // A lite peer is sent no writes, so it lacks none.
+        if writer == owner || is_lite(owner.get()) && owner != self.me {
             return Hlc::MAX;
         }
         if writer == ANY_WRITER {

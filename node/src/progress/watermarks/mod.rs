@@ -18,11 +18,13 @@
 //! module has no store and no clock.
 
 mod delay;
+mod lite;
 mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::base::lite::is_lite;
 use crate::base::lock_order::{Rank, Ranked};
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
@@ -55,6 +57,8 @@ pub(crate) struct Watermarks {
     asked: BTreeMap<ActorId, Hlc>,
     /// The other owners, with their latest reports.
     owners: BTreeMap<ActorId, OwnerRow>,
+    /// The connected [`lite`] nodes, each with the local time of its connection.
+    lite: BTreeMap<ActorId, Hlc>,
     /// The last incarnation seen under each name, and whether it is reachable.
     present: BTreeMap<NodeId, (ActorId, bool)>,
     /// Ended incarnations, with the local time at which this node learned of their end.
@@ -83,12 +87,13 @@ impl Watermarks {
             held: BTreeMap::new(),
             asked: BTreeMap::new(),
             owners: BTreeMap::new(),
+            lite: BTreeMap::new(),
             present: BTreeMap::new(),
             ended: BTreeMap::new(),
             alone: true,
             table_sent_at: None,
             pairs: false,
-            vouches: true,
+            vouches: !is_lite(me.get()),
             own: DelayedWatermark::new(publish_delay),
             deliveries: Vec::new(),
             agreed: Hlc::ZERO,
@@ -154,6 +159,7 @@ impl Watermarks {
     /// Records that an incarnation has ended permanently. Its data is either lost or held by other nodes.
     pub(crate) fn retire(&mut self, actor: ActorId, clock: Hlc) {
         self.owners.remove(&actor);
+        self.lite.remove(&actor);
         self.asked.remove(&actor);
         self.present.retain(|_, (present, _)| *present != actor);
         self.ended.entry(actor).or_insert(clock);
@@ -175,6 +181,9 @@ impl Watermarks {
     pub(crate) fn publish_table(&mut self, now: Instant, clock: Hlc) -> OwnerTable {
         self.advance(now, clock);
         self.table_sent_at = Some(now);
+        if is_lite(self.me.get()) {
+            return OwnerTable::default();
+        }
         let own = OwnerRow {
             node: self.node.clone(),
             actor: self.me,
@@ -215,7 +224,8 @@ impl Watermarks {
             if row.actor == self.me {
                 continue;
             }
-            if self.ended.contains_key(&row.actor) {
+            // Only a node of release 0.4.0 has rows for lite nodes.
+            if self.ended.contains_key(&row.actor) || is_lite(row.actor.get()) {
                 ended.push(row.actor);
                 continue;
             }
@@ -225,7 +235,7 @@ impl Watermarks {
     }
 
     pub(crate) fn is_owner_reachable(&self, actor: ActorId) -> bool {
-        self.present.values().any(|present| *present == (actor, true))
+        self.lite.contains_key(&actor) || self.present.values().any(|present| *present == (actor, true))
     }
 
     fn record_owner(&mut self, row: OwnerRow) {
@@ -344,18 +354,24 @@ impl Watermarks {
     pub(crate) fn owners_with(&self, members: impl IntoIterator<Item = ActorId>) -> Vec<ActorId> {
         let is_unknown =
             |actor: &ActorId| !self.owners.contains_key(actor) && !self.ended.contains_key(actor);
-        self.owners.keys().copied().chain(members.into_iter().filter(is_unknown)).collect()
+        self.owners
+            .keys()
+            .chain(self.lite.keys())
+            .copied()
+            .chain(members.into_iter().filter(is_unknown))
+            .collect()
     }
 
     /// Returns the time up to which this node has seen all data of every owner.
     fn watermark(&self, clock: Hlc) -> Hlc {
         let held = |actor| self.held.get(actor).copied().unwrap_or(Hlc::ZERO);
-        self.owners.keys().map(held).min().unwrap_or(clock)
+        self.owners.keys().map(held).min().unwrap_or(clock).min(self.lite_watermark())
     }
 
     /// Returns a fingerprint of the owner set. Nodes agree only on watermarks computed for the same set.
     fn fingerprint(&self) -> u64 {
         let mut actors: Vec<ActorId> = self.owners.keys().copied().chain([self.me]).collect();
+        actors.retain(|actor| !is_lite(actor.get()));
         actors.sort_unstable();
         let mut hash = Xxh3::new();
         actors.iter().for_each(|actor| hash.update(&actor.get().to_le_bytes()));
@@ -430,6 +446,7 @@ impl Watermarks {
     pub(crate) fn had_ended(&self, actor: ActorId, time: Hlc) -> bool {
         actor != self.me
             && !self.owners.contains_key(&actor)
+            && !self.lite.contains_key(&actor)
             && self.ended.get(&actor).is_none_or(|at| later(*at, self.own.delay) < time)
     }
 

@@ -40,6 +40,8 @@ struct State {
     overtaken: bool,
     /// The slots of the changed keys that may have dependent keys to invalidate.
     cascaded: BTreeSet<u16>,
+    /// Whether a flush must reach an owner.
+    has_flushed: bool,
 }
 
 /// The value and expiry with which a blind write overwrote a key.
@@ -168,6 +170,16 @@ impl AckTracker {
         std::mem::take(&mut self.state.lock().replaced)
     }
 
+    /// Records a flush that must reach an owner.
+    pub(crate) fn add_flush(&self) {
+        self.state.lock().has_flushed = true;
+    }
+
+    /// Returns whether a flush was recorded since the last call.
+    pub(crate) fn take_flush(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_flushed)
+    }
+
     /// Records that a changed key in `slot` may have dependent keys.
     pub(crate) fn cascade(&self, slot: u16) {
         self.state.lock().cascaded.insert(slot);
@@ -211,7 +223,7 @@ impl AckTracker {
     /// Returns whether there are any changes to wait for.
     pub(crate) fn has_changes(&self) -> bool {
         let state = self.state.lock();
-        !state.changes.is_empty() || !state.unshared.is_empty()
+        !state.changes.is_empty() || !state.unshared.is_empty() || state.has_flushed
     }
 
     /// Returns the changed slots with the incarnations that have acknowledged all their changes, and their

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc};
 
+use crate::base::lite::is_lite;
 use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::evidence::{DirectAccess, OwnerSlots, OwnerView};
@@ -134,7 +135,8 @@ impl Replica {
         if filling.is_active && is_any_alive {
             self.progress().owners().debts.note_filling(&filling.gained, later(clock, NEW_OWNER_GRACE));
         }
-        filling.update_activity(is_established, is_any_alive, has_caught_up, &holds);
+        let has_source = is_any_alive && actors.iter().any(|actor| !is_lite(actor.get()));
+        filling.update_activity(is_established, has_source, has_caught_up, &holds);
 
         let may_evict = self.store.is_eviction_enabled();
         let confirmations = &mut self.progress().owners().confirmations;
@@ -156,6 +158,9 @@ impl Replica {
                 filling.gained = SlotSet::none();
             }
             let slots_of = |actor: ActorId| {
+                if is_lite(actor.get()) {
+                    return Some(OwnerSlots { owned: SlotSet::none(), former: SlotSet::none() });
+                }
                 let owners = &routes.as_ref()?.owners;
                 let owned = owners.slots_of(*places.get(&actor)?);
                 Some(OwnerSlots { owned, former: owners.former_slots_of(actor.get()) })
@@ -190,6 +195,9 @@ impl Replica {
         let alive = members.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
         let mut watermarks = self.progress().watermarks();
         watermarks.retire_dead(|actor| cluster.has_ended(actor.get()), clock);
+        if self.is_lite() {
+            watermarks.drop_former_members(|actor| members.iter().any(|(member, _)| *member == actor.get()));
+        }
         let mut actors = watermarks.owners_with(alive);
         let is_any_alive = !actors.is_empty();
         // A dead member stands for its successor, which inherits the debts. The successor may already accept

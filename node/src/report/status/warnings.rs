@@ -65,6 +65,12 @@ fn no_memory_limit_within(cgroup_bytes: Option<u64>) -> Warning {
 }
 
 impl Status {
+    /// Returns whether the reporting node has [weight 0](crate::NodeBuilder::own_nothing).
+    #[must_use]
+    pub fn owns_nothing(&self) -> bool {
+        self.members.iter().any(|member| member.node == self.node && member.weight == Some(0))
+    }
+
     /// Returns the expiry time of each certificate, by port: `peers`, `redis` and `admin`.
     pub(crate) fn certificates(&self) -> impl Iterator<Item = (&str, u64)> {
         let doors =
@@ -87,7 +93,7 @@ impl Status {
         }
         let memory = &self.memory;
         if memory.max_bytes == 0 {
-            warnings.push(no_memory_limit());
+            warnings.extend((!self.owns_nothing()).then(no_memory_limit));
         } else if !memory.policy.evicts_any() && memory.used_bytes > memory.max_bytes / 10 * 9 {
             let action =
                 "Raise --max-memory, add nodes or choose another --eviction, or writes will be refused.";

@@ -76,7 +76,7 @@ impl Runtime {
                 self.enquire_replicas();
             }
             if ticks % TICKS_PER_RESEND == 0 {
-                let peers = self.peers.connected();
+                let peers = self.peers.connected_owners();
                 if let Some(peer) = peers.into_iter().choose(&mut *self.peers.rng.lock()) {
                     self.forward_maintenance(&peer);
                     self.services.libraries.offer(&peer);
@@ -212,7 +212,7 @@ impl Runtime {
 
     fn note_readiness(&self) {
         let age = |node: &PeerInfo| (node.started_ms, node.incarnation);
-        let is_oldest = self.peers.met().iter().all(|peer| age(peer.info()) > age(&self.me));
+        let is_oldest = self.peers.met_owners().iter().all(|peer| age(peer.info()) > age(&self.me));
         self.replica.cluster.lock().note_readiness(is_oldest, Instant::now());
     }
 

@@ -111,7 +111,7 @@ impl Runtime {
     /// Returns the time of the snapshot that the cluster was founded from. Nodes that joined later fetch it.
     async fn loaded(&self, snapshots: &Snapshots) -> Outcome<Option<Hlc>> {
         if snapshots.loaded.get().is_none() {
-            let mut peers = self.peers.met();
+            let mut peers = self.peers.met_owners();
             peers.retain(|peer| peer.protocol_version() >= VERSION_5);
             let request = Request::Loaded;
             for reply in try_join_all(peers.iter().map(|peer| ask(peer, &request))).await? {

@@ -224,7 +224,7 @@ impl Runtime {
         let party =
             |info: &PeerInfo, peer| Party { node: info.node.clone(), incarnation: info.incarnation, peer };
         let mut parties: Vec<Party> =
-            self.peers.met().iter().map(|peer| party(peer.info(), Some(peer.clone()))).collect();
+            self.peers.met_owners().iter().map(|peer| party(peer.info(), Some(peer.clone()))).collect();
         parties.push(party(&self.me, None));
         parties.sort_by(|one, other| one.node.cmp(&other.node));
         parties

@@ -214,7 +214,7 @@ impl PortionWriter {
         let unknown = times.get(&ANY_WRITER).copied().unwrap_or_default();
         let pulled = replica.progress().pulled_until();
         let mut awaited = None;
-        for peer in runtime.peers.met() {
+        for peer in runtime.peers.met_owners() {
             let writer = ActorId::new(peer.info().incarnation);
             let relayed = times.get(&writer).copied().unwrap_or_default();
             let lacks = |time| {
@@ -301,7 +301,7 @@ impl Runtime {
     async fn deliver_units(&self, id: SnapshotId) -> Outcome<()> {
         let member = |node: &NodeId| self.replica.cluster.lock().configuration()?.incarnation_of(node);
         let is_member = |peer: &Peer| member(peer.node()) == Some(peer.info().incarnation);
-        for peer in self.peers.met() {
+        for peer in self.peers.met_owners() {
             let Some(tracker) = self.replica.track_units(peer.node()).await else { continue };
             // The log drops the tracker if it leaves its writes to sync.
             let is_pending = || is_member(&peer) && peer.is_open() && Arc::weak_count(&tracker) > 0;

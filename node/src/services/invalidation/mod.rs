@@ -3,6 +3,7 @@
 //! A node sends each peer the invalidations in the order it received them, and before it sends that peer any
 //! entries in a sync session or a remote read.
 
+pub(crate) mod flush;
 pub(crate) mod sweeper;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,7 +175,9 @@ impl InvalidationService {
 
     /// Whether a peer has yet to acknowledge an invalidation up to this number.
     fn lacks(&self, peer: &Peer, number: u64) -> bool {
-        self.replica.store.invalidations().has_any() && self.acked_by(peer) < number
+        self.replica.store.invalidations().has_any()
+            && self.acked_by(peer) < number
+            && self.peers.exchanges_data_with(peer)
     }
 
     /// Returns the number of the last invalidation that a peer has acknowledged.
@@ -236,7 +239,7 @@ impl InvalidationService {
                 self.replica.consistency_patience.min(TALLY_PATIENCE)
             };
             let deadline = Instant::now() + patience;
-            let peers = self.peers.connected();
+            let peers = self.peers.connected_owners();
             let peers = peers.iter().filter(|peer| self.peers.is_met(peer.node()));
             let mut asking: FuturesUnordered<_> = peers
                 .map(async |peer| {

@@ -17,7 +17,9 @@ use super::messages::{ChannelError, kind};
 use super::reassembly::{Incoming, JoinError};
 use crate::base::execution_lock::ExecutionLock;
 use crate::base::fault_points::FaultPoint;
+use crate::base::lite::is_lite;
 use crate::base::traces::SpanKind;
+use crate::cluster::membership::MemberState;
 use crate::replica::Replica;
 use crate::replica::outbox::BatchId;
 
@@ -176,6 +178,10 @@ impl Channel<'_> {
                 self.progress.handle_frame(ack.number, ack.complete && wanted.is_empty(), None);
             }
             return Ok((ack, wanted));
+        }
+        // A lite node would answer a write that may have missed this node's final snapshot.
+        if is_lite(source.get()) && replica.phase.state() == MemberState::Leaving {
+            return Err(ChannelError::Stalled);
         }
         replica.store.fault_points().pass(FaultPoint::Batch).await?;
 

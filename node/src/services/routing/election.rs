@@ -118,7 +118,8 @@ impl RoutingService {
 
     fn apply_surroundings(&self) {
         let replica = &self.peers.replica;
-        let peers = self.peers.met();
+        let mut peers = self.peers.met();
+        peers.retain(|peer| self.peers.exchanges_data_with(peer));
         let is_serving = replica.phase.is_serving();
         let is_eligible = !self.has_resigned.load(SeqCst) && is_serving && replica.clock.check().is_ok();
         let servable = if is_eligible { replica.slot_state.lock().serves.clone() } else { SlotSet::none() };

@@ -75,7 +75,7 @@ impl SyncService {
     fn apply_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), PeerError> {
         let store = &self.replica.store;
         store.progress().set_capacity(peer, settlement.capacity);
-        if self.replica.is_filling() && settlement.floor <= settlement.clock {
+        if (self.replica.is_filling() || self.replica.is_lite()) && settlement.floor <= settlement.clock {
             // A watermark that rose while this node was partitioned does not cover its own writes.
             let floor = settlement.floor.min(self.replica.filling.lock().started);
             store.progress().handle_floor_of_peer(floor, settlement.clock);

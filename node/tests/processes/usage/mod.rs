@@ -75,7 +75,7 @@ fn invalid_settings_are_reported_with_their_value() {
         ("--cluster", ""),
         ("--replicas", "0"),
         ("--replicas", "most"),
-        ("--weight", "0"),
+        ("--weight", "65536"),
         ("--weight", "heavy"),
         ("--zone", &"z".repeat(65)),
         ("--redis-advertise", "0.0.0.0:6379"),

@@ -86,8 +86,7 @@ fn letter_case_and_line_ends_do_not_matter() {
 fn a_group_overrides_the_settings_of_all_nodes() {
     let text = format!("{START}settings.weight = 2\n[settings]\nweight = 5\nreplicas = 2\nredis = 'off'");
     let plan = parse("s", &text, None).unwrap();
-    let weights =
-        Vec::from_iter(plan.nodes.iter().map(|node| (&*node.name, node.settings.weight.unwrap().get())));
+    let weights = Vec::from_iter(plan.nodes.iter().map(|node| (&*node.name, node.settings.weight.unwrap())));
     assert_eq!(weights, [("east-1", 5), ("east-2", 5), ("west-1", 2)]);
     assert!(plan.nodes[2].settings.replicas.is_some());
     assert_eq!(Vec::from_iter(plan.ignored), ["redis"]);

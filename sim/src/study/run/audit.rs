@@ -61,10 +61,13 @@ fn unsettled(run: &Run) -> Option<String> {
             run.fleet.each(|number, node| has_it(node).then_some(number)).into_iter().flatten().next();
         found.map(|number| format!("{} {problem}", run.plan.nodes[number].name))
     };
+    let owners =
+        run.fleet.each(|_, node| (!node.status().owns_nothing()).then(|| node.engine().node().clone()));
+    let owners = BTreeSet::from_iter(owners.into_iter().flatten());
     let has_other_members = |node: &Node| {
         let members =
             node.configuration().map(|known| known.members().iter().map(|one| one.node.clone()).collect());
-        members.as_ref() != Some(&running)
+        members.as_ref() != Some(&owners)
     };
     let sees_other_nodes = |node: &Node| {
         let healthy = node.members().into_iter().filter(|member| member.state == MemberState::Healthy);

@@ -187,6 +187,7 @@ impl Fleet {
     /// Adds a few seeds, from different zones if possible.
     fn with_seeds(&self, mut builder: NodeBuilder, number: usize, starts: u32) -> NodeBuilder {
         let mut candidates = self.founders();
+        candidates.retain(|node| self.plan.nodes[*node].settings.weight != Some(0));
         if candidates == [number] && (starts == 0 || self.machines.len() == 1) {
             return builder;
         }

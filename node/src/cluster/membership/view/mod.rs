@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::redis_addr::RedisAddr;
+use crate::base::lite::is_lite;
 
 /// A node's state as users see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +102,7 @@ pub(crate) enum ViewEvent {
     Changed { node: NodeId, from: MemberState, to: MemberState },
     /// A peer left on purpose and is no longer listed.
     Left { node: NodeId, incarnation: u64, for_good: bool },
-    /// A peer belongs to another cluster or was forgotten, and is no longer listed.
+    /// A peer belongs to another cluster or was forgotten, or it is a lite node that is down. It is no longer listed.
     Dismissed { node: NodeId, incarnation: u64 },
     /// Gossip shows another live node with this node's name.
     Twin { other: PeerInfo },
@@ -325,6 +326,12 @@ impl MembershipView {
                 events.push(ViewEvent::Changed { node: node.clone(), from: peer.state, to });
                 peer.state = to;
             }
+        }
+        // These do not count as departed, because they may only be partitioned.
+        let is_lost =
+            |_: &NodeId, peer: &mut Peer| peer.state == MemberState::Down && is_lite(peer.info.incarnation);
+        for (node, peer) in self.peers.extract_if(.., is_lost) {
+            events.push(ViewEvent::Dismissed { node, incarnation: peer.info.incarnation });
         }
         for node in left {
             let Some(peer) = self.peers.remove(&node) else { continue };

@@ -212,6 +212,8 @@ impl PinGuard {
     pub(crate) fn new(engine: &Arc<Replica>, keys: Vec<Bytes>) -> Self {
         engine.store.pin(&keys);
         let mut kept = Self::none();
+        // The next link drops the copies of these keys.
+        kept.unsure.extend(keys.iter().filter(|key| engine.is_cut_off_from(key)).cloned());
         kept.keys = Some((Arc::clone(engine), keys));
         kept
     }
@@ -251,7 +253,12 @@ impl PinGuard {
     /// [`CacheError::Unanswered`] if a reachable owner did not respond in time, or no owner is reachable.
     pub fn check(&self, key: &[u8]) -> Result<(), CacheError> {
         let is_given_up = self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves(key));
-        if is_given_up || self.unsure.contains(key) { Err(CacheError::Unanswered) } else { Ok(()) }
+        let is_cut_off = self.keys.as_ref().is_some_and(|(replica, _)| replica.is_cut_off_from(key));
+        if is_given_up || is_cut_off || self.unsure.contains(key) {
+            Err(CacheError::Unanswered)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns whether the guard pins any key.
@@ -263,7 +270,12 @@ impl PinGuard {
     /// Returns whether [`check`](Self::check) may fail for any key.
     #[cfg(feature = "redis")]
     pub(crate) fn is_in_doubt(&self) -> bool {
-        !self.unsure.is_empty() || self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves_all())
+        let is_cut_off = self.keys.as_ref().is_some_and(|(replica, keys)| {
+            replica.is_lite() && keys.iter().any(|key| replica.is_cut_off_from(key))
+        });
+        is_cut_off
+            || !self.unsure.is_empty()
+            || self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves_all())
     }
 }
 

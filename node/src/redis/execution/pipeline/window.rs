@@ -145,7 +145,7 @@ impl Pipeline {
         let session = &self.executor.session;
         let engine = &session.engine;
         // A blind write needs nothing from an owner, so it neither waits for one nor fails with one.
-        (level != Consistency::One || !command.is_blind_write(args))
+        (engine.awaits_owners_at(level) || !command.is_blind_write(args))
             // Only `admit` checks the permissions for keys that a pattern names.
             && (command.pattern_option)(args).is_none()
             && engine.may_run_elsewhere(key)

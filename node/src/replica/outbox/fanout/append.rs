@@ -64,9 +64,9 @@ impl Fanout {
         if let Some(routing) = &queues.routing {
             return self.append_routed(routing, buffer, is_unit, is_quorum);
         }
-        let peers = || queues.by_node.values();
+        let peers = || queues.of_owners();
         let slowest = if is_quorum {
-            slowest_needed(peers().map(|queue| queue.rank()), peers().len() + 1)
+            slowest_needed(peers().map(|queue| queue.rank()), peers().count() + 1)
         } else {
             Rank::LAST
         };

@@ -97,8 +97,10 @@ impl Fanout {
     /// for them. Does not block, and returns `false` if it cannot take a lock.
     pub(crate) fn waits_only_for_absent(&self, key: &[u8], enough: Consistency) -> bool {
         let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return false };
-        let owners =
-            queues.routing.as_ref().map_or(queues.by_node.len(), |routing| routing.copies(slot_of(key)));
+        let owners = queues
+            .routing
+            .as_ref()
+            .map_or_else(|| queues.of_owners().count(), |routing| routing.copies(slot_of(key)));
         let mut delivered = 0;
         let mut is_awaited = false;
         let mut is_hinted = false;
@@ -184,8 +186,9 @@ impl Fanout {
     /// Returns whether most peers [lack writes](Self::lacks_unlogged) that are not in their queues.
     #[cfg(feature = "redis")]
     pub(crate) fn do_most_lack_unlogged(&self) -> bool {
-        let queues = &self.queues.read().by_node;
-        2 * queues.values().filter(|queue| queue.outbox.lock().lacks_unlogged()).count() > queues.len()
+        let queues = self.queues.read();
+        let lacking = queues.of_owners().filter(|queue| queue.outbox.lock().lacks_unlogged()).count();
+        2 * lacking > queues.of_owners().count()
     }
 
     /// Returns whether the queue of `peer` has overflowed and then emptied, and no sync session has started
@@ -270,7 +273,10 @@ impl Fanout {
         // Release the lock before scanning, because writes need it and the queues may be long.
         let queues: Vec<_> = {
             let queues = self.queues.read();
-            queues.routing.iter().flat_map(Routing::queues).cloned().collect()
+            match queues.routing.as_ref().map(Routing::queues) {
+                Some(routed) => routed.cloned().collect(),
+                None => queues.of_owners().cloned().collect(),
+            }
         };
         let mut waiting = BTreeSet::new();
         for queue in queues {

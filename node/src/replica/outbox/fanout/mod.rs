@@ -74,6 +74,8 @@ pub(crate) struct PeerQueue {
     delay_us: AtomicU32,
     /// The bits of [`Outbox::transit_from`], with which eviction judges most keys without the lock.
     transit_from: AtomicU64,
+    /// Whether the peer owns nothing. Its log then has only the large keys that it reads.
+    is_lite: AtomicBool,
 }
 
 /// The order in which peers are chosen for a quorum.
@@ -88,6 +90,10 @@ impl Rank {
 }
 
 impl PeerQueue {
+    pub(crate) fn set_lite(&self, is_lite: bool) {
+        self.is_lite.store(is_lite, SeqCst);
+    }
+
     /// Changes the outbox, and wakes its link if necessary.
     #[inline]
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut Outbox) -> R) -> R {
@@ -201,6 +207,19 @@ impl Fanout {
         let mut queues = self.queues.write();
         queues.by_node.remove(peer);
         self.connect(&mut queues);
+    }
+
+    /// Empties the logs of the disconnected peers. Returns whether that has dropped any change.
+    pub(crate) fn clear_unlinked(&self) -> bool {
+        let mut has_dropped = false;
+        for queue in self.queues.read().by_node.values() {
+            let mut outbox = queue.outbox.lock();
+            if outbox.linked().is_none() && !outbox.is_empty() {
+                outbox.clear(|_| false);
+                has_dropped = true;
+            }
+        }
+        has_dropped
     }
 
     /// Sets the routes for future writes. With `None`, writes go to every peer. `me` is this node.
@@ -357,9 +376,21 @@ impl PeerQueues {
             let outbox = RankedMutex::new(Outbox::new(keys_limit));
             let delay_us = AtomicU32::new(u32::MAX);
             let transit_from = AtomicU64::new(0);
-            Arc::new(PeerQueue { outbox, wake: Notify::new(), number: self.created, delay_us, transit_from })
+            Arc::new(PeerQueue {
+                outbox,
+                wake: Notify::new(),
+                number: self.created,
+                delay_us,
+                transit_from,
+                is_lite: AtomicBool::new(false),
+            })
         });
         queue.clone()
+    }
+
+    /// Returns the queues of the peers that are not lite.
+    fn of_owners(&self) -> impl Iterator<Item = &Arc<PeerQueue>> {
+        self.by_node.values().filter(|queue| !queue.is_lite.load(SeqCst))
     }
 
     /// Returns the number of keys that `peer` lacks. This is a lower bound if its queue has overflowed.
@@ -384,7 +415,7 @@ impl PeerQueues {
     /// the latest configuration.
     fn of(&self, key: &[u8], mut visit: impl FnMut(&PeerQueue, bool)) {
         match &self.routing {
-            None => self.by_node.values().for_each(|queue| visit(queue, true)),
+            None => self.of_owners().for_each(|queue| visit(queue, true)),
             Some(routing) => routing.of(slot_of(key)).for_each(|(queue, is_owners)| visit(queue, is_owners)),
         }
     }

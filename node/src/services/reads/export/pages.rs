@@ -102,7 +102,7 @@ impl ReadService {
         let request = page.request(|_| true);
         let own = answer(&self.replica, &request).await;
         page.take(&self.peers.me.node, own);
-        let mut peers = self.peers.met();
+        let mut peers = self.peers.met_owners();
         peers.retain(|peer| self.peers.view.lock().state(peer.node()) != Some(MemberState::Down));
         self.sort_by_preference(&mut peers, |peer| peer);
         for peer in &peers {

@@ -82,10 +82,11 @@ impl ReadService {
     }
 
     async fn cluster_page(self: &Arc<Self>, mut selection: KeySelection) -> Result<Page, CacheError> {
-        let (silent, responsive): (Vec<Peer>, Vec<Peer>) = self.peers.met().into_iter().partition(|peer| {
-            self.scans.late.is_running(actor_of(peer))
-                || self.peers.view.lock().state(peer.node()) == Some(MemberState::Down)
-        });
+        let (silent, responsive): (Vec<Peer>, Vec<Peer>) =
+            self.peers.met_owners().into_iter().partition(|peer| {
+                self.scans.late.is_running(actor_of(peer))
+                    || self.peers.view.lock().state(peer.node()) == Some(MemberState::Down)
+            });
         let cost = responsive.len() + longest_rtt(&responsive).as_millis() as usize;
         selection.count = selection.count.max(cost * KEYS_PER_COST).min(COUNT_LIMIT);
 

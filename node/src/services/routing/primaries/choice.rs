@@ -6,6 +6,7 @@ use rumour_transport::NodeId;
 
 use super::Primaries;
 use super::syncing::ISOLATION_MS;
+use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::cluster::slot_set::SlotSet;
 use crate::services::routing::Capability;
@@ -37,6 +38,7 @@ impl Primaries {
             Some(node) if self.capability_of(node) >= needed => {
                 Choice::Other(self.relay_to(node).unwrap_or(node))
             }
+            None if is_lite(self.incarnation) => Choice::Undecided,
             _ if self.expects_candidate() => Choice::Undecided,
             _ => Choice::Here,
         }

@@ -23,6 +23,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::Capability;
+use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::cluster::configuration::Voters;
 use crate::cluster::placement::Owners;
@@ -61,6 +62,13 @@ struct Member {
     own_side: Side,
     /// Whether this node must complete a sync session with the member before it offers slots.
     needs_sync: bool,
+}
+
+impl Member {
+    /// Returns whether the member has no data, and never leads.
+    fn is_lite(&self) -> bool {
+        is_lite(self.connection.0)
+    }
 }
 
 /// A member that was connected before.
@@ -230,7 +238,7 @@ impl Primaries {
         let is_gone = |node: &NodeId, member: &mut Member| connected.get(node) != Some(&member.connection);
         let gone = Vec::from_iter(self.members.extract_if(.., is_gone));
         let mut has_changed = !gone.is_empty();
-        let members = self.members.len() as u32 + 1;
+        let members = self.members.values().filter(|member| !member.is_lite()).count() as u32 + 1;
         for (node, Member { connection: (incarnation, _), candidacy, .. }) in gone {
             self.absent.insert(node, Absent { incarnation, members, writes_before: writes });
             candidacy.iter().for_each(|theirs| self.fall_behind(&theirs.holds));
@@ -250,8 +258,11 @@ impl Primaries {
                 None if self.has_offered => Side { members, writes: 0 },
                 None => Side::default(),
             };
-            let needs_sync = self.syncs_since_ms.is_some();
+            let needs_sync = self.syncs_since_ms.is_some() && !is_lite(connection.0);
             self.members.insert(node, Member { connection, candidacy: None, own_side, needs_sync });
+            if is_lite(connection.0) {
+                continue;
+            }
             // The member may have led the same slots meanwhile, so they must be claimed again.
             self.leads = SlotSet::none();
             self.claiming = SlotSet::none();

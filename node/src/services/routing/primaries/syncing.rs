@@ -87,7 +87,7 @@ impl Primaries {
 
     pub(super) fn withdraw_to_sync(&mut self) {
         self.syncs_since_ms.get_or_insert(self.now_ms);
-        self.members.values_mut().for_each(|member| member.needs_sync = true);
+        self.members.values_mut().for_each(|member| member.needs_sync = !member.is_lite());
     }
 
     /// The members may have closed their connections and gone on, although the connections still look open.
@@ -102,7 +102,8 @@ impl Primaries {
     pub(super) fn update_withdrawal(&mut self) {
         let Some(waited_ms) = self.syncs_since_ms.map(|since_ms| self.now_ms - since_ms) else { return };
         let is_over = if self.was_paused {
-            self.members.is_empty() && (waited_ms >= ISOLATION_MS || self.voters.members.len() <= 1)
+            self.members.values().all(super::Member::is_lite)
+                && (waited_ms >= ISOLATION_MS || self.voters.members.len() <= 1)
         } else {
             !self.members.values().any(|member| member.needs_sync)
                 || waited_ms >= SYNC_PATIENCE_MS && !self.is_covered()
@@ -141,7 +142,9 @@ impl Primaries {
         if slots.is_empty() || self.catch_up.is_some() || !is_possible {
             return;
         }
-        let has_data = |node: &&NodeId| self.candidacy_of(node).is_none_or(|it| it.is_serving);
+        let has_data = |node: &&NodeId| {
+            !self.members[*node].is_lite() && self.candidacy_of(node).is_none_or(|it| it.is_serving)
+        };
         let unsynced = self.members.keys().filter(has_data).cloned().collect();
         let voters = self.voters.clone();
         let synced = BTreeSet::from([self.incarnation]);

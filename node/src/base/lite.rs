@@ -1,0 +1,37 @@
+//! Recognises *lite* nodes, which own nothing and have no vote.
+//!
+//! The mark is part of the incarnation. A node therefore knows it from the first handshake or gossip, and from any
+//! stamp, and remembers nothing about the lite nodes that have gone.
+
+const MARK: u64 = 0x117e << 48;
+const MARK_BITS: u64 = 0xffff << 48;
+
+/// Returns whether an incarnation is a lite node.
+#[inline]
+pub(crate) fn is_lite(incarnation: u64) -> bool {
+    incarnation & MARK_BITS == MARK
+}
+
+/// Turns a random number into the incarnation of a starting node.
+pub(crate) fn new_incarnation(random: u64, owns_nothing: bool) -> u64 {
+    if owns_nothing {
+        MARK | (random & !MARK_BITS)
+    } else if is_lite(random) {
+        !random
+    } else {
+        random
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_setting_makes_an_incarnation_lite() {
+        for random in [0, 7, MARK, MARK + 7, !MARK, u64::MAX] {
+            assert!(is_lite(new_incarnation(random, true)));
+            assert!(!is_lite(new_incarnation(random, false)));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The foreign copies of a [lite node](crate::base::lite).
+//!
+//! The owners stop keeping tombstones for such a node when it disconnects, so no write may outlast the link that was
+//! to deliver it. Each answered write has reached an owner, from which sync passes it on.
+
+use super::Replica;
+use crate::base::lite::is_lite;
+
+impl Replica {
+    /// Returns whether this node owns nothing and has no vote.
+    #[inline]
+    pub(crate) fn is_lite(&self) -> bool {
+        is_lite(self.incarnation)
+    }
+
+    /// Returns whether this is a lite node without a link to any holder of a key. It must then not answer for the key.
+    #[inline]
+    pub(crate) fn is_cut_off_from(&self, key: &[u8]) -> bool {
+        self.is_lite() && self.fanout.linked(key).is_empty()
+    }
+
+    /// Drops the logs of disconnected owners, and the copies that only they lack. Unlike other nodes, a lite node never
+    /// offers a copy again.
+    pub(super) fn drop_undelivered(&self) {
+        self.with_all_stored(|| {
+            if self.fanout.clear_unlinked() {
+                self.store.note_undelivered(self.clock.minted());
+            }
+        });
+        self.departing.lock().forget_unsent();
+
+        let (copies, _) = self.store.foreign_copies(0, usize::MAX);
+        for key in copies {
+            if self.is_cut_off_from(&key) {
+                self.store.discard_foreign(&key);
+            } else if !self.store.is_pinned(&key) {
+                self.release(&key, None);
+            }
+        }
+    }
+}
