@@ -3,7 +3,7 @@
 //! Each key has its own lease. A batch takes the free leases and loads those keys without waiting for the others, so
 //! batches that overlap cannot deadlock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use super::load_steps::{Encoded, LoadResult, Plan, Step, Target};
 use super::{Cache, Loaded};
+use crate::caching::loads::BATCH_FAILED;
 use crate::error::CacheError;
 
 /// The maximum number of keys in one call of the loader.
@@ -102,6 +103,7 @@ impl Cache {
                 let mut rows = most_urgent.run(load(&positions)).await;
 
                 let mut finishing = Vec::new();
+                let mut breakers = BTreeSet::new();
                 for (position, own) in positions.into_iter().zip(loads) {
                     let key = &keys[position];
                     let loaded = match rows.as_mut().map(|rows| encode(key, rows.remove(key))) {
@@ -111,7 +113,12 @@ impl Cache {
                             answers.record(position, Ok(value));
                             continue;
                         }
-                        Err(reason) => Err(reason.clone()),
+                        Err(reason) => {
+                            // Each granter has a circuit breaker for each namespace, which counts the call once.
+                            let (namespace, _) = self.engine.namespace(key);
+                            let is_first = breakers.insert((own.granter(), namespace));
+                            Err(if is_first { reason.clone() } else { format!("{BATCH_FAILED}{reason}") })
+                        }
                     };
                     finishing.push(async move { (position, own.finish(loaded).await) }.boxed());
                 }

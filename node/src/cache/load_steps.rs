@@ -153,8 +153,8 @@ impl Load {
         Self { engine: turn.engine().clone(), target: Box::new(target), turn: Some(turn) }
     }
 
-    pub(super) fn is_leased(&self) -> bool {
-        self.turn.as_deref().is_some_and(LoadTurn::is_leased)
+    pub(super) fn granter(&self) -> Option<u64> {
+        self.turn.as_deref().and_then(LoadTurn::granter)
     }
 
     pub(super) fn time_left(&self) -> Duration {

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::access::prepare;
+use super::call::Call;
 use super::load_steps::{Load, LoadResult, Plan, Step, Target};
 use super::{Cache, Loaded};
 use crate::engine::{Access, Intent, PinGuard};
@@ -61,6 +62,11 @@ impl Cache {
     }
 
     async fn get_pinned(&self, key: &Bytes) -> Result<(Option<Bytes>, PinGuard), CacheError> {
+        if self.routes(key, &Call::GET) {
+            // The local copy may lag behind the primary's, so it only decides whether a refresh is due.
+            let found = self.get(key.clone()).boxed().await?;
+            return Ok((found, prepare(&self.engine, key, Intent::Read).await?));
+        }
         let _span = self.engine.span(key, Access::Read);
         self.engine.check_serving()?;
         let pin = prepare(&self.engine, key, Intent::Read).await?;
@@ -111,7 +117,7 @@ impl Cache {
             match self.decode_step(&key, step, &decode) {
                 Step::Found(value) => Ok(value),
                 // Leases limit the number of tasks, and a load without one could not cache its value.
-                Step::Load(own) if own.is_leased() => self.in_task(complete(own).boxed()).await,
+                Step::Load(own) if own.granter().is_some() => self.in_task(complete(own).boxed()).await,
                 Step::Load(own) => complete(own).boxed().await,
             }
         };

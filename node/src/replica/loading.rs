@@ -211,7 +211,8 @@ impl Replica {
         if outcome == LoadOutcome::Lost {
             self.sources.cancel_probe(&namespace, now);
         } else {
-            self.sources.ended(&ended.key, &namespace, !has_failed, rules.breaker, SOURCE_BACKOFF, now);
+            let breaker = rules.breaker.filter(|_| !outcome.is_repeated_failure());
+            self.sources.ended(&ended.key, &namespace, !has_failed, breaker, SOURCE_BACKOFF, now);
         }
         if let Some(value) = self.stale_value(&ended.key, ended.begun.after).filter(|_| has_failed) {
             ended.notify_waiters(LoadOutcome::Stale(value.clone()));

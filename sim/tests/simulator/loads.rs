@@ -122,6 +122,25 @@ fn batch_takes_over_from_a_cancelled_batch() {
 }
 
 #[test]
+fn failed_batch_counts_once_towards_a_pause() {
+    simulate(|caches| async move {
+        for cache in &caches {
+            let all_keys = NamespaceSettings::new("default", "").load_within(SECOND).pause_after(2, TTL);
+            cache.set_namespace(all_keys).unwrap();
+        }
+        let mut sizes = Vec::new();
+        for _ in 0..3 {
+            let load = |keys: Vec<String>| {
+                sizes.push(keys.len());
+                async { Err::<Vec<(String, String)>, _>("the database is down") }
+            };
+            caches[0].get_many_with((0..30).map(|id| format!("order:{id}")), load).await.unwrap_err();
+        }
+        assert_eq!(sizes, [30, 30]);
+    });
+}
+
+#[test]
 fn changes_during_a_batch_win() {
     simulate(|caches| async move {
         let database = Database::default();

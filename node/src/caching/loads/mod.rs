@@ -34,6 +34,8 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEYS_LIMIT: usize = 65_536;
 /// The start of the reason of an [unstorable](LoadOutcome::unstorable) outcome. Nodes of all versions exchange it.
 const UNSTORABLE: &str = "the loaded value cannot be stored: ";
+/// The start of the reason of a failure that the granter counts for another key of the same batch.
+pub(crate) const BATCH_FAILED: &str = "the key's batch failed: ";
 
 /// The result of a load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +61,11 @@ impl LoadOutcome {
     /// Returns whether the load was [unstorable](Self::unstorable), so that each waiter needs its own.
     pub(crate) fn is_unstorable(&self) -> bool {
         matches!(self, Self::Failed(reason) if reason.starts_with(UNSTORABLE))
+    }
+
+    /// Returns whether this failure is [counted for another key](BATCH_FAILED).
+    pub(crate) fn is_repeated_failure(&self) -> bool {
+        matches!(self, Self::Failed(reason) if reason.starts_with(BATCH_FAILED))
     }
 }
 

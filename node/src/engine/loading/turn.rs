@@ -240,9 +240,9 @@ impl LoadTurn {
         self.began
     }
 
-    /// Returns whether a member has granted this load. Otherwise its value is not cached.
-    pub(crate) fn is_leased(&self) -> bool {
-        self.lease.is_some()
+    /// Returns the incarnation that has granted this load. Without one, its value is not cached.
+    pub(crate) fn granter(&self) -> Option<u64> {
+        Some(self.lease.as_ref()?.grant?.by)
     }
 
     /// Returns the time until the load's deadline.
