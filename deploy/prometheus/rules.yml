@@ -4,10 +4,10 @@
 groups:
   - name: rumour.members
     rules:
-      # A node in a restart loop does not count as a rolling restart.
+      # Neither a node in a restart loop nor a new node of weight 0 counts as a rolling restart.
       - record: job:rumour_rolling_restart:present
         expr: |
-          group by (job) (rumour_uptime_seconds < 300)
+          group by (job) (rumour_uptime_seconds < 300 unless rumour_slots_held == 0)
           unless on (job) changes(process_start_time_seconds{job=~".*rumour.*"}[30m]) > 2
 
       # Nodes of 0.1.0 report no version, and count as one more.

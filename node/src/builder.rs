@@ -32,6 +32,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(25);
 const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(300);
 /// Twice the quorum lease, so that the leases of unreachable owners have certainly expired.
 const ACCEPT_LOSS_AFTER_MIN: Duration = Duration::from_secs(120);
+const LITE_NEAR_BYTES: u64 = 32 * 1024 * 1024;
 
 /// A builder for a node. Create it with [`Node::builder`] and start the node with [`start`](Self::start).
 ///
@@ -83,7 +84,7 @@ pub struct NodeBuilder {
     zone: String,
     tuning: Tuning,
     max_memory: Option<u64>,
-    near_bytes: u64,
+    near_bytes: Option<u64>,
     sizes: SizeLimits,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
@@ -255,7 +256,7 @@ impl NodeBuilder {
     /// that come and go, because any number of them can start or die without affecting slots or quorums.
     ///
     /// A lite node answers a write only once an owner has it, and returns errors while it reaches no owner.
-    /// [`near_memory`](Self::near_memory) lets it keep copies for reads. It needs a [`seed`](Self::seed), takes no
+    /// [`near_memory`](Self::near_memory) limits its copies for reads. It needs a [`seed`](Self::seed), takes no
     /// [`snapshots`](Self::snapshots), and ignores [`bootstrap_expect`](Self::bootstrap_expect). A later call of
     /// [`weight`](Self::weight) undoes this one.
     pub fn own_nothing(mut self) -> Self {
@@ -334,9 +335,10 @@ impl NodeBuilder {
 
     /// Sets the size of the near cache, in bytes, on top of [`max_memory`](Self::max_memory). It holds copies
     /// of keys that other nodes own and that this node reads repeatedly. Reads at
-    /// [`One`](crate::Consistency::One) then save a round trip, but may be up to 3 s staler. Default 0.
+    /// [`One`](crate::Consistency::One) then save a round trip, but may be up to 3 s staler. Default 0, or 32 MiB
+    /// with [`own_nothing`](Self::own_nothing).
     pub fn near_memory(mut self, bytes: u64) -> Self {
-        self.near_bytes = bytes;
+        self.near_bytes = Some(bytes);
         self
     }
 
@@ -412,7 +414,7 @@ impl NodeBuilder {
         let invalid = |what: &str, value: &str, why: &dyn std::fmt::Display| {
             NodeError::Config(secrets::redact(&format!("{what} {value:?}: {why}")))
         };
-        let name = self.name.ok_or_else(|| NodeError::Config("the node needs a name".into()))?;
+        let name = self.name.take().ok_or_else(|| NodeError::Config("the node needs a name".into()))?;
         let name = name.parse::<NodeId>().map_err(|error| invalid("name", &name, &error))?;
         let cluster = match &self.cluster {
             None => ClusterName::default(),
@@ -514,7 +516,7 @@ impl NodeBuilder {
             tuning: self.tuning,
             memory,
             namespaces: self.namespaces,
-            near_bytes: self.near_bytes,
+            near_bytes: self.near_bytes.unwrap_or(if self.owns_nothing { LITE_NEAR_BYTES } else { 0 }),
             value_bytes: checked_size("max_value_size", self.sizes.value_bytes, VALUE_BYTES_MAX)?,
             collection_bytes: checked_size(
                 "max_collection_size",

@@ -3,8 +3,10 @@
 //! The mark is part of the incarnation. A node therefore knows it from the first handshake or gossip, and from any
 //! stamp, and remembers nothing about the lite nodes that have gone.
 
-const MARK: u64 = 0x117e << 48;
-const MARK_BITS: u64 = 0xffff << 48;
+/// Release 0.4.0 draws this mark by chance in one of 16 million starts. A longer mark would leave too few random bits to
+/// keep the lite nodes apart.
+const MARK: u64 = 0x11_7e5a << 40;
+const MARK_BITS: u64 = 0xff_ffff << 40;
 
 /// Returns whether an incarnation is a lite node.
 #[inline]

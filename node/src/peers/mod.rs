@@ -89,6 +89,12 @@ impl Peers {
         peers
     }
 
+    /// Returns whether this node reaches fewer owners, including itself, than the cluster has members.
+    pub(crate) fn misses_members(&self) -> bool {
+        let reached = self.met_owners().len() + usize::from(!self.replica.is_lite());
+        self.replica.cluster.lock().configuration().is_some_and(|known| reached < known.members().len())
+    }
+
     /// Returns `false` if both this node and the peer are lite, so that no entries travel between them.
     pub(crate) fn exchanges_data_with(&self, peer: &Peer) -> bool {
         !(self.replica.is_lite() && is_lite(peer.info().incarnation))

@@ -32,7 +32,7 @@ impl Runtime {
         let until_ms = now_ms + time.as_millis() as u64;
         self.replica.cluster.lock().maintenance.set_window(node.clone(), until_ms, now_ms);
         // Peers that are not healthy are notified when they return.
-        let mut peers = self.peers.met();
+        let mut peers = self.peers.met_owners();
         peers.retain(|peer| self.peers.view.lock().state(peer.node()) == Some(MemberState::Healthy));
         let acknowledged = join_all(peers.iter().map(|peer| self.send_maintenance(peer))).await;
         match peers

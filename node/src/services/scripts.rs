@@ -131,9 +131,9 @@ impl ScriptService {
     /// Returns a source, which is copied from a member if this node lacks it.
     pub(crate) async fn find(&self, id: ScriptId) -> Option<Bytes> {
         let peers = self.peers.met();
-        let members = self.peers.replica.cluster.lock().configuration().map_or(0, |it| it.members().len());
+        let misses_members = self.peers.misses_members();
         let found = self.fetch(id, &peers, ScriptRequest::Find(id)).await;
-        if found.is_some() || peers.len() + 1 >= members {
+        if found.is_some() || !misses_members {
             return found;
         }
         // The client's node may be behind a broken link.

@@ -187,7 +187,7 @@ pub struct RunArgs {
     #[arg(long, env = "RUMOUR_EVICTION", value_name = "POLICY")]
     pub eviction: Option<EvictionPolicy>,
     /// Memory, in addition to --max-memory, for copies of frequently read keys that other nodes own [default:
-    /// none]
+    /// none, or 32MiB with --weight 0]
     #[arg(long, env = "RUMOUR_NEAR_MEMORY", value_name = "SIZE", value_parser = size)]
     pub near_memory: Option<ByteSize>,
     /// Folder for entries evicted from memory; the node discards its data there at each start [default: none]

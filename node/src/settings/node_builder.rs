@@ -108,7 +108,9 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
     if let Some(policy) = args.eviction {
         node = node.eviction(policy);
     }
-    node = node.near_memory(args.near_memory.map_or(0, |size| size.as_u64()));
+    if let Some(size) = args.near_memory {
+        node = node.near_memory(size.as_u64());
+    }
     let defaults = Tuning::default();
     node = node.tuning(Tuning {
         rebalance_after: args.rebalance_after.map_or(defaults.rebalance_after, Into::into),

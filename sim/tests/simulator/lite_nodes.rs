@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rumour::internals::LocalServer;
 use rumour::rate_limit::Quota;
-use rumour::{CacheError, Consistency, NamespaceSettings};
+use rumour::{CacheError, Consistency, NamespaceSettings, NodeBuilder, Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,12 +18,16 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Every server owns every key, unless the caller sets the replicas.
 fn simulation(workers: usize) -> Simulation {
-    Simulation::new(1).nodes(SERVERS.len() + workers).configure(|node, builder| {
-        let builder = builder
+    simulation_with(workers, |builder| builder)
+}
+
+fn simulation_with(workers: usize, change: fn(NodeBuilder) -> NodeBuilder) -> Simulation {
+    Simulation::new(1).nodes(SERVERS.len() + workers).configure(move |node, builder| {
+        let builder = change(builder)
             .bootstrap_expect(NonZeroUsize::new(SERVERS.len()).unwrap())
             .lease_limit(10 * SECOND)
             .namespace(NamespaceSettings::new("users", "user:").load_within(SECOND));
-        if node < WORKER { builder } else { builder.own_nothing().near_memory(1 << 20) }
+        if node < WORKER { builder } else { builder.own_nothing() }
     })
 }
 
@@ -228,4 +232,99 @@ fn worker_follows_servers_that_restart_together() {
         worker.set("key", "value").await.unwrap();
         assert_eq!(worker.get("key").await.unwrap().unwrap(), "value");
     });
+}
+
+#[test]
+fn wait_counts_no_workers() {
+    output_of(simulation(2).run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        for (node, expected) in [(0, ":2\r\n"), (WORKER, ":3\r\n")] {
+            let mut client = LocalServer::new(cluster.engine(node).unwrap()).connect();
+            assert_eq!(client.exchange(b"SET a 1\r\n").await, "+OK\r\n");
+            assert_eq!(client.exchange(b"WAIT 4 500\r\n").await, expected);
+        }
+    }));
+}
+
+#[test]
+fn dead_worker_delays_no_handover_under_the_preset() {
+    let preset = simulation_with(2, |builder| builder.route(Route::All).partition(Partition::Majority));
+    output_of(preset.run(|cluster| async move {
+        sleep(10 * SECOND).await;
+        let worker = cluster.cache(WORKER).unwrap();
+        assert_eq!(worker.counter("hits").add(1).await.unwrap(), 1);
+
+        cluster.crash(WORKER + 1);
+        let count = async {
+            for expected in 2..60 {
+                let began = Instant::now();
+                assert_eq!(worker.counter("hits").add(1).await.unwrap(), expected);
+                assert!(began.elapsed() < 2 * SECOND);
+                sleep(SECOND / 10).await;
+            }
+        };
+        let (stopped, ()) = tokio::join!(cluster.stop(0), count);
+        stopped.unwrap();
+    }));
+}
+
+#[test]
+fn writes_of_a_worker_survive_a_move_of_slots() {
+    output_of(simulation(1).replicas(NonZeroU16::new(2).unwrap()).run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        let worker = cluster.cache(WORKER).unwrap();
+        let write = async {
+            for key in 0..100 {
+                worker.set(format!("key:{key}"), "value").await.unwrap();
+                sleep(SECOND / 20).await;
+            }
+        };
+        let (left, ()) = tokio::join!(cluster.leave(2), write);
+        left.unwrap();
+
+        cluster.crash(WORKER);
+        let server = cluster.cache(0).unwrap().with(Consistency::All);
+        for key in 0..100 {
+            assert!(server.get(format!("key:{key}")).await.unwrap().is_some(), "{key}");
+        }
+    }));
+}
+
+#[test]
+fn full_servers_evict_while_a_worker_is_dead() {
+    const LIMIT: u64 = 1 << 20;
+    output_of(simulation_with(2, |builder| builder.max_memory(LIMIT)).run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        cluster.crash(WORKER + 1);
+        let worker = cluster.cache(WORKER).unwrap();
+        for key in 0..600 {
+            worker.set(format!("key:{key}"), "v".repeat(4000)).await.unwrap();
+            sleep(SECOND / 100).await;
+        }
+        let fits = |server| cluster.engine(server).unwrap().status().memory.used_bytes <= LIMIT;
+        wait_until("the servers had evicted", 5 * SECOND, || SERVERS.into_iter().all(fits)).await;
+    }));
+}
+
+#[test]
+fn workers_that_come_and_go_leave_nothing_behind() {
+    output_of(simulation(6).run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        let server = cluster.engine(0).unwrap();
+        let before = server.configuration().unwrap();
+        for worker in WORKER..cluster.len() {
+            cluster.stop(worker).await.unwrap();
+        }
+        for worker in WORKER..cluster.len() {
+            cluster.start(worker).await.unwrap();
+            sleep(SECOND).await;
+            let cache = cluster.cache(worker).unwrap();
+            cache.set("key", "value").await.unwrap();
+            cache.delete("key").await.unwrap();
+            cluster.crash(worker);
+        }
+        await_removal(&cluster).await;
+        wait_until("the dead were unlisted", 60 * SECOND, || server.members().len() == SERVERS.len()).await;
+        assert_eq!(server.configuration().unwrap(), before);
+    }));
 }

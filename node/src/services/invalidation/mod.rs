@@ -161,7 +161,7 @@ impl InvalidationService {
         loop {
             // The future receives notifications from the moment it is created.
             let acked = self.acknowledged_changed.notified();
-            let is_done = self.peers.met().iter().all(|peer| !self.lacks(peer, last));
+            let is_done = self.peers.met_owners().iter().all(|peer| !self.lacks(peer, last));
             if is_done || timeout_at(deadline, acked).await.is_err() {
                 return;
             }

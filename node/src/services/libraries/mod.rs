@@ -115,8 +115,8 @@ impl LibraryService {
     /// Compares the libraries with those of all connected members. A member that does not answer gets them later.
     pub(crate) async fn spread(&self) {
         let peers = self.peers.met();
-        let members = self.peers.replica.cluster.lock().configuration().map_or(0, |it| it.members().len());
-        join_all(peers.iter().map(|peer| self.compare(peer, peers.len() + 1 < members))).await;
+        let misses_members = self.peers.misses_members();
+        join_all(peers.iter().map(|peer| self.compare(peer, misses_members))).await;
     }
 
     /// Starts a comparison with a peer, unless this node has nothing to offer.

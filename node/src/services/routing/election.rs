@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::primaries::{Connection, Primaries, PrimaryCandidacy, Surroundings};
 use super::{RoutingService, SILENCE_LIMIT, poll_until};
+use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
@@ -92,13 +93,13 @@ impl RoutingService {
         self.has_resigned.store(true, SeqCst);
         if self.is_active.load(SeqCst) {
             self.refresh();
-            self.announce(false).await;
+            self.announce().await;
             self.end_term(Instant::now() + TERM_LIMIT).await;
             if self.state.read().primaries.is_needed() {
                 // Without the release, the successor would wait for the members' grants to expire.
                 let is_released = || self.state.read().primaries.releasing().is_empty();
                 poll_until(Instant::now() + HANDOVER_LIMIT, is_released).await;
-                self.announce(false).await;
+                self.announce().await;
             }
         }
     }
@@ -163,7 +164,7 @@ impl RoutingService {
             self.start_sessions();
             self.receipts.expire();
             if let Some(is_claim) = self.update(Primaries::poll_round) {
-                let kept = self.announce(is_claim).await;
+                let kept = self.announce_round(is_claim).await;
                 let is_complete = kept.is_some();
                 let replica = &self.peers.replica;
                 // The takeover is recorded under the lock, so that no command precedes it.
@@ -199,11 +200,27 @@ impl RoutingService {
         }
     }
 
-    /// Announces this node's candidacy to all connected members. Returns the slots that they keep, or `None`
-    /// if one of them did not answer.
-    async fn announce(&self, is_claim: bool) -> Option<SlotSet> {
+    /// Announces this node's candidacy, and waits for all connected peers.
+    async fn announce(&self) {
         let peers = self.state.read().connected.clone();
-        let answers = join_all(peers.iter().map(|peer| self.announce_to(peer, is_claim))).await;
+        join_all(peers.iter().map(|peer| self.announce_to(peer, false))).await;
+    }
+
+    /// Announces this node's candidacy to all connected members. Returns the slots that they keep, or `None`
+    /// if one of them did not answer. Lite nodes keep no slots, so they are not awaited.
+    async fn announce_round(self: &Arc<Self>, is_claim: bool) -> Option<SlotSet> {
+        let peers = self.state.read().connected.clone();
+        let (lite, owners): (Vec<Peer>, Vec<Peer>) =
+            peers.iter().cloned().partition(|peer| is_lite(peer.info().incarnation));
+        for peer in lite {
+            let service = self.clone();
+            self.peers.spawn(async move {
+                if service.announce_to(&peer, is_claim).await.is_none() {
+                    service.update(Primaries::handle_missed_announcement);
+                }
+            });
+        }
+        let answers = join_all(owners.iter().map(|peer| self.announce_to(peer, is_claim))).await;
         answers.into_iter().try_fold(SlotSet::none(), |kept, keeps| Some(&kept | &keeps?))
     }
 

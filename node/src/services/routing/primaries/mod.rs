@@ -207,6 +207,11 @@ impl Primaries {
         }
     }
 
+    /// Records that a lite node may lack this node's candidacy, so that another round is due.
+    pub(super) fn handle_missed_announcement(&mut self) {
+        self.has_news = true;
+    }
+
     /// Applies the current surroundings. Returns whether any primary may have changed.
     pub(super) fn handle_surroundings(&mut self, surroundings: Surroundings) -> bool {
         let Surroundings { connected, owners, voters, servable, is_serving, evicts, writes } = surroundings;
@@ -261,6 +266,7 @@ impl Primaries {
             let needs_sync = self.syncs_since_ms.is_some() && !is_lite(connection.0);
             self.members.insert(node, Member { connection, candidacy: None, own_side, needs_sync });
             if is_lite(connection.0) {
+                self.has_news = true;
                 continue;
             }
             // The member may have led the same slots meanwhile, so they must be claimed again.
@@ -398,7 +404,7 @@ impl Primaries {
     }
 
     fn knows_all(&self) -> bool {
-        self.members.values().all(|member| member.candidacy.is_some())
+        self.members.values().all(|member| member.candidacy.is_some() || member.is_lite())
     }
 
     fn is_preparing(&self) -> bool {
