@@ -119,7 +119,7 @@ fn cells(member: &MemberOverview, width: usize) -> [String; 9] {
     let clock = member.clock_off_ms.map_or("-".to_owned(), |off_ms| format!("{off_ms:+}"));
     let problem = member.problem.clone().unwrap_or_default();
     // Generated names differ at their ends.
-    let node = shorten(&member.node.to_string(), width / 3, width / 6);
+    let node = shorten(member.node.as_str(), width / 3, width / 6);
     let zone = shorten(&member.zone, width / 6, width / 12);
     [node, member.state.to_string(), zone, keys, memory, ops, lag, clock, problem]
 }
