@@ -35,7 +35,7 @@ pub use locks::LockTally;
 pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
-pub(crate) use redis::{Reply, parse as parse_reply, request_bytes};
+pub(crate) use redis::{Reply, encode as encode_command, parse as parse_reply, request_bytes};
 pub(crate) use reuse::{Order, Reuser, start_reusers};
 pub(crate) use session::{Failed, Scope, Session};
 pub(crate) use tags::TagClients;

@@ -1,7 +1,5 @@
 //! A minimal RESP2 client on an in-memory connection. It shares no code with the node's side of the protocol.
 
-use std::fmt::Write as _;
-
 use bytes::{Buf, Bytes};
 use rumour::Consistency;
 use rumour::internals::{Engine, LocalConnection, LocalServer};
@@ -43,8 +41,8 @@ impl RedisClient {
 
     /// Sends the commands at once, at the level that an earlier [`call`](Self::call) has selected.
     pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
-        let requests = String::from_iter(commands.iter().copied().map(encode));
-        let mut replies = self.connection.exchange(requests.as_bytes()).await;
+        let requests = Vec::from_iter(commands.iter().copied().flat_map(encode));
+        let mut replies = self.connection.exchange(&requests).await;
         commands.iter().map(|_| parse(&mut replies)).collect()
     }
 
@@ -62,12 +60,12 @@ impl RedisClient {
         command: &[&str],
         has_left: impl Fn() -> F,
     ) -> Result<Option<Reply>, Failed> {
-        let reply = self.connection.exchange_until(encode(command).as_bytes(), has_left).await;
+        let reply = self.connection.exchange_until(&encode(command), has_left).await;
         reply.map(|mut reply| parse(&mut reply)).transpose()
     }
 
     async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
-        parse(&mut self.connection.exchange(encode(command).as_bytes()).await)
+        parse(&mut self.connection.exchange(&encode(command)).await)
     }
 }
 
@@ -76,11 +74,11 @@ pub(crate) fn request_bytes(commands: &[&[&str]]) -> usize {
     commands.iter().map(|command| encode(command).len()).sum()
 }
 
-fn encode(command: &[&str]) -> String {
-    let mut request = format!("*{}\r\n", command.len());
+pub(crate) fn encode(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut request = format!("*{}\r\n", command.len()).into_bytes();
     for word in command {
-        // Writing to a string cannot fail.
-        let _ = write!(request, "${}\r\n{word}\r\n", word.len());
+        let word = word.as_ref();
+        request.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
     }
     request
 }

@@ -10,7 +10,7 @@ use super::fleet::Port;
 use crate::check::shown_of;
 use crate::net::FixedTime;
 use crate::study::plan::{ValueKind, Workload};
-use crate::workload::{Reply, parse_reply};
+use crate::workload::{Reply, encode_command, parse_reply};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -52,7 +52,7 @@ pub(super) fn encode(
     value: &[u8],
 ) -> Vec<u8> {
     let mut bytes = select_levels(workload);
-    let mut command = |words: &[&[u8]]| append(&mut bytes, words);
+    let mut command = |words: &[&[u8]]| bytes.extend(encode_command(words));
     let (field, ttl) = (field.to_string(), workload.ttl.map(|ttl| ttl.as_millis().to_string()));
     let (key, field, ttl) = (key.as_bytes(), field.as_bytes(), ttl.as_deref().map(str::as_bytes));
     match (workload.kind, action, ttl) {
@@ -78,7 +78,7 @@ pub(super) fn encode(
 /// Encodes a request with any one command.
 pub(super) fn command(workload: &Workload, words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = select_levels(workload);
-    append(&mut bytes, words);
+    bytes.extend(encode_command(words));
     bytes
 }
 
@@ -87,16 +87,7 @@ fn select_levels(workload: &Workload) -> Vec<u8> {
         |level: Option<Consistency>| level.map_or_else(|| "default".to_owned(), |level| level.to_string());
     let read = level(workload.read);
     let write = level(workload.write);
-    let mut bytes = Vec::new();
-    append(&mut bytes, &[b"RUMOUR.CONSISTENCY", b"READ", read.as_bytes(), b"WRITE", write.as_bytes()]);
-    bytes
-}
-
-fn append(bytes: &mut Vec<u8>, words: &[&[u8]]) {
-    bytes.extend(format!("*{}\r\n", words.len()).bytes());
-    for word in words {
-        bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
-    }
+    encode_command(&["RUMOUR.CONSISTENCY", "READ", read.as_str(), "WRITE", write.as_str()])
 }
 
 /// Sends a request over a new connection. An error is the reason for the failure, in a word or two.
