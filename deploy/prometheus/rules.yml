@@ -17,6 +17,10 @@ groups:
       - record: job:rumour_members_away_for_maintenance:max
         expr: max by (job) (rumour_members_away_for_maintenance)
 
+      # 1 if a scrape fails, otherwise 0. Omits the nodes of weight 0, which never hold a slot.
+      - record: instance:rumour_owner:down
+        expr: 1 - up{job=~".*rumour.*"} unless on (job, instance) max_over_time(rumour_slots_held[1d]) == 0
+
       - alert: RumourClusterDown
         expr: |
           (group by (job) (up{job=~".*rumour.*"}) unless on (job) rumour_ready == 1)
@@ -31,8 +35,8 @@ groups:
       # Instances cannot be matched with names, so maintenance explains a number of them.
       - alert: RumourNodeDown
         expr: |
-          up{job=~".*rumour.*"} == 0 and on (job) rumour_ready == 1
-          unless on (job) sum by (job) (1 - up) <= job:rumour_members_away_for_maintenance:max
+          instance:rumour_owner:down == 1 and on (job) rumour_ready == 1
+          unless on (job) sum by (job) (instance:rumour_owner:down) <= job:rumour_members_away_for_maintenance:max
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -42,7 +46,7 @@ groups:
       # Counts only members that RumourNodeDown does not already report.
       - alert: RumourMemberUnreachable
         expr: |
-          max by (job) (rumour_members{state="down"}) > sum by (job) (1 - up)
+          max by (job) (rumour_members{state="down"}) > sum by (job) (instance:rumour_owner:down)
           unless on (job) max by (job) (rumour_members{state="down"}) <= job:rumour_members_away_for_maintenance:max
         for: 1m
         labels: {severity: warning}

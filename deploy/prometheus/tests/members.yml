@@ -42,6 +42,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="RumourNodeDown", job="rumour", instance="b"}', value: 1}
 
+  - name: a dead node of weight 0 is no alert, and hides no unreachable member
+    interval: 1m
+    input_series:
+      - *up
+      - *ready
+      - {series: 'up{job="rumour", instance="worker"}', values: 1x4 0x55}
+      - {series: 'rumour_slots_held{job="rumour", instance="worker"}', values: 0x4 stale}
+      - {series: 'rumour_members{job="rumour", instance="a", state="down"}', values: 0x29 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="RumourMemberUnreachable", job="rumour"}', value: 1}
+
   - name: maintenance explains one missing node, but not a second
     interval: 1m
     input_series:

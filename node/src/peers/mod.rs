@@ -1,12 +1,16 @@
 //! The way to other nodes: who is connected, [typed requests](rpc), and tasks that end with the node.
 
 mod jobs;
+mod lite;
 mod rpc;
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer, PeerInfo, Process, Transport};
@@ -39,6 +43,10 @@ pub(crate) struct Peers {
     pub(crate) started: Instant,
     pub(crate) stop: CancellationToken,
     process: Process,
+    /// Probes of the lite incarnations that have missed one. Each job ends with the first timely answer.
+    silent: Jobs<u64>,
+    /// The lite incarnations that may not connect for now.
+    banned: Mutex<BTreeMap<u64, SocketAddr>>,
 }
 
 /// Returns the actor under which a peer writes.
@@ -60,7 +68,9 @@ impl Peers {
         let stop = CancellationToken::new();
         let rng = RankedMutex::new(rng);
         let process = Process::current();
-        Self { me, replica, transport, view, rng, observer, started, stop, process }
+        let silent = Jobs::default();
+        let banned = Mutex::default();
+        Self { me, replica, transport, view, rng, observer, started, stop, process, silent, banned }
     }
 
     /// Returns all connected peers, including those that have not reported their cluster yet.

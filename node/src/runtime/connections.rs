@@ -55,7 +55,7 @@ impl Runtime {
             self.seeds.iter().flat_map(|seed| seed.addrs.lock().clone()).collect();
         addrs.extend(self.peers.view.lock().unconnected());
         addrs.extend(self.former_members());
-        addrs.retain(|addr| self.transport.peer_at(*addr).is_none());
+        addrs.retain(|addr| self.transport.peer_at(*addr).is_none() && !self.peers.is_banned_at(*addr));
         // The join waits for greetings, so also dial connected peers that have not sent one.
         addrs.extend(self.joining.lock().pending());
         let own = self.own_addrs.lock();

@@ -126,6 +126,12 @@ impl Runtime {
             self.watch_duplicate_name(newcomer.addr);
             return Err(Refusal::name_taken(self.me.clone()));
         }
+        if self.peers.is_banned(newcomer.incarnation) {
+            return Err(Refusal::new(
+                RefusalCode::Full,
+                "the node of weight 0 was too slow: check its link and load",
+            ));
+        }
         let is_known = self.peers.view.lock().incarnation(&newcomer.node) == Some(newcomer.incarnation);
         let limit = if is_lite(newcomer.incarnation) { LITE_GOSSIP_BYTES_LIMIT } else { GOSSIP_BYTES_LIMIT };
         if !is_known && self.gossip_bytes.load(Relaxed) > limit {

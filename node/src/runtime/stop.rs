@@ -154,8 +154,11 @@ impl Runtime {
         self.services.dropped_pops.drain().await;
         let peers = if self.services.routing.is_active() { self.peers.met() } else { Vec::new() };
         let pause_peers = async {
-            let replies = join_all(peers.iter().map(|peer| PausePops.send(peer, PAUSE_TIMEOUT))).await;
-            replies.into_iter().any(|has_workers| has_workers.unwrap_or(false))
+            let replies = join_all(
+                peers.iter().map(|peer| self.peers.unless_silent(peer, PausePops.send(peer, PAUSE_TIMEOUT))),
+            )
+            .await;
+            replies.into_iter().flatten().any(|has_workers| has_workers.unwrap_or(false))
         };
         self.services.waiting.close(pause_peers).await;
         self.services.routing.resign().await;
@@ -306,10 +309,13 @@ impl Runtime {
     }
 
     async fn send_goodbye(&self, for_good: bool, patience: Duration) {
-        let peers = self.peers.connected();
         let mut goodbyes = tokio::task::JoinSet::new();
-        for peer in peers {
-            goodbyes.spawn(async move { Goodbye { for_good }.send(&peer, GOODBYE_TIMEOUT).await });
+        for peer in self.peers.connected() {
+            let peers = self.peers.clone();
+            goodbyes.spawn(async move {
+                let goodbye = Goodbye { for_good };
+                peers.unless_silent(&peer, goodbye.send(&peer, GOODBYE_TIMEOUT)).await
+            });
         }
         // A peer that misses the goodbye finds out through gossip or failure detection.
         let _ = timeout(patience, goodbyes.join_all()).await;

@@ -97,8 +97,11 @@ impl ClientService {
     /// Applies a request at the other members, and adds the replies that arrive in time to `reply`.
     pub(crate) async fn apply_elsewhere(&self, request: &ClientRequest, reply: &mut ClientReply) {
         let peers = self.peers.met();
-        let replies = join_all(peers.iter().map(|peer| request.send(peer, REQUEST_TIMEOUT))).await;
-        replies.iter().flatten().for_each(|theirs| reply.add(theirs));
+        let replies = join_all(
+            peers.iter().map(|peer| self.peers.unless_silent(peer, request.send(peer, REQUEST_TIMEOUT))),
+        )
+        .await;
+        replies.iter().flatten().flatten().for_each(|theirs| reply.add(theirs));
     }
 }
 

@@ -145,10 +145,11 @@ impl ScriptService {
         if let Some(source) = self.get(&id) {
             return Some(source);
         }
-        let mut replies =
-            FuturesUnordered::from_iter(peers.iter().map(|peer| request.transfer(peer, REQUEST_TIMEOUT)));
+        let mut replies = FuturesUnordered::from_iter(
+            peers.iter().map(|peer| self.peers.unless_silent(peer, request.transfer(peer, REQUEST_TIMEOUT))),
+        );
         while let Some(reply) = replies.next().await {
-            if let Ok(Some(source)) = reply
+            if let Some(Ok(Some(source))) = reply
                 && digest(&SHA1_FOR_LEGACY_USE_ONLY, &source).as_ref() == id
             {
                 self.insert(id, &source, ScriptOrigin::Loaded);
@@ -162,8 +163,12 @@ impl ScriptService {
     pub(crate) fn flush(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
         *self.sources.lock() = Sources::default();
         let peers = self.peers.met();
+        let service = self.clone();
         async move {
-            drop(join_all(peers.iter().map(|peer| ScriptRequest::Flush.send(peer, REQUEST_TIMEOUT))).await);
+            let flushes = peers.iter().map(|peer| {
+                service.peers.unless_silent(peer, ScriptRequest::Flush.send(peer, REQUEST_TIMEOUT))
+            });
+            join_all(flushes).await;
         }
     }
 }

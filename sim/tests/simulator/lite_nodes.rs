@@ -8,6 +8,7 @@ use rumour::rate_limit::Quota;
 use rumour::{CacheError, Consistency, NamespaceSettings, NodeBuilder, Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
+use rumour_sim::net::LinkFaults;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::output_of;
@@ -326,5 +327,81 @@ fn workers_that_come_and_go_leave_nothing_behind() {
         await_removal(&cluster).await;
         wait_until("the dead were unlisted", 60 * SECOND, || server.members().len() == SERVERS.len()).await;
         assert_eq!(server.configuration().unwrap(), before);
+    }));
+}
+
+#[test]
+fn requests_to_all_nodes_await_only_live_workers() {
+    output_of(simulation(2).run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        let _orders = cluster.cache(WORKER).unwrap().subscribe(["orders"]);
+        let mut client = LocalServer::new(cluster.engine(0).unwrap()).connect();
+        cluster.stall(WORKER + 1);
+
+        let mut limit = SECOND / 2;
+        for (command, expected) in [
+            ("SCRIPT FLUSH", "+OK"),
+            ("PUBSUB NUMSUB orders", ":1\r\n"),
+            ("EVALSHA 0123456789012345678901234567890123456789 0", "-NOSCRIPT"),
+            (
+                r##"FUNCTION LOAD "#!lua name=shop\nredis.register_function('f', function() end)""##,
+                "$4\r\nshop",
+            ),
+        ] {
+            let began = Instant::now();
+            let reply = client.exchange(format!("{command}\r\n").as_bytes()).await;
+            assert!(String::from_utf8_lossy(reply.as_ref()).contains(expected), "{command}: {reply:?}");
+            assert!(began.elapsed() < limit, "{command}");
+            limit = SECOND / 4;
+        }
+    }));
+}
+
+#[test]
+fn dead_worker_barely_delays_a_stop() {
+    let [usual, delayed] = [false, true].map(|is_dead| {
+        output_of(simulation(1).run(move |cluster| async move {
+            sleep(5 * SECOND).await;
+            if is_dead {
+                cluster.crash(WORKER);
+            }
+            cluster.cache(0).unwrap().invalidate_prefix("user:").await.unwrap();
+            let began = Instant::now();
+            cluster.stop(0).await.unwrap();
+            began.elapsed()
+        }))
+    });
+    assert!(delayed < usual + SECOND, "{delayed:?} against {usual:?}");
+}
+
+#[test]
+fn slow_worker_holds_back_no_tombstones_and_returns() {
+    with_both_placements(1, |cluster| async move {
+        for server in SERVERS {
+            cluster.slow_down(WORKER, server, Some(LinkFaults { latency_ms: 5_500, ..LinkFaults::NONE }));
+        }
+        let cache = cluster.cache(0).unwrap().with(Consistency::All);
+        cache.set("key", "value").await.unwrap();
+        cache.delete("key").await.unwrap();
+        await_removal(&cluster).await;
+
+        for server in SERVERS {
+            cluster.slow_down(WORKER, server, None);
+        }
+        sleep(45 * SECOND).await;
+        let worker = cluster.cache(WORKER).unwrap().with(Consistency::All);
+        assert_eq!(worker.get("key").await.unwrap(), None);
+    });
+}
+
+#[test]
+fn redis_clients_discover_no_other_workers() {
+    output_of(simulation(2).run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        for (node, expected) in [(0, "cluster_known_nodes:3"), (WORKER, "cluster_known_nodes:4")] {
+            let mut client = LocalServer::new(cluster.engine(node).unwrap()).connect();
+            let reply = client.exchange(b"CLUSTER INFO\r\n").await;
+            assert!(String::from_utf8_lossy(reply.as_ref()).contains(expected), "{reply:?}");
+        }
     }));
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rumour_transport::NodeId;
 
+use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::cluster::membership::{Member, RedisAddr};
 use crate::engine::Engine;
@@ -23,9 +24,16 @@ impl Engine {
         self.inner.status.set_sentinel_address(listens);
     }
 
+    /// Returns the members that Redis clients may discover. Other lite nodes are omitted, because they come and go.
+    pub(crate) fn advertised_members(&self) -> Vec<Member> {
+        let mut members = self.members();
+        members.retain(|member| !is_lite(member.incarnation) || member.node == *self.node());
+        members
+    }
+
     /// Returns the other members that have a Sentinel port which this node's clients can reach, with its address.
     pub(crate) fn other_sentinels(&self) -> Vec<(Member, RedisAddr)> {
-        let members = self.members();
+        let members = self.advertised_members();
         let Some(me) = members.iter().find(|member| member.node == *self.node()) else { return Vec::new() };
         let view = self.services().peers.view.lock();
         let with_addr = |member: &Member| {

@@ -78,7 +78,7 @@ impl Sentinel {
     fn refresh(&self, engine: &Engine, view: &PrimaryView) {
         // Joining can take minutes, and some clients ask no second Sentinel while the first one answers.
         let has_master = view.primary.is_some() || !view.has_one_primary || !engine.is_serving();
-        let members = engine.members();
+        let members = engine.advertised_members();
         let Some(me) = members.iter().find(|member| member.node == *engine.node()) else { return };
         let master = choose(me, &members, view.primary.as_ref()).filter(|_| has_master);
         let before = self.naming.borrow().clone();

@@ -8,6 +8,7 @@ pub(crate) mod sweeper;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
@@ -74,13 +75,21 @@ pub(crate) struct InvalidationService {
     acknowledged: Mutex<AcknowledgedByPeer>,
     /// Notified when a peer has acknowledged more invalidations.
     acknowledged_changed: Notify,
+    /// The last invalidation that a caller awaits at every peer. Otherwise, lite nodes send each other none.
+    awaited_everywhere: AtomicU64,
 }
 
 impl InvalidationService {
     pub(super) fn new(peers: &Arc<Peers>) -> Self {
         let replica = peers.replica.clone();
         let peers = peers.clone();
-        Self { peers, replica, acknowledged: Mutex::default(), acknowledged_changed: Notify::new() }
+        Self {
+            peers,
+            replica,
+            acknowledged: Mutex::default(),
+            acknowledged_changed: Notify::new(),
+            awaited_everywhere: AtomicU64::new(0),
+        }
     }
 
     /// Sends the invalidations to the sender of a request, before it is given entries that they may hide.
@@ -106,7 +115,12 @@ impl InvalidationService {
                 .lock()
                 .retain(|acknowledged, _| peers.iter().any(|peer| peer.info().incarnation == *acknowledged));
             for peer in peers {
-                let is_due = self.lacks(&peer, schedule.due()) && self.peers.is_met(peer.node());
+                let due = if self.peers.exchanges_data_with(&peer) {
+                    schedule.due()
+                } else {
+                    self.awaited_everywhere.load(SeqCst)
+                };
+                let is_due = self.lacks(&peer, due) && self.peers.is_met(peer.node());
                 if is_due && busy.insert(peer.info().incarnation) {
                     sending.push(self.send_or_back_off(peer));
                 }
@@ -145,9 +159,13 @@ impl InvalidationService {
 
     /// Sends the invalidations that wait for their batch, before the node stops.
     pub(crate) async fn flush_invalidations(&self) {
-        let peers = self.peers.met();
+        let mut peers = self.peers.met();
+        peers.retain(|peer| self.peers.exchanges_data_with(peer));
         let deadline = Instant::now() + FLUSH_TIMEOUT;
-        join_all(peers.iter().map(|peer| self.bring_up_to_date(peer, deadline))).await;
+        join_all(
+            peers.iter().map(|peer| self.peers.unless_silent(peer, self.bring_up_to_date(peer, deadline))),
+        )
+        .await;
     }
 
     /// Waits until the connected members have acknowledged the invalidations so far, or until the time is up.
@@ -157,12 +175,21 @@ impl InvalidationService {
         let last = self.replica.store.invalidations().last();
         let deadline = Instant::now() + FLUSH_TIMEOUT;
         self.replica.store.invalidations().mark_awaited(last);
+        self.awaited_everywhere.fetch_max(last, SeqCst);
         self.replica.invalidated.notify_waiters();
+        let peers = self.peers.met();
+        join_all(
+            peers.iter().map(|peer| self.peers.unless_silent(peer, self.await_peer(peer, last, deadline))),
+        )
+        .await;
+    }
+
+    #[cfg(feature = "tower")]
+    async fn await_peer(&self, peer: &Peer, number: u64, deadline: Instant) {
         loop {
             // The future receives notifications from the moment it is created.
             let acked = self.acknowledged_changed.notified();
-            let is_done = self.peers.met_owners().iter().all(|peer| !self.lacks(peer, last));
-            if is_done || timeout_at(deadline, acked).await.is_err() {
+            if !peer.is_open() || !self.lacks(peer, number) || timeout_at(deadline, acked).await.is_err() {
                 return;
             }
         }
@@ -175,9 +202,7 @@ impl InvalidationService {
 
     /// Whether a peer has yet to acknowledge an invalidation up to this number.
     fn lacks(&self, peer: &Peer, number: u64) -> bool {
-        self.replica.store.invalidations().has_any()
-            && self.acked_by(peer) < number
-            && self.peers.exchanges_data_with(peer)
+        self.replica.store.invalidations().has_any() && self.acked_by(peer) < number
     }
 
     /// Returns the number of the last invalidation that a peer has acknowledged.

@@ -116,13 +116,15 @@ impl LibraryService {
     pub(crate) async fn spread(&self) {
         let peers = self.peers.met();
         let misses_members = self.peers.misses_members();
-        join_all(peers.iter().map(|peer| self.compare(peer, misses_members))).await;
+        join_all(peers.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, misses_members))))
+            .await;
     }
 
-    /// Starts a comparison with a peer, unless this node has nothing to offer.
+    /// Starts a comparison with a peer, unless this node is an owner with nothing to offer.
     pub(crate) fn offer(self: &Arc<Self>, peer: &Peer) {
         let has_any = !self.state.read().catalog.is_empty();
-        if has_any && self.peers.is_met(peer.node()) {
+        // Periodic offers go only to owners, so a lite node must ask for a change that it has missed.
+        if (has_any || self.peers.replica.is_lite()) && self.peers.is_met(peer.node()) {
             let service = self.clone();
             let peer = peer.clone();
             let incarnation = peer.info().incarnation;
@@ -174,7 +176,8 @@ impl Serve<LibraryExchange> for LibraryService {
         if self.accept(news).map_err(unavailable)? && is_passed_on {
             let mut others = self.peers.met();
             others.retain(|peer| *peer.node() != from.node);
-            join_all(others.iter().map(|peer| self.compare(peer, false))).await;
+            join_all(others.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, false))))
+                .await;
         }
         let catalog = &self.state.read().catalog;
         Ok(LibraryExchange { has: catalog.summary(), news: catalog.news_for(&has), is_passed_on: false })

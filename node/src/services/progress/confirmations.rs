@@ -82,7 +82,7 @@ impl ProgressService {
         let report = LastConfirmation(Confirmation { clock: self.replica.clock.send_time(), confirmed });
         let mut sent = Vec::new();
         for peer in &peers {
-            sent.push(report.send(peer, LAST_REPORT_TIMEOUT));
+            sent.push(self.peers.unless_silent(peer, report.send(peer, LAST_REPORT_TIMEOUT)));
         }
         // A peer that misses the report receives it from another one, or falls back on a repair.
         join_all(sent).await;

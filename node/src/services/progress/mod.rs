@@ -8,17 +8,20 @@ use std::time::Duration;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
+use crate::base::lite::is_lite;
 use crate::cluster::placement::Lineage;
 use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, actor_of};
-use crate::progress::{DeliveryReport, DeliveryRequest, Layer};
+use crate::progress::{DeliveryReport, DeliveryRequest, Layer, later};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
 use crate::store::Evictable;
 pub(crate) use confirmations::{Confirm, LastConfirmation};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many late reports in a row get a lite writer banned. The connection of a dead one times out sooner.
+const LATE_REPORTS_LIMIT: usize = 3;
 
 impl Rpc for DeliveryRequest {
     const KIND: u8 = 51;
@@ -93,11 +96,31 @@ impl ProgressService {
         if self.replica.store.invalidations().is_full() {
             self.invalidation.bring_up_to_date(&writer, Instant::now() + REQUEST_TIMEOUT).await;
         }
-        if let Ok(report) = request.send(&writer, REQUEST_TIMEOUT).await
-            && let Ok(clock) = self.peers.advance_clock_past(report.clock)
-        {
-            self.replica.handle_delivery_report(actor_of(&writer), request, slot_changes, report, clock);
+        for _ in 0..LATE_REPORTS_LIMIT {
+            let retry_at = Instant::now() + REQUEST_TIMEOUT;
+            let keeps_up = self.fetch_report(&writer, request.clone(), slot_changes).await;
+            // A new connection is excused, and so is a large transfer while tombstones have room.
+            let excused_at = writer.bulk_moved_at().filter(|_| !request.is_pressed).unwrap_or(writer.since());
+            if keeps_up
+                || !is_lite(writer.info().incarnation)
+                || !writer.is_open()
+                || excused_at.elapsed() < REQUEST_TIMEOUT
+            {
+                return;
+            }
+            sleep_until(retry_at).await;
         }
+        self.peers.ban(&writer).await;
+    }
+
+    /// Returns whether the writer has answered in time, and has delivered all but its latest writes.
+    async fn fetch_report(&self, writer: &Peer, request: DeliveryRequest, slot_changes: u64) -> bool {
+        let Ok(report) = request.send(writer, REQUEST_TIMEOUT).await else { return false };
+        let keeps_up = report.settled.at <= later(report.delivered.at, REQUEST_TIMEOUT);
+        if let Ok(clock) = self.peers.advance_clock_past(report.clock) {
+            self.replica.handle_delivery_report(actor_of(writer), request, slot_changes, report, clock);
+        }
+        keeps_up
     }
 }
 

@@ -53,9 +53,13 @@ impl PubSubService {
     /// Counts at this node and at the members that answer in time.
     #[cfg(feature = "redis")]
     pub(crate) async fn count_everywhere(&self, census: &Census) -> BTreeMap<Bytes, u64> {
-        let replies = join_all(self.peers.met().iter().map(|peer| census.send(peer, CENSUS_TIMEOUT))).await;
+        let peers = self.peers.met();
+        let replies = join_all(
+            peers.iter().map(|peer| self.peers.unless_silent(peer, census.send(peer, CENSUS_TIMEOUT))),
+        )
+        .await;
         let mut counts = self.count_here(census);
-        for (name, count) in replies.into_iter().flatten().flatten() {
+        for (name, count) in replies.into_iter().flatten().filter_map(Result::ok).flatten() {
             let sum = counts.entry(name).or_default();
             *sum = sum.saturating_add(count);
         }

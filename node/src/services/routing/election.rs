@@ -203,7 +203,8 @@ impl RoutingService {
     /// Announces this node's candidacy, and waits for all connected peers.
     async fn announce(&self) {
         let peers = self.state.read().connected.clone();
-        join_all(peers.iter().map(|peer| self.announce_to(peer, false))).await;
+        join_all(peers.iter().map(|peer| self.peers.unless_silent(peer, self.announce_to(peer, false))))
+            .await;
     }
 
     /// Announces this node's candidacy to all connected members. Returns the slots that they keep, or `None`

@@ -10,6 +10,7 @@ use rumour::layers::ResponseCacheLayer;
 use rumour::{ClusterKey, Node};
 
 use super::client::{FRESH, body, cached, send};
+use crate::shared::embedded::{member, new_key};
 use crate::{cluster, eventually};
 
 #[tokio::test]
@@ -40,7 +41,28 @@ async fn variants_hosts_and_nested_routers_are_kept_apart_and_purged_together() 
 
 #[tokio::test]
 async fn change_at_one_replica_is_seen_at_once_at_another() {
-    let (nodes, version) = (cluster(2, 2, |node| node).await, Arc::new(AtomicU32::new(0)));
+    change_at_first_and_read_at_second(&cluster(2, 2, |node| node).await).await;
+}
+
+#[tokio::test]
+async fn change_at_one_worker_is_seen_at_once_at_another() {
+    let key = new_key();
+    let server = Box::pin(member(Node::builder(), "server", &key, None).start()).await.unwrap();
+    // The layer enables loading for its keys.
+    let _layer = ResponseCacheLayer::new(&server.cache());
+    let mut workers = Vec::new();
+    for name in ["a", "b"] {
+        let worker = member(Node::builder().own_nothing(), name, &key, [&server]);
+        workers.push(Box::pin(worker.start()).await.unwrap());
+    }
+    // A message arrives only once the workers are connected to each other.
+    let _greetings = workers[1].cache().subscribe(["greetings"]);
+    eventually(async || workers[0].cache().publish("greetings", "hello").await.unwrap() == 1).await;
+    change_at_first_and_read_at_second(&workers).await;
+}
+
+async fn change_at_first_and_read_at_second(nodes: &[Node]) {
+    let version = Arc::new(AtomicU32::new(0));
     let [here, there] = [0, 1].map(|node| {
         let (read, written) = (version.clone(), version.clone());
         let page = get(async move || ([("cache-control", "max-age=600")], read.load(SeqCst).to_string()));

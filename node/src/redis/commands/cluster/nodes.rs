@@ -36,7 +36,7 @@ pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let engine = &session.engine;
     let epoch = epoch(session);
-    let members = engine.members();
+    let members = engine.advertised_members();
     let mut well = 0;
     let mut suspect = 0;
     let mut lost = 0;
@@ -83,7 +83,7 @@ pub(crate) fn my_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 const DIRECTIONS: [&str; 2] = ["to", "from"];
 
 pub(crate) fn links(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let members = session.engine.members();
+    let members = session.engine.advertised_members();
     let connected = members.iter().filter_map(|member| Some((&member.node, member.connected_ms?)));
     let connected: Vec<_> = connected.collect();
     reply.array(DIRECTIONS.len() * connected.len());

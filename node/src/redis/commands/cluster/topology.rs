@@ -45,7 +45,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn of(engine: &Engine, client: &Client) -> Self {
-        Self::new(engine.node(), &engine.members(), &engine.slots(), client)
+        Self::new(engine.node(), &engine.advertised_members(), &engine.slots(), client)
     }
 
     /// Builds the topology for `client`. `members` must include this node.
