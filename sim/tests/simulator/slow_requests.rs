@@ -180,7 +180,8 @@ fn fetch_outlasts_the_age_limit_of_its_reply() {
 #[test]
 fn quorum_read_compares_a_collection_after_a_slow_transfer() {
     with_links(2_000, async |slow| {
-        let hash = format!("{{{KEY}}}hash");
+        // The ledger expects a string unless the key starts with a mark.
+        let hash = format!("~{{{KEY}}}hash");
         for field in 0..200 {
             slow.call(slow.owner, "local", &["HSET", &hash, &field.to_string(), &value_of(100)]).await;
         }
