@@ -109,7 +109,10 @@ impl Cluster {
             builder = builder.lease_limit(LEASE_LIMIT).namespace(strong).namespace(unlimited);
         }
         let memory = shared.memory.lock()[node];
-        builder = builder.max_memory(memory.bytes.unwrap_or(0)).eviction(memory.policy);
+        // A limit that a test configures below must get the builder's default policy, as on a real node.
+        if memory.bytes.is_some() || memory.policy != EvictionPolicy::NoEviction {
+            builder = builder.max_memory(memory.bytes.unwrap_or(0)).eviction(memory.policy);
+        }
         if let Some(most) = NonZeroUsize::new(self.len() / 2 + 1).filter(|_| seeds > 0 && self.len() > 1) {
             builder = builder.bootstrap_expect(most);
             for seed in 0..seeds.min(self.len()) {
