@@ -1,12 +1,12 @@
 //! Three types of the `crdts` crate as values, through partitions, restarts, deletes and evictions.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroUsize};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use rumour::crdts::{CmRDT, Map, Orswot, PNCounter};
-use rumour::{Cache, Consistency, EvictionPolicy};
+use rumour::{Cache, Consistency, EvictionPolicy, NodeBuilder};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use tokio::sync::Notify;
@@ -22,8 +22,8 @@ const COUNTER: &str = "{crdt}counter";
 const SET: &str = "{crdt}set";
 const MAP: &str = "{crdt}map";
 const SECOND: Duration = Duration::from_secs(1);
-/// The time until a node that missed the founding is a member and has its slots.
-const ADMISSION: Duration = Duration::from_secs(45);
+/// The time until the founders have settled.
+const FOUNDING: Duration = Duration::from_secs(5);
 /// With three copies of each key, any two of these nodes include an owner.
 const NODES: [usize; 4] = [0, 1, 2, 3];
 
@@ -77,9 +77,18 @@ impl History {
     }
 }
 
+/// Makes every node a founder, which saves the time for an admission and a move of slots.
+fn founder(node: NodeBuilder) -> NodeBuilder {
+    node.bootstrap_expect(NonZeroUsize::new(NODES.len()).unwrap())
+}
+
 fn simulation() -> Simulation {
     let copies = NonZeroU16::new(3).unwrap();
-    Simulation::new(1).nodes(NODES.len()).replicas(copies).wall_budget(WALL_BUDGET).configure(|_, node| node)
+    Simulation::new(1)
+        .nodes(NODES.len())
+        .replicas(copies)
+        .wall_budget(WALL_BUDGET)
+        .configure(|_, node| founder(node))
 }
 
 async fn partition(cluster: &Cluster) {
@@ -95,7 +104,7 @@ async fn heal(cluster: &Cluster) {
 #[test]
 fn three_types_converge_through_a_partition_and_a_restart() {
     simulation().test(async |cluster| {
-        sleep(ADMISSION).await;
+        sleep(FOUNDING).await;
         let mut history = History::default();
         for _ in 0..3 {
             history.add_at(&cluster, &NODES).await;
@@ -124,7 +133,7 @@ fn node_that_owns_nothing_keeps_its_actor_beside_near_copies() {
     let simulation = simulation()
         .configure(|number, node| if number == 3 { node.own_nothing().near_memory(1 << 20) } else { node });
     simulation.test(async |cluster| {
-        sleep(5 * SECOND).await;
+        sleep(FOUNDING).await;
         let mut history = History::default();
         for _ in 0..3 {
             history.add_at(&cluster, &NODES).await;
@@ -138,7 +147,7 @@ fn node_that_owns_nothing_keeps_its_actor_beside_near_copies() {
 #[test]
 fn updates_after_a_delete_survive_a_merge_with_the_old_state() {
     simulation().test(async |cluster| {
-        sleep(ADMISSION).await;
+        sleep(FOUNDING).await;
         let mut history = History::default();
         history.add_at(&cluster, &NODES).await;
         partition(&cluster).await;
@@ -154,10 +163,10 @@ fn updates_after_a_delete_survive_a_merge_with_the_old_state() {
 
 #[test]
 fn evicted_keys_start_again_with_new_actors() {
-    let full =
-        simulation().configure(|_, node| node.max_memory(100_000).eviction(EvictionPolicy::AllKeysLru));
+    let full = simulation()
+        .configure(|_, node| founder(node).max_memory(100_000).eviction(EvictionPolicy::AllKeysLru));
     full.test(async |cluster| {
-        sleep(ADMISSION).await;
+        sleep(FOUNDING).await;
         let mut before = History::default();
         before.add_at(&cluster, &NODES).await;
         sleep(10 * SECOND).await;
@@ -182,7 +191,7 @@ fn evicted_keys_start_again_with_new_actors() {
 #[test]
 fn update_after_a_cancelled_one_survives() {
     simulation().test(async |cluster| {
-        sleep(ADMISSION).await;
+        sleep(FOUNDING).await;
         let mut history = History::default();
         history.add_at(&cluster, &NODES).await;
         for node in NODES {

@@ -144,7 +144,8 @@ fn worker_is_ready_within_a_second_and_its_answered_write_survives_it() {
 }
 
 #[test]
-fn death_of_fifteen_of_twenty_workers_blocks_nothing() {
+#[ignore = "takes over 20 s"]
+fn release_only_death_of_fifteen_of_twenty_workers_blocks_nothing() {
     const SURVIVORS: usize = 8;
     output_of(simulation(20).replicas(NonZeroU16::new(3).unwrap()).run(|cluster| async move {
         sleep(3 * SECOND).await;
