@@ -140,6 +140,10 @@ fn demo_reads_its_input_and_outlives_wrong_actions() {
     assert_contains(&one_line(&demo.run("kill 0 2"), 1), &["there is no node-2"]);
     assert_contains(&one_line(&demo.run("partition 0 1"), 1), &["two sides"]);
     assert_contains(&one_line(&demo.run("stop first"), 2), &["such as node-2"]);
+    for client_port in [demo.base + 1, demo.base + 2] {
+        let output = run_line(&demo.dir, &format!("demo status --base-port {client_port}"));
+        assert_contains(&one_line(&output, 1), &["no demo answers", "another protocol"]);
+    }
     let mut browser = TcpStream::connect(local(demo.base)).unwrap();
     browser.write_all(b"POST / HTTP/1.1\r\n\r\n\"Heal\"\n").unwrap();
     let mut reply = String::new();

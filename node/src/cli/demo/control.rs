@@ -62,6 +62,11 @@ fn exchange(addr: SocketAddr, action: &Action) -> io::Result<Result<String, Stri
     let mut stream = std::net::TcpStream::connect_timeout(&addr, REQUEST_TIMEOUT)?;
     stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
     writeln!(stream, "{}", serde_json::to_string(action)?)?;
-    let reply = io::read_to_string(stream.take(MESSAGE_BYTES_LIMIT))?;
-    Ok(serde_json::from_str(&reply)?)
+    // Parse while reading, because a Redis port replies with an error and keeps the connection open.
+    let reply = io::BufReader::new(stream.take(MESSAGE_BYTES_LIMIT));
+    match serde_json::from_reader(reply) {
+        Ok(result) => Ok(result),
+        Err(error) if error.is_syntax() => Err(io::Error::other("the port uses another protocol")),
+        Err(error) => Err(error.into()),
+    }
 }
