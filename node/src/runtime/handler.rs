@@ -1,7 +1,10 @@
 //! Dispatches the transport's connections, requests and channels to the parts of the node that handle them.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -99,7 +102,16 @@ impl Handler for Inbox {
         let runtime = self.runtime();
         Box::pin(worker::spawned(async move {
             let runtime = runtime.ok_or_else(|| malformed("this node is not running"))?;
-            runtime.dispatch(&from, kind, body).await
+            let mut answer = pin!(runtime.dispatch(&from, kind, body));
+            // The transport drops its requests only some time after the node has stopped. They get no reply,
+            // because a refusal would claim that they had no effect.
+            poll_fn(|context| {
+                if runtime.peers.stop.is_cancelled() {
+                    return Poll::Pending;
+                }
+                answer.as_mut().poll(context)
+            })
+            .await
         }))
     }
 
