@@ -44,6 +44,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<configuration::StopNotice>(),
     rpc::<Goodbye>(),
     rpc::<PausePops>(),
+    rpc::<crate::runtime::WatchShortages>(),
     rpc::<Settle>(),
     rpc::<VersionsRequest>(),
     rpc::<SlotDigests>(),

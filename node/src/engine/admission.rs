@@ -11,7 +11,7 @@ use super::Engine;
 use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
 use crate::cluster::placement::Configuration;
 use crate::error::{CacheError, ForgetError, NotReady};
-use crate::replica::limits::WriteLimits;
+use crate::replica::limits::{Shortage, WriteLimits};
 use crate::report::events::{Events, RememberedEvent};
 use crate::report::status::{MemoryStatus, Status};
 use crate::store::EvictionStatus;
@@ -76,12 +76,14 @@ impl Engine {
         self.inner.phase.check()
     }
 
-    /// Checks that there is memory for another write, after evicting whatever may be evicted.
+    /// Checks that there is memory for another write, after evicting whatever may be evicted. A node that owns
+    /// nothing also fails while any owner is full.
     ///
     /// # Errors
     /// [`CacheError::OutOfMemory`].
     pub fn check_memory(&self) -> Result<(), CacheError> {
-        if self.inner.store.admits_writes() { Ok(()) } else { Err(CacheError::OutOfMemory) }
+        let has_room = self.inner.store.admits_writes() && !self.inner.owner_reports(&Shortage::Memory);
+        if has_room { Ok(()) } else { Err(CacheError::OutOfMemory) }
     }
 
     pub(crate) fn limits(&self) -> &WriteLimits {

@@ -2,10 +2,11 @@
 //!
 //! The limits restrict only what clients write. Data from peers and snapshots may exceed them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use rumour_transport::NodeId;
+use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
 
@@ -44,17 +45,27 @@ impl Default for SizeLimits {
     }
 }
 
+/// A resource that an owner has used up, so that it refuses its clients' writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Shortage {
+    Memory,
+    /// The write-behind queue of a namespace.
+    Queue(String),
+}
+
 /// Checks the sizes of clients' writes. Limits above the defaults apply once all members have wire version 5.
 #[derive(Debug, Default)]
 pub(crate) struct WriteLimits {
     pub(crate) configured: SizeLimits,
     /// No other lock is taken under this one.
     old_members: Mutex<BTreeSet<NodeId>>,
+    /// At a lite node, the shortages of each connected owner, by incarnation. No other lock is taken under this one.
+    pub(crate) shortages: Mutex<BTreeMap<u64, Vec<Shortage>>>,
 }
 
 impl WriteLimits {
     pub(crate) fn new(value_bytes: usize, collection_bytes: usize) -> Self {
-        Self { configured: SizeLimits { value_bytes, collection_bytes }, old_members: Mutex::default() }
+        Self { configured: SizeLimits { value_bytes, collection_bytes }, ..Self::default() }
     }
 
     pub(crate) fn set_old_members(&self, members: BTreeSet<NodeId>) {

@@ -4,6 +4,7 @@
 //! to deliver it. Each answered write has reached an owner, from which sync passes it on.
 
 use super::Replica;
+use super::limits::Shortage;
 use crate::base::lite::is_lite;
 
 impl Replica {
@@ -17,6 +18,12 @@ impl Replica {
     #[inline]
     pub(crate) fn is_cut_off_from(&self, key: &[u8]) -> bool {
         self.is_lite() && self.fanout.linked(key).is_empty()
+    }
+
+    /// Returns whether this is a lite node to which an owner has reported this shortage.
+    #[inline]
+    pub(crate) fn owner_reports(&self, shortage: &Shortage) -> bool {
+        self.is_lite() && self.limits.shortages.lock().values().any(|reported| reported.contains(shortage))
     }
 
     /// Drops the logs of disconnected owners, and the copies that only they lack. Unlike other nodes, a lite node never

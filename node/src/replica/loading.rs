@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Kind, Stamp};
 use tokio::time::Instant;
 
+use super::limits::Shortage;
 use super::{ChangeCause, Replica, View};
 use crate::caching::loads::{Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, LoadStart, StaleUse};
 use crate::caching::namespace::LOAD_LIMIT;
@@ -253,6 +254,7 @@ impl Replica {
         if !self.phase.is_serving()
             || self.clock.check().is_err()
             || !self.store.has_room()
+            || self.owner_reports(&Shortage::Memory)
             || self.is_void(key, stamp)
         {
             return Kept::No;

@@ -272,6 +272,9 @@ impl Runtime {
 
     /// Sends the queued writes to a peer of this cluster and compares digests with it.
     async fn replicate_to(self: &Arc<Self>, link: &Peer) {
+        if self.replica.is_lite() {
+            self.peers.spawn(self.clone().watch_shortages(link.clone()));
+        }
         // Send invalidations before any entries that they hide. If this fails, they are sent before the next
         // sync session.
         if let Err(error) = self.services.invalidation.send_all(link).await {

@@ -11,6 +11,7 @@ use super::configuration::AsksForAll;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
+use super::lite::WatchShortages;
 use super::settling::Settle;
 use super::stop::{Goodbye, PausePops};
 use crate::cache;
@@ -136,6 +137,7 @@ impl Runtime {
             Confirm::KIND => request.serve::<Confirm>(progress).await,
             LastConfirmation::KIND => request.serve::<LastConfirmation>(progress).await,
             VersionsRequest::KIND => request.serve::<VersionsRequest>(removal).await,
+            WatchShortages::KIND => request.serve::<WatchShortages>(self).await,
             Settle::KIND => request.serve::<Settle>(self).await,
             DeliveryRequest::KIND => request.serve::<DeliveryRequest>(progress).await,
             MergedRequest::KIND => request.serve::<MergedRequest>(progress).await,

@@ -58,7 +58,7 @@ pub(crate) use self::certificate::identity;
 #[cfg(fuzzing)]
 pub(crate) use self::{
     clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,
-    forget::Forgotten, settling::Settle, stop::Goodbye, stop::PausePops,
+    forget::Forgotten, lite::WatchShortages, settling::Settle, stop::Goodbye, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.

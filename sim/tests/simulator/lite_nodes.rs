@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rumour::internals::LocalServer;
 use rumour::rate_limit::Quota;
-use rumour::{CacheError, Consistency, NamespaceSettings, NodeBuilder, Partition, Route};
+use rumour::{CacheError, Consistency, EvictionPolicy, NamespaceSettings, NodeBuilder, Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use rumour_sim::net::LinkFaults;
@@ -305,6 +305,33 @@ fn full_servers_evict_while_a_worker_is_dead() {
         }
         let fits = |server| cluster.engine(server).unwrap().status().memory.used_bytes <= LIMIT;
         wait_until("the servers had evicted", 5 * SECOND, || SERVERS.into_iter().all(fits)).await;
+    }));
+}
+
+#[test]
+fn worker_refuses_growing_writes_while_servers_are_full() {
+    const LIMIT: u64 = 1 << 20;
+    let limited =
+        simulation_with(1, |builder| builder.max_memory(LIMIT).eviction(EvictionPolicy::NoEviction));
+    output_of(limited.run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        let worker = cluster.cache(WORKER).unwrap();
+        for key in 0..200 {
+            let written = worker.set(format!("key:{key}"), "v".repeat(10_000)).await;
+            assert!(matches!(written, Ok(()) | Err(CacheError::OutOfMemory)), "{written:?}");
+            sleep(SECOND / 50).await;
+        }
+        assert!(cluster.engine(0).unwrap().status().memory.used_bytes < LIMIT + LIMIT / 4);
+        assert_eq!(worker.counter("hits").add(1).await, Err(CacheError::OutOfMemory));
+        let mut client = LocalServer::new(cluster.engine(WORKER).unwrap()).connect();
+        assert!(client.exchange(b"SET a 1\r\n").await.starts_with(b"-OOM"));
+
+        assert!(worker.get("key:0").await.unwrap().is_some());
+        for key in 0..40 {
+            assert!(worker.delete(format!("key:{key}")).await.unwrap());
+        }
+        sleep(SECOND).await;
+        worker.set("key", "value").await.unwrap();
     }));
 }
 

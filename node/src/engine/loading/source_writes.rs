@@ -12,6 +12,7 @@ use crate::caching::loads::Lifetime;
 use crate::engine::write::WriteEffect;
 use crate::engine::{Access, Engine, PinGuard, check_message_value};
 use crate::error::CacheError;
+use crate::replica::limits::Shortage;
 use crate::replica::outbox::OutboundChange;
 use crate::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
 
@@ -83,7 +84,9 @@ impl Engine {
         jitter: Duration,
     ) -> Result<(), CacheError> {
         let writes = changes.iter().map(|(key, value)| (&key[..], value.as_ref().map_or(0, Bytes::len)));
-        if !source.dirty.lock().has_room(writes, source.settings.queue_limit, self.queue_bytes_limit()) {
+        if self.inner.is_lite() && self.inner.owner_reports(&Shortage::Queue(source.namespace.clone()))
+            || !source.dirty.lock().has_room(writes, source.settings.queue_limit, self.queue_bytes_limit())
+        {
             source.refused.add(1);
             return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
         }
@@ -98,6 +101,15 @@ impl Engine {
             self.inner.on_journal_change(key);
         }
         self.confirm().await
+    }
+
+    /// Returns the write-behind queues that have no room for even the smallest write.
+    pub(crate) fn full_queues(&self) -> impl Iterator<Item = Shortage> {
+        let full = self.inner.attached.iter().filter(move |source| {
+            let smallest = std::iter::once((&b""[..], 0));
+            !source.dirty.lock().has_room(smallest, source.settings.queue_limit, self.queue_bytes_limit())
+        });
+        full.map(|source| Shortage::Queue(source.namespace.clone()))
     }
 
     /// Returns the memory limit for the pending writes of one source. Each source has its own share, so one
