@@ -318,7 +318,7 @@ fn worker_refuses_growing_writes_while_servers_are_full() {
         let worker = cluster.cache(WORKER).unwrap();
         for key in 0..200 {
             let written = worker.set(format!("key:{key}"), "v".repeat(10_000)).await;
-            assert!(matches!(written, Ok(()) | Err(CacheError::OutOfMemory)), "{written:?}");
+            assert!(matches!(written, Ok(true) | Err(CacheError::OutOfMemory)), "{written:?}");
             sleep(SECOND / 50).await;
         }
         assert!(cluster.engine(0).unwrap().status().memory.used_bytes < LIMIT + LIMIT / 4);
