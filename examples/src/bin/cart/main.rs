@@ -5,7 +5,7 @@ mod link;
 use std::time::Duration;
 
 use rumour::crdts::{CmRDT, Orswot};
-use rumour::{CacheError, ClusterKey, Node};
+use rumour::{CacheError, ClusterKey, Node, NotReady};
 
 /// A set in which an addition wins over a concurrent removal.
 type Cart = Orswot<String, u64>;
@@ -19,6 +19,8 @@ async fn main() -> anyhow::Result<()> {
     let builder = |name: &str| Node::builder().name(name).cluster_key(key.clone());
     let frankfurt = link.attach(builder("frankfurt")).await?.start().await?;
     let oregon = link.attach(builder("oregon")).await?.seed(frankfurt.addr().to_string()).start().await?;
+    // Only an owner of a key can answer without the other node.
+    wait_until_ready(&oregon).await?;
 
     add(&frankfurt, "bread").await?;
     add(&frankfurt, "milk").await?;
@@ -57,6 +59,13 @@ async fn items(node: &Node) -> Result<Vec<String>, CacheError> {
     let mut items = Vec::from_iter(cart.read().val);
     items.sort();
     Ok(items)
+}
+
+async fn wait_until_ready(node: &Node) -> Result<(), NotReady> {
+    for _ in (0..6_000).take_while(|_| node.check_ready().is_err()) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    node.check_ready()
 }
 
 async fn agreed_items(one: &Node, other: &Node) -> anyhow::Result<Vec<String>> {
