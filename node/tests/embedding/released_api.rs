@@ -548,8 +548,10 @@ async fn operators_are_served() -> Outcome {
 
 #[cfg(all(feature = "admin", feature = "redis"))]
 #[test]
-fn doors_pass_through_catch_unwind() {
+fn doors_and_streams_pass_through_catch_unwind() {
     fn takes<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    takes::<rumour_transport::FrameSender>();
+    takes::<rumour_transport::FrameReceiver>();
     takes::<rumour::admin::AdminDoor>();
     takes::<rumour::redis::RedisDoor>();
 }
