@@ -137,7 +137,12 @@ impl LogRounds {
 
     fn end_round(&mut self, undelivered: &Range<u64>, now: Instant) {
         let took = now - self.round_began;
-        if took <= BACKLOG_LAG || undelivered.is_empty() {
+        let left = undelivered.end.saturating_sub(undelivered.start);
+        let delivered = self.round.end.saturating_sub(self.round.start);
+        // All waiting sessions start when a backlog ends, and each would repeat its last changes.
+        let was_behind = self.shortest.is_some_and(|shortest| shortest < Duration::MAX);
+        let is_draining = was_behind && left < delivered - delivered / 8;
+        if took <= BACKLOG_LAG && !is_draining || left == 0 {
             *self = Self::new(undelivered.clone(), None, now);
             return;
         }
@@ -147,8 +152,7 @@ impl LogRounds {
         } else {
             self.steady_rounds += 1;
         }
-        if undelivered.end.saturating_sub(undelivered.start) < self.round.end.saturating_sub(self.round.start)
-        {
+        if left < delivered {
             self.shrunk_at = now;
         }
         self.round_began = now;
@@ -385,6 +389,17 @@ mod tests {
         assert!((380..=400).contains(&wait_s(8_000, 80)));
         assert_eq!(wait_s(20_000, 100), BACKLOG_PATIENCE.as_secs());
         assert_eq!(wait_s(25_000, 90), BACKLOG_WAIT_LIMIT.as_secs());
+    }
+
+    #[test]
+    fn backlog_lasts_until_its_quick_rounds_stop_shrinking() {
+        let mut gate = SessionGate::default();
+        let start = Instant::now();
+        let samples = [(0, 0..250), (2_500, 250..350), (3_500, 350..390), (3_900, 390..430)];
+        let waits = samples.map(|(at_ms, undelivered)| {
+            gate.sample_log(ActorId::new(1), &undelivered, start + Duration::from_millis(at_ms)).is_some()
+        });
+        assert_eq!(waits, [true, true, true, false]);
     }
 
     #[test]
