@@ -142,7 +142,8 @@ pub(super) async fn find_lost_writes(run: &Run, before_ms: u64) -> Result<(), St
         compare(run, key, &values_in(entry, &run.plan.workloads[key.workload], run.now_ms()), before_ms);
     }
     drop(entries);
-    let (mut rng, mut attempts) = (run.world.rng("audit"), 0..READ_RETRIES);
+    let mut rng = run.world.rng("audit");
+    let mut attempts = 0..READ_RETRIES;
     for key in strong.into_iter().flat_map(keys) {
         loop {
             match Request::own(key, 0, &mut rng).read(run).await {
