@@ -44,6 +44,7 @@ impl Runtime {
                 let filled = match self.pick_fill_peer() {
                     Some(peer) => tokio::select! {
                         filled = self.fill_from(&peer) => filled,
+                        () = self.caught_up_in_full_cluster() => true,
                         () = self.fill_timed_out() => {
                             // The remaining data arrives while this node serves.
                             self.services.sync.request_sync(&peer);
@@ -91,6 +92,18 @@ impl Runtime {
         });
         tracing::info!(node = %self.me.node, addr = %self.me.addr, "serving");
         self.emit(Event::Serving);
+    }
+
+    /// Resolves once other sessions have filled this member of a cluster that evicts. The stores of such a cluster
+    /// always differ, so one more session would take as long as a copy.
+    async fn caught_up_in_full_cluster(&self) {
+        let has_caught_up = || {
+            let cluster = self.replica.cluster.lock();
+            cluster.is_member() && cluster.has_caught_up()
+        };
+        while !(self.replica.store.has_evicted_keys() && has_caught_up()) {
+            sleep(JOIN_TICK).await;
+        }
     }
 
     /// Fetches all of a peer's data. Returns whether the fill completed.
