@@ -299,15 +299,30 @@ impl Executor {
         args: Args<'_>,
         reply: &mut Reply<'_>,
     ) -> CommandResult {
-        let before = self.session.engine.notifies().then(|| Before::of(&mut self.session, command, args));
-        let result = self.run_silently(command, args, reply);
-        if let Some(before) = before {
-            // The expiry of a value that the command has replaced is reported first.
-            let written = command.key_args(args).filter(|_| command.has(flag::WRITE));
-            self.session.engine.pubsub().submit_signals_before(written);
-            before.notify(&mut self.session, command, args);
-            self.session.send_messages();
+        if !self.session.engine.notifies() {
+            return self.run_silently(command, args, reply);
         }
+        if !command.has(flag::WRITE) {
+            return self.run_and_notify(command, args, reply);
+        }
+        // A value that expired before the events of its write were derived would hide or overtake them.
+        Engine::at_standstill(self, |it| &mut it.session.engine, |it| it.run_and_notify(command, args, reply))
+    }
+
+    #[inline(never)]
+    fn run_and_notify(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> CommandResult {
+        let before = Before::of(&mut self.session, command, args);
+        let result = self.run_silently(command, args, reply);
+        // The expiry of a value that the command has replaced is reported first.
+        let written = command.key_args(args).filter(|_| command.has(flag::WRITE));
+        self.session.engine.pubsub().submit_signals_before(written);
+        before.notify(&mut self.session, command, args);
+        self.session.send_messages();
         result
     }
 
