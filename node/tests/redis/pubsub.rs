@@ -272,6 +272,17 @@ fn numbers(listener: &mut Client, count: usize) -> Vec<usize> {
     numbers
 }
 
+/// Waits until every node has the messages that were published so far, and then those that node 0 added meanwhile.
+fn await_broadcasts(nodes: &Nodes) {
+    let mut listeners = Vec::from_iter(nodes.iter().map(|door| subscriber(door, "SUBSCRIBE end")));
+    for door in nodes.iter().rev() {
+        door.client().say("PUBLISH end x");
+        for listener in &mut listeners {
+            assert_eq!(message(listener).0, "end");
+        }
+    }
+}
+
 #[test]
 fn no_expiry_is_lost_by_a_local_write_or_a_crash_of_the_primary() {
     let mut nodes = Nodes::start(3, |node| node);
@@ -285,6 +296,8 @@ fn no_expiry_is_lost_by_a_local_write_or_a_crash_of_the_primary() {
         }
     }
     assert_eq!(numbers(&mut listener, 10), Vec::from_iter(0..10));
+    // The primary may be repeating another node's report. A crash that cuts off a message disconnects subscribers.
+    await_broadcasts(&nodes);
     nodes.crash(0);
     for key in 10..20 {
         client.say(&format!("SET {key} old PX {}", 10 * key));
