@@ -265,6 +265,23 @@ fn an_expiry_is_reported_before_the_write_that_replaces_the_value() {
     }
 }
 
+/// The command takes longer than its values live.
+#[test]
+fn a_write_is_reported_before_the_expiry_of_its_value() {
+    const KEYS: usize = 500;
+    let door = Door::open();
+    let mut client = door.client();
+    client.say("CONFIG SET notify-keyspace-events K$x");
+    let mut listener = subscriber(&door, "PSUBSCRIBE *");
+    let pairs = Vec::from_iter((0..KEYS).map(|key| format!("{key} value"))).join(" ");
+    assert_eq!(client.say(&format!("MSETEX {KEYS} {pairs} PX 1")), line(":1"));
+    for event in ["set", "expired"] {
+        for _ in 0..KEYS {
+            assert_eq!(message(&mut listener).1, event);
+        }
+    }
+}
+
 /// Receives the next `count` messages, and returns their payloads as sorted numbers.
 fn numbers(listener: &mut Client, count: usize) -> Vec<usize> {
     let mut numbers = Vec::from_iter((0..count).map(|_| message(listener).1.parse().unwrap()));
