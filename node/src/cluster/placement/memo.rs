@@ -15,27 +15,42 @@ use super::{Share, Table};
 /// The maximum number of cached tables.
 const TABLES_LIMIT: usize = 16;
 
-static TABLES: Mutex<VecDeque<(u128, Arc<Table>)>> = Mutex::new(VecDeque::new());
+static TABLES: Memo<u128, Table> = Memo::new(TABLES_LIMIT);
+
+/// The latest results of a pure function.
+pub(super) struct Memo<K, V> {
+    results: Mutex<VecDeque<(K, Arc<V>)>>,
+    limit: usize,
+}
+
+impl<K: PartialEq, V> Memo<K, V> {
+    pub(super) const fn new(limit: usize) -> Self {
+        Self { results: Mutex::new(VecDeque::new()), limit }
+    }
+
+    pub(super) fn get_or_compute(&self, key: K, compute: impl FnOnce() -> V) -> Arc<V> {
+        let known = |results: &VecDeque<(K, Arc<V>)>| {
+            results.iter().find(|(other, _)| *other == key).map(|(_, result)| result.clone())
+        };
+        if let Some(result) = known(&self.results.lock()) {
+            return result;
+        }
+        // Compute without holding the lock, because other threads may need a different result meanwhile.
+        let result = Arc::new(compute());
+        let mut results = self.results.lock();
+        if known(&results).is_none() {
+            results.push_back((key, result.clone()));
+        }
+        if results.len() > self.limit {
+            results.pop_front();
+        }
+        result
+    }
+}
 
 /// Returns the table for `members` with `per_slot` owners per slot.
 pub(super) fn table(members: &[Share], per_slot: usize) -> Arc<Table> {
-    let key = key(members, per_slot);
-    let known = |tables: &VecDeque<(u128, Arc<Table>)>| {
-        tables.iter().find(|(other, _)| *other == key).map(|(_, table)| table.clone())
-    };
-    if let Some(table) = known(&TABLES.lock()) {
-        return table;
-    }
-    // Compute without holding the lock, because other threads may need a different table meanwhile.
-    let table = Arc::new(Table::among(members, per_slot));
-    let mut tables = TABLES.lock();
-    if known(&tables).is_none() {
-        tables.push_back((key, table.clone()));
-    }
-    if tables.len() > TABLES_LIMIT {
-        tables.pop_front();
-    }
-    table
+    TABLES.get_or_compute(key(members, per_slot), || Table::among(members, per_slot))
 }
 
 /// Returns a hash of all the inputs to placement.

@@ -4,6 +4,7 @@ use rumour_transport::NodeId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fair::fair_shares;
+use super::memo::Memo;
 use crate::cluster::slot::SLOTS;
 
 /// The maximum relative deviation of a member's load from its fair share: 3 %, less a margin because slots
@@ -22,6 +23,11 @@ const DAMPING: f64 = 0.7;
 const STEPS_BEFORE_DAMPING: usize = 12;
 /// The maximum number of steps. Some target loads are unattainable with a finite number of slots.
 const STEPS_LIMIT: usize = 64;
+/// The maximum number of cached slot orders, of 32 KiB each.
+const SLOT_ORDERS_LIMIT: usize = 32;
+
+/// Sorting the slots is half the work for a table, which quorum operations wait for. Most members stay in the next table.
+static SLOT_ORDERS: Memo<NodeId, Vec<u16>> = Memo::new(SLOT_ORDERS_LIMIT);
 
 /// The weights and zones of the members, by member index.
 #[derive(Debug, Clone, PartialEq)]
@@ -166,15 +172,21 @@ impl Draw<'_> {
 fn draws(nodes: &[NodeId]) -> Vec<u16> {
     let mut draws = vec![0; SLOTS * nodes.len()];
     for (member, node) in nodes.iter().enumerate() {
-        let mut slots: Vec<(u64, u16)> = (0..SLOTS as u16)
-            .map(|slot| (xxh3_64_with_seed(node.as_str().as_bytes(), u64::from(slot)), slot))
-            .collect();
-        slots.sort_unstable();
-        for (rank, (_, slot)) in slots.into_iter().enumerate() {
-            draws[usize::from(slot) * nodes.len() + member] = rank as u16;
+        let slots = SLOT_ORDERS.get_or_compute(node.clone(), || slot_order(node));
+        for (rank, slot) in slots.iter().enumerate() {
+            draws[usize::from(*slot) * nodes.len() + member] = rank as u16;
         }
     }
     draws
+}
+
+/// Returns all slots in the order of a member's hashes for them.
+fn slot_order(node: &NodeId) -> Vec<u16> {
+    let mut slots: Vec<(u64, u16)> = (0..SLOTS as u16)
+        .map(|slot| (xxh3_64_with_seed(node.as_str().as_bytes(), u64::from(slot)), slot))
+        .collect();
+    slots.sort_unstable();
+    slots.iter().map(|(_, slot)| *slot).collect()
 }
 
 fn quantiles() -> Vec<f64> {
