@@ -44,7 +44,6 @@ impl Runtime {
                 let filled = match self.pick_fill_peer() {
                     Some(peer) => tokio::select! {
                         filled = self.fill_from(&peer) => filled,
-                        () = self.caught_up_in_full_cluster() => true,
                         () = self.fill_timed_out() => {
                             // The remaining data arrives while this node serves.
                             self.services.sync.request_sync(&peer);
@@ -94,15 +93,15 @@ impl Runtime {
         self.emit(Event::Serving);
     }
 
-    /// Resolves once other sessions have filled this member of a cluster that evicts. The stores of such a cluster
-    /// always differ, so one more session would take as long as a copy.
-    async fn caught_up_in_full_cluster(&self) {
-        let has_caught_up = || {
-            let cluster = self.replica.cluster.lock();
-            cluster.is_member() && cluster.has_caught_up()
-        };
-        while !(self.replica.store.has_evicted_keys() && has_caught_up()) {
-            sleep(JOIN_TICK).await;
+    /// Counts another task's complete session with a serving peer as the fill, if the cluster evicts. Its stores always
+    /// differ, so the join's own session would wait for a copy from every other peer, and then take as long itself.
+    pub(super) fn count_as_fill(&self, peer: &NodeId) {
+        let replica = &self.replica;
+        let is_member = replica.cluster.lock().is_member();
+        let peer_serves = self.serving_peers.lock().get(peer) == Some(&true);
+        let has_all_entries = replica.awaited.lock().is_empty();
+        if replica.store.has_evicted_keys() && is_member && peer_serves && has_all_entries {
+            self.joining.lock().filled();
         }
     }
 
@@ -167,7 +166,7 @@ impl Runtime {
         (joining.has_all_clocks() || joining.is_overdue(Instant::now())) && !self.has_unresolved_seeds()
     }
 
-    /// Completes when this node should start serving without a finished fill.
+    /// Completes when this node should start serving, although the join's own session has not ended.
     async fn fill_timed_out(&self) {
         while !self.may_serve() {
             sleep(JOIN_TICK).await;

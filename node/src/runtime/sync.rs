@@ -108,6 +108,9 @@ impl Runtime {
         let runtime = self.clone();
         self.peers.spawn(async move {
             if runtime.sync_in_turn(&peer, care).await {
+                if care == Thoroughness::Everything {
+                    runtime.count_as_fill(&peer);
+                }
                 runtime.announce_if_caught_up();
             }
         });
