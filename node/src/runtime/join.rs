@@ -93,8 +93,8 @@ impl Runtime {
         self.emit(Event::Serving);
     }
 
-    /// Counts another task's complete session with a serving peer as the fill, if the cluster evicts. Its stores always
-    /// differ, so the join's own session would wait for a copy from every other peer, and then take as long itself.
+    /// Lets a member of a cluster that evicts finish joining after any complete sync session with a serving peer.
+    /// Such nodes hold different keys, so every session is long, and the join task's own session may be the last to run.
     pub(super) fn count_as_fill(&self, peer: &NodeId) {
         let replica = &self.replica;
         let is_member = replica.cluster.lock().is_member();

@@ -26,7 +26,7 @@ const STEPS_LIMIT: usize = 64;
 /// The maximum number of cached slot orders, of 32 KiB each.
 const SLOT_ORDERS_LIMIT: usize = 32;
 
-/// Sorting the slots is half the work for a table, which quorum operations wait for. Most members stay in the next table.
+/// Caches each member's order of slots. Sorting is half the work of computing a table, which delays quorum operations.
 static SLOT_ORDERS: Memo<NodeId, Vec<u16>> = Memo::new(SLOT_ORDERS_LIMIT);
 
 /// The weights and zones of the members, by member index.

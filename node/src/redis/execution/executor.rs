@@ -305,7 +305,7 @@ impl Executor {
         if !command.has(flag::WRITE) {
             return self.run_and_notify(command, args, reply);
         }
-        // A value that expired before the events of its write were derived would hide or overtake them.
+        // Expiry pauses here. Otherwise the new value could expire first, and the write's events would be lost or late.
         Engine::at_standstill(self, |it| &mut it.session.engine, |it| it.run_and_notify(command, args, reply))
     }
 
