@@ -1,5 +1,6 @@
 //! Small building blocks that know nothing of the cluster or the store.
 
+pub(crate) mod advice;
 pub(crate) mod certificate;
 pub mod consistency;
 pub(crate) mod counters;
