@@ -82,6 +82,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::pubsub::EventSetting>(),
     rpc::<crate::services::pubsub::Received>(),
     rpc::<crate::services::routing::AwaitHolders>(),
+    rpc::<crate::services::routing::AvailabilityQuery>(),
     rpc::<crate::services::waiting::WaiterReport>(),
     rpc::<crate::services::routing::Heartbeat>(),
     rpc::<sync::SyncRequest>(),

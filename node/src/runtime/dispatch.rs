@@ -45,8 +45,8 @@ use crate::services::reads::{
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
-    Announcement, AwaitHolders, CompressedAnnouncement, Heartbeat, Job, JobKind, JobResult, PassReceipts,
-    RoutedReply, RoutedRequest,
+    Announcement, AvailabilityQuery, AwaitHolders, CompressedAnnouncement, Heartbeat, Job, JobKind,
+    JobResult, PassReceipts, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{
@@ -161,6 +161,7 @@ impl Runtime {
             AwaitReplication::KIND => request.serve::<AwaitReplication>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
             CompressedAnnouncement::KIND => request.serve::<CompressedAnnouncement>(routing).await,
+            AvailabilityQuery::KIND => request.serve::<AvailabilityQuery>(routing).await,
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
             ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,

@@ -162,7 +162,7 @@ impl Engine {
         let was_lagging = self.routing().is_lagging(primary);
         self.routing().barrier().await;
         if was_lagging || self.routing().is_lagging(primary) {
-            Box::pin(forwarding.await_lagging(primary)).await;
+            Box::pin(self.routing().await_lagging(primary)).await;
         }
         if !self.serves_all() {
             forwarding.await_updates_at_primary(primary, &visit).await;

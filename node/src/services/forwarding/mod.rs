@@ -29,7 +29,7 @@ use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
 use self::links::Links;
-use self::prober::{LAG_LIMIT, Prober};
+use self::prober::{Prober, lag_limit};
 use self::queue::{Health, Patience};
 use super::invalidation::InvalidationService;
 use super::reads::ReadService;
@@ -42,7 +42,7 @@ pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };
 pub(crate) use payload::{INLINE_BYTES_LIMIT, KeepPayload, LARGE_BYTES, Payload, PayloadPart, UploadPart};
-pub(crate) use prober::{QUIET_LIMIT, SILENCE_LIMIT, lag_limit};
+pub(crate) use prober::{LAG_LIMIT, QUIET_LIMIT, SILENCE_LIMIT};
 #[cfg(feature = "redis")]
 pub(crate) use queue::COMMANDS_LIMIT;
 pub(crate) use turns::TurnUse;

@@ -17,10 +17,10 @@ pub(crate) const QUIET_LIMIT: Duration = Duration::from_millis(500);
 pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 const _: () = assert!(QUIET_LIMIT.as_millis() < SILENCE_LIMIT.as_millis());
 /// How long a peer may take to reply or to acknowledge a write, besides three round trips.
-pub(super) const LAG_LIMIT: Duration = Duration::from_millis(250);
+pub(crate) const LAG_LIMIT: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-pub(crate) fn lag_limit(peer: &Peer) -> Duration {
+pub(super) fn lag_limit(peer: &Peer) -> Duration {
     LAG_LIMIT + 3 * peer.rtt()
 }
 

@@ -66,7 +66,7 @@ impl ForwardingService {
     }
 
     /// Waits up to `patience` until a peer has acknowledged all that this node has logged for it. Returns whether it has.
-    pub(super) async fn deliver_log(&self, peer: &Peer, patience: Duration) -> bool {
+    pub(crate) async fn deliver_log(&self, peer: &Peer, patience: Duration) -> bool {
         let Some(tracker) = self.replica.fanout.track_queued(peer.node()) else { return true };
         timeout(patience, tracker.held_by(peer.info().incarnation)).await.is_ok()
     }
@@ -76,7 +76,7 @@ impl ForwardingService {
         let prober = self.prober(peer);
         tokio::select! {
             biased;
-            _ = self.deliver_log(peer, SILENCE_LIMIT) => {}
+            _ = self.deliver_log(peer, SILENCE_LIMIT + 3 * peer.rtt()) => {}
             () = prober.await_silence(LAG_LIMIT, unreachable_after(peer)) => {}
         }
     }

@@ -15,8 +15,6 @@ use super::senders::ReceiveProgress;
 use super::{Audience, PubSubService, PublishedMessage};
 use crate::peers::{Rpc, Serve, VERSION_4};
 
-/// How long a peer may take to acknowledge, besides three round trips, before it counts as lagging.
-const LAG_LIMIT: Duration = Duration::from_millis(250);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size above which a batch yields to small requests, and times out only if it makes no progress.
 const BULK_BYTES: usize = 64 * 1024;
@@ -160,7 +158,7 @@ impl PubSubService {
         // A subscriber must be able to read what was written before a message, at any node.
         self.peers.replica.await_logged().await;
         self.routing.barrier().await;
-        let peers = self.peers.met();
+        let mut peers = self.peers.met();
         peers.iter().for_each(|peer| self.link_to(peer));
         let released = self.log.lock().release(end);
         let mut progress = self.progress.subscribe();
@@ -168,8 +166,16 @@ impl PubSubService {
         for published in released {
             published.receivers.fetch_add(self.deliver(&published.message), Relaxed);
         }
-        let deadline = Instant::now() + LAG_LIMIT + 3 * peers.iter().map(Peer::rtt).max().unwrap_or_default();
-        while self.log.lock().awaits_peers() && timeout_at(deadline, progress.changed()).await.is_ok() {}
+
+        peers.retain(|peer| !self.routing.is_lagging(peer));
+        let limit = peers.iter().map(|peer| self.routing.lag_limit(peer)).max().unwrap_or_default();
+        let deadline = Instant::now() + limit;
+        let is_awaited = |peer: &Peer| self.log.lock().awaits(peer.node());
+        while peers.iter().any(is_awaited) && timeout_at(deadline, progress.changed()).await.is_ok() {}
+        // A distant peer would delay the next message too. A near one has only received a burst.
+        for peer in peers.iter().filter(|peer| is_awaited(peer) && 2 * peer.rtt() > limit) {
+            self.routing.note_lag(peer);
+        }
         let next = self.log.lock().complete(Instant::now());
         self.complete.send_replace(next);
     }
@@ -183,13 +189,22 @@ impl PubSubService {
 
     async fn send_loop(self: Arc<Self>, peer: Peer) {
         let mut progress = self.progress.subscribe();
+        // The writes that precede the messages before this number have been awaited.
+        let mut awaited_end = 0;
         while peer.is_open() {
             progress.mark_unchanged();
             let batch = self.log.lock().next_batch(peer.node(), peer.since());
-            match batch {
-                Some(batch) => self.send(&peer, batch).await,
-                None => drop(timeout(TICK, progress.changed()).await),
+            let Some(batch) = batch else {
+                let _ = timeout(TICK, progress.changed()).await;
+                continue;
+            };
+            let end = batch.first + batch.messages.len() as u64;
+            if !batch.messages.is_empty() && end > awaited_end && self.routing.is_lagging(&peer) {
+                // The barrier has skipped this peer, whose subscribers must be able to read the earlier writes too.
+                awaited_end = self.log.lock().end();
+                Box::pin(self.routing.await_lagging(&peer)).await;
             }
+            self.send(&peer, batch).await;
         }
         self.log.lock().disconnect(peer.node(), peer.since());
         self.progress.send_replace(());

@@ -117,9 +117,9 @@ impl Log {
         self.between(start, end).cloned().collect()
     }
 
-    /// Returns whether a peer that had every complete message still lacks a released one.
-    pub(super) fn awaits_peers(&self) -> bool {
-        self.cursors.values().any(|cursor| (self.complete..self.released).contains(&cursor.next))
+    /// Returns whether a peer has every complete message, and still lacks a released one.
+    pub(super) fn awaits(&self, peer: &NodeId) -> bool {
+        self.cursors.get(peer).is_some_and(|cursor| (self.complete..self.released).contains(&cursor.next))
     }
 
     /// Completes the released messages, and returns the number of the next.
@@ -188,11 +188,11 @@ mod tests {
         let (mut log, now, peer) = (Log::default(), Instant::now(), "peer".parse().unwrap());
         assert!(log.connect(&peer, now) && !log.connect(&peer, now));
         publish(&mut log, 1);
-        assert!(log.awaits_peers());
+        assert!(log.awaits(&peer));
         log.complete(now);
         for _ in 0..5 {
             publish(&mut log, 8 << 20);
-            assert!(!log.awaits_peers());
+            assert!(!log.awaits(&peer));
             log.complete(now);
         }
         let batch = log.next_batch(&peer, now).unwrap();

@@ -10,14 +10,13 @@ use futures_util::future::{Either, join_all, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use rumour_crdt::Stamp;
-use rumour_transport::{NodeId, Peer};
+use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::jobs::REPLICATION_LIMIT;
+use super::lag::Lags;
 use super::{HOLD_LIMIT, Mandate, RoutingService, SILENCE_LIMIT};
 use crate::base::partition::Partition;
-use crate::replica::outbox::AckTracker;
-use crate::services::forwarding::lag_limit;
 use crate::services::reads::is_transferring;
 
 /// The interval at which a write looks for a majority that includes members which lag.
@@ -25,8 +24,7 @@ const MAJORITY_CHECK: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct BarrierState {
-    /// The members that were too slow, each with the writes that it must acknowledge to be awaited again.
-    lagging: Mutex<BTreeMap<NodeId, Option<Arc<AckTracker>>>>,
+    pub(super) lags: Mutex<Lags>,
     /// The latest flush watermark that a barrier has delivered.
     flushed: Mutex<Option<Stamp>>,
     /// The flush watermark, and the number of the last invalidation, that a majority is known to have.
@@ -134,12 +132,12 @@ impl RoutingService {
         false
     }
 
-    fn may_answer(&self, mandate: Mandate, holders: &[u64]) -> bool {
+    pub(super) fn may_answer(&self, mandate: Mandate, holders: &[u64]) -> bool {
         self.state.read().primaries.may_answer(mandate, holders, self.peers.replica.clock.steady_ms())
     }
 
     /// Returns whether an acknowledged log counts towards a majority. The log is cleared when the peer restarts.
-    fn counts(&self, peer: &Peer) -> bool {
+    pub(super) fn counts(&self, peer: &Peer) -> bool {
         let replica = &self.peers.replica;
         replica.partition == Partition::Majority
             && peer.is_open()
@@ -147,7 +145,7 @@ impl RoutingService {
     }
 
     /// Returns whether the peer has acknowledged everything.
-    async fn await_peer(&self, peer: &Peer, sends_flush: bool) -> bool {
+    async fn await_peer(self: &Arc<Self>, peer: &Peer, sends_flush: bool) -> bool {
         if self.is_lagging(peer) {
             return false;
         }
@@ -155,7 +153,7 @@ impl RoutingService {
         if tracker.is_none() && !sends_flush && self.invalidation.has_acked_all(peer) {
             return true;
         }
-        let deadline = Instant::now() + lag_limit(peer);
+        let deadline = Instant::now() + self.lag_limit(peer);
         let delivered = pin!(async {
             let has_invalidations = self.invalidation.bring_up_to_date(peer, deadline).await;
             if sends_flush {
@@ -166,11 +164,8 @@ impl RoutingService {
         });
         let is_delivered =
             matches!(select(delivered, pin!(self.await_closed(peer))).await, Either::Left((true, _)));
-        if !is_delivered
-            && peer.is_open()
-            && self.barrier.lagging.lock().insert(peer.node().clone(), tracker.clone()).is_none()
-        {
-            tracing::warn!(peer = %peer.node(), "a member lags: routed commands do not wait for it until it catches up");
+        if !is_delivered && peer.is_open() {
+            self.note_lag(peer);
         }
         is_delivered
     }
@@ -183,30 +178,5 @@ impl RoutingService {
             }
             changed.await;
         }
-    }
-
-    pub(crate) fn is_lagging(&self, peer: &Peer) -> bool {
-        let mut lagging = self.barrier.lagging.lock();
-        let Some(tracker) = lagging.get(peer.node()) else { return false };
-        // The outbox drops its reference when the writes are acknowledged, or when it is cleared.
-        let lacks_writes = tracker.as_ref().is_some_and(|tracker| Arc::weak_count(tracker) > 0);
-        let is_lagging = lacks_writes || !self.invalidation.has_acked_all(peer);
-        if !is_lagging {
-            lagging.remove(peer.node());
-        }
-        is_lagging
-    }
-
-    /// Forgets the lag of members that are no longer connected. One that returns is awaited again.
-    pub(super) fn retain_lagging(&self, connected: &[Peer]) {
-        self.barrier.lagging.lock().retain(|node, _| connected.iter().any(|peer| peer.node() == node));
-    }
-
-    /// Returns the connected members that are not awaited, or whose missing writes only sync can deliver.
-    pub(super) fn lagging_peers(&self) -> Vec<NodeId> {
-        let peers = self.state.read().connected.clone();
-        let fanout = &self.peers.replica.fanout;
-        let lagging = peers.iter().filter(|peer| self.is_lagging(peer) || fanout.overflowed(peer.node()));
-        lagging.map(|peer| peer.node().clone()).collect()
     }
 }

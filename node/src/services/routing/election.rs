@@ -56,6 +56,7 @@ impl RoutingService {
             if !self.is_active.swap(true, SeqCst) {
                 self.peers.spawn(self.clone().run());
                 self.peers.spawn(self.clone().keep_time());
+                self.peers.spawn(self.clone().check_availability());
             }
         }
     }
@@ -132,7 +133,6 @@ impl RoutingService {
         let evicts = replica.store.has_evicted_keys();
         let writes = self.writes.load(Relaxed);
         let surroundings = Surroundings { connected, owners, voters, servable, is_serving, evicts, writes };
-        self.retain_lagging(&peers);
         self.state.write().connected = peers.into();
         if self.update(|primaries| primaries.handle_surroundings(surroundings)) {
             self.changed.notify_waiters();

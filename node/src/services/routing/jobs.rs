@@ -412,10 +412,11 @@ impl RoutingService {
         }))
         .await;
         // The sender's clients must see their own writes, even if the barrier has not waited for their node.
-        if self.is_lagging(peer) {
-            Box::pin(self.forwarding.await_lagging(peer)).await;
-            while is_large
-                && self.is_lagging(peer)
+        if self.has_lagged_since(peer, arrived_at) {
+            let large_write = is_large.then(|| replica.fanout.track_queued(peer.node())).flatten();
+            Box::pin(self.await_lagging(peer)).await;
+            // The outbox drops its reference when the writes are acknowledged, or when it is cleared.
+            while large_write.as_ref().is_some_and(|tracker| Arc::weak_count(tracker) > 0)
                 && is_transferring(peer, HOLD_LIMIT)
                 && arrived_at.elapsed() < REPLICATION_LIMIT
             {

@@ -2,6 +2,7 @@
 //!
 //! A node sends no message of this service until it, or a peer, has a command to route.
 
+mod availability;
 mod barrier;
 mod capability;
 mod compressed;
@@ -9,6 +10,7 @@ mod election;
 mod failover;
 mod holders;
 mod jobs;
+mod lag;
 mod primaries;
 mod receipts;
 mod report;
@@ -26,6 +28,7 @@ use super::forwarding::{ForwardingService, SILENCE_LIMIT};
 use super::invalidation::InvalidationService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
+pub(crate) use availability::AvailabilityQuery;
 pub(crate) use capability::Capability;
 pub(crate) use compressed::CompressedAnnouncement;
 pub(crate) use election::Announcement;
@@ -73,6 +76,7 @@ pub(crate) struct RoutingService {
     /// The number of batches of routed writes that this node has executed.
     writes: AtomicU64,
     counts: report::Counts,
+    availability: Mutex<availability::Availability>,
     invalidation: Arc<InvalidationService>,
     barrier: barrier::BarrierState,
     links: jobs::Links,
@@ -127,6 +131,7 @@ impl RoutingService {
             view: watch::Sender::default(),
             writes: AtomicU64::new(0),
             counts: report::Counts::default(),
+            availability: Mutex::default(),
             invalidation,
             barrier: barrier::BarrierState::default(),
             links: jobs::Links::default(),

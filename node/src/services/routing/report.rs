@@ -45,6 +45,8 @@ impl RoutingService {
             return None;
         }
         let lagging = self.lagging_peers();
+        let slow = self.slow_members();
+        let waiting_for = self.outage().unwrap_or_default();
         let primaries = &self.state.read().primaries;
         let counts = &self.counts;
         let seconds_since = |time: Instant| time.elapsed().as_secs_f64();
@@ -65,6 +67,8 @@ impl RoutingService {
             relay: primaries.primary_of_all().and_then(|primary| primaries.relay_to(primary)).cloned(),
             interruptions: primaries.tenure.interruptions(),
             lagging,
+            slow,
+            waiting_for,
         })
     }
 }
