@@ -50,14 +50,14 @@ impl<'a> Setup<'a> {
         Ok(Self { args, valkey, window })
     }
 
-    /// Starts rumour with `rumour_args`, and Valkey. Every server holds a copy of each key.
+    /// Starts rumour with `rumour_args`, and Valkey. Every server holds a copy of each key, and the first is
+    /// the primary.
     pub(crate) fn start(&self, layout: Layout, rumour_args: &[&str]) -> Result<[System; 2]> {
         let size = Size { nodes: layout.nodes, replicas: layout.nodes, bytes: 0, limit_bytes: None };
+        let mut fleet = Fleet::start_rumour(&self.args.rumour.path, size, rumour_args)?;
+        fleet.put_primary_first()?;
         Ok([
-            System {
-                peer: Peer::Rumour,
-                fleet: Fleet::start_rumour(&self.args.rumour.path, size, rumour_args)?,
-            },
+            System { peer: Peer::Rumour, fleet },
             System { peer: self.valkey, fleet: Fleet::start(self.valkey, size)? },
         ])
     }

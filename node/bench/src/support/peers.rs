@@ -136,7 +136,7 @@ pub(crate) enum Fleet {
 }
 
 impl Fleet {
-    /// Starts a cluster of `binary`, whose path must be absolute. The first node is also the first by name.
+    /// Starts a cluster of `binary`, whose path must be absolute.
     pub(crate) fn start_rumour(binary: &Path, size: Size, args: &[&str]) -> Result<Self> {
         let Size { nodes, replicas, .. } = size;
         let limit = size.limit_bytes.map(|bytes| (bytes * replicas as u64 / nodes as u64).to_string());
@@ -182,6 +182,17 @@ impl Fleet {
             Self::Other(servers) => vec![servers[0].addr],
             Self::Sharded(shards) => shards.0.iter().map(|shard| shard[0].addr).collect(),
         }
+    }
+
+    /// Makes the primary the first of [`Self::addrs`]. Every node must own every key.
+    pub(crate) fn put_primary_first(&mut self) -> Result<()> {
+        let Self::Rumour(cluster) = self else { return Ok(()) };
+        // Nodes choose a primary only when a command needs one.
+        Client::try_connect(cluster.members[0].addr())?.ask("LPOP absent")?;
+        cluster
+            .members
+            .sort_by_cached_key(|node| node.status()["routing"]["slots"].as_u64().unwrap_or_default() == 0);
+        Ok(())
     }
 
     pub(crate) fn process_ids(&self) -> Vec<u32> {

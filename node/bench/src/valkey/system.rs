@@ -93,7 +93,9 @@ fn start(peer: Peer, Case { layout, load }: Case, keys: u64, args: &Args) -> Res
     let size = Size { nodes, replicas: nodes.min(3), bytes, limit_bytes };
     match (peer, layout) {
         (Peer::Rumour, Layout::Routed | Layout::RoutedRemote) => {
-            Fleet::start_rumour(&args.rumour.path, size, &["--route", "all"])
+            let mut fleet = Fleet::start_rumour(&args.rumour.path, size, &["--route", "all"])?;
+            fleet.put_primary_first()?;
+            Ok(fleet)
         }
         (Peer::Rumour, _) => Fleet::start_rumour(&args.rumour.path, size, &[]),
         (_, Layout::Cluster) => Fleet::start_sharded(peer, size),

@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import json
 import random
 import signal
 import socket
@@ -19,7 +20,7 @@ UNUSED_PORTS = list(range(20_000, 30_000))
 
 
 class Servers(ABC):
-    """Processes that serve three Redis ports. Node 0 is the first by name, and so the primary."""
+    """Processes that serve three Redis ports."""
 
     def __init__(self, folder: Path, ports: list[int]) -> None:
         self.folder, self.ports = folder, ports
@@ -30,6 +31,9 @@ class Servers(ABC):
 
     @abstractmethod
     def is_ready(self, node: int) -> bool: ...
+
+    @abstractmethod
+    def primary(self) -> int: ...
 
     def start(self, node: int) -> None:
         """Starts a node unless its port already has a process."""
@@ -58,7 +62,7 @@ class Servers(ABC):
         return status
 
     def crash_primary(self) -> None:
-        self.stop(0, signal.SIGKILL)
+        self.stop(self.primary(), signal.SIGKILL)
 
     def kill_all(self) -> None:
         for process in self.processes.values():
@@ -95,6 +99,18 @@ class Cluster(Servers):
             except OSError:
                 return False
 
+    def primary(self) -> int:
+        node = next(node for node in range(NODES) if self.ports[node] in self.processes)
+        deadline = time.monotonic() + READY_SECONDS_LIMIT
+        while time.monotonic() < deadline:
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.admin_ports[node], timeout=5)) as admin:
+                admin.request("GET", "/api/v1/status")
+                routing = json.load(admin.getresponse()).get("routing") or {}
+            if name := routing.get("primary"):
+                return int(name.removeprefix("n"))
+            time.sleep(0.1)
+        raise AssertionError(f"node {node} knows no primary; its log is in {self.folder}")
+
 
 class OneRedis(Servers):
     """Shows that the scenarios themselves are sound. Its append-only file preserves the data across restarts."""
@@ -110,6 +126,9 @@ class OneRedis(Servers):
             return bool(redis.Redis("127.0.0.1", self.ports[node]).ping())
         except redis.ConnectionError:
             return False
+
+    def primary(self) -> int:
+        return 0
 
     def crash_primary(self) -> None:
         super().crash_primary()

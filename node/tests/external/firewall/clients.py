@@ -1,4 +1,4 @@
-"""Redis clients that record what they send and what they get. They never send a request again."""
+"""Redis clients that record what they send and what they get. They time out and reconnect, but never send a request again."""
 
 import asyncio
 import hashlib
@@ -10,12 +10,20 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from cluster import port
+from network import HOST, port
 
 Command = Sequence[str]
 LOCK_MS = 6000
 # Longer than any pause of a node.
 REPLY_TIMEOUT_S = 30
+# Each step of a workload draws one of these.
+TIMEOUTS_S = [1, 2, 5, REPLY_TIMEOUT_S, REPLY_TIMEOUT_S]
+# Shorter than a failover, so that marks are abandoned while nodes hold them.
+MARK_TIMEOUT_S = 0.7
+# How long a client uses another node after a timeout.
+AWAY_S = 4
+# A reply within this time has not waited for a slow node.
+QUICK_S = 0.25
 # These errors promise that the request was not executed.
 REFUSALS = ("TRYAGAIN", "LOADING", "EXECABORT")
 RECORD = "redis.call('rpush', KEYS[1], ARGV[1]) redis.call('sadd', KEYS[2], ARGV[1]) return redis.call('hincrby', KEYS[3], ARGV[1], 1)"
@@ -41,11 +49,13 @@ class Operation:
     node: int = 0
     start: float = 0
     end: float = math.inf
+    # When either side closed the connection without a reply.
+    closed: float = math.inf
     outcome: Literal["answered", "refused", "in doubt"] = "in doubt"
     reply: Any = None
 
     def __str__(self) -> str:
-        result = "no reply" if self.end == math.inf else repr(self.reply)[:200]
+        result = f"no reply, closed at {self.closed:.3f}" if self.end == math.inf else repr(self.reply)[:200]
         return f"{self.start:8.3f} to {self.end:8.3f}  n{self.node} {self.action} {self.key} {self.value}: {result}"
 
 
@@ -87,12 +97,18 @@ def transaction(*commands: Command) -> list[Command]:
 
 
 class Client:
-    """A connection to one node, which is opened again when it has closed."""
+    """A connection that is opened again when it has closed. After a timeout, the client uses one of `fallbacks` for a while."""
 
     values = itertools.count()
 
-    def __init__(self, node: int, history: History, seed: str) -> None:
-        self.node, self.history, self.random = node, history, random.Random(seed)
+    def __init__(self, node: int, history: History, seed: str = "", fallbacks: Sequence[int] = ()) -> None:
+        self.node = node
+        self.home = node
+        self.fallbacks = fallbacks
+        self.away_until = 0.0
+        self.timeout_s: float = REPLY_TIMEOUT_S
+        self.history = history
+        self.random = random.Random(seed)
         self.streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self.has_sent_script = False
         self.answered_at = -math.inf
@@ -105,13 +121,13 @@ class Client:
         try:
             if self.streams is None or self.streams[0].at_eof():
                 self.disconnect()
-                self.streams = await asyncio.open_connection("127.0.0.1", port(self.node) + 1)
+                self.streams = await asyncio.wait_for(asyncio.open_connection(HOST, port(self.node) + 1), self.timeout_s)
             reader, writer = self.streams
             for operation, _ in requests:
                 operation.node, operation.start = self.node, now()
                 self.history.operations.append(operation)
             writer.write(b"".join(encode(command) for _, commands in requests for command in commands))
-            async with asyncio.timeout(REPLY_TIMEOUT_S):
+            async with asyncio.timeout(self.timeout_s):
                 for operation, commands in requests:
                     reply = [await read_reply(reader) for _ in commands][-1]
                     operation.end, operation.reply = now(), reply
@@ -119,8 +135,14 @@ class Client:
                         operation.outcome, self.answered_at = "answered", operation.start
                     elif reply.startswith(REFUSALS):
                         operation.outcome = "refused"
-        except (OSError, asyncio.IncompleteReadError):
+        except (OSError, asyncio.IncompleteReadError) as error:
             self.disconnect()
+            for operation, _ in requests:
+                if operation.end == math.inf:
+                    operation.closed = now()
+            if isinstance(error, TimeoutError) and self.fallbacks:
+                self.node = self.random.choice(self.fallbacks)
+                self.away_until = now() + AWAY_S
             await asyncio.sleep(0.2)
 
     def disconnect(self) -> None:
@@ -135,10 +157,21 @@ class Client:
 
     async def run(self, step: "Workload") -> None:
         while not self.history.has_ended:
+            if self.node != self.home and now() > self.away_until:
+                self.disconnect()
+                self.node = self.home
+            self.timeout_s = self.random.choice(TIMEOUTS_S)
             await step(self)
             pause_until = now() + self.random.uniform(0.1, 0.3)
             while self.history.rush_until < now() < pause_until:
                 await asyncio.sleep(0.1)
+        self.disconnect()
+
+    async def mark(self) -> None:
+        """Adds a value that nobody removes, so that the final set shows which abandoned commands have run."""
+        self.timeout_s = MARK_TIMEOUT_S
+        value = self.new_value()
+        await self.call(Operation("SADD", "marks", value), ["SADD", "marks", value])
 
     async def use_queue(self) -> None:
         if self.random.random() < 0.45:

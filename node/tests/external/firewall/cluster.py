@@ -1,40 +1,47 @@
-"""Nodes on the loopback interface of a private network namespace, with a firewall between them. Needs root, nftables and iproute2."""
+"""Nodes on the loopback interface of the namespace that `network.py` creates."""
 
+import asyncio
+import http.client
+import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
+from network import HOST, port
 
-def port(node: int) -> int:
-    """Returns a node's peer port. The Redis and admin ports follow it."""
-    return 7100 + 10 * node
-
-
-def enter_namespace() -> None:
-    """Runs the program again in a new network namespace, unless it is in one already."""
-    namespace = os.readlink("/proc/self/ns/net")
-    if os.environ.setdefault("OUTER_NAMESPACE", namespace) == namespace:
-        os.execvp("unshare", ["unshare", "--net", "--", sys.executable, *sys.argv])
-    assert namespace != os.readlink(f"/proc/{os.getppid()}/ns/net"), "the firewall is not this test's own"
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+PRESET = ["--preset=one-redis"]
+# How long a repaired cluster may take until all nodes are ready and every client is answered.
+RECOVERY_LIMIT_S = 60
 
 
-def cut(senders: Iterable[int], receivers: Iterable[int]) -> None:
-    """Drops the packets from these nodes to those."""
-    here, there = (", ".join(str(port(node)) for node in nodes) for nodes in (senders, receivers))
-    rule = f"udp sport {{ {here} }} udp dport {{ {there} }} drop"
-    table = f"table inet wall {{\nchain input {{\ntype filter hook input priority 0;\n{rule}\n}}\n}}\n"
-    subprocess.run(["nft", "-f", "-"], input=table, text=True, check=True)
+def sentinel_port(node: int) -> int:
+    """Returns the port that the preset derives from the Redis port."""
+    return 20_000 + port(node) + 1
 
 
-def mend() -> None:
-    """Ends all cuts."""
-    subprocess.run(["nft", "flush", "ruleset"], check=True)
+def ask_admin(node: int, path: str) -> bytes | None:
+    with closing(http.client.HTTPConnection(HOST, port(node) + 2, timeout=5)) as admin:
+        try:
+            admin.request("GET", path)
+            reply = admin.getresponse()
+            return reply.read() if reply.status == 200 else None
+        except (OSError, http.client.HTTPException):
+            return None
+
+
+async def wait_until(condition: Callable[[], bool], what: str) -> None:
+    deadline = time.monotonic() + RECOVERY_LIMIT_S
+    while not await asyncio.to_thread(condition):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"no progress for {RECOVERY_LIMIT_S} s: {what}")
+        await asyncio.sleep(0.3)
 
 
 class Cluster:
@@ -53,10 +60,42 @@ class Cluster:
         self.nodes[node].kill()
         self.nodes[node].wait()
 
+    def pause(self, node: int) -> None:
+        """Returns once all threads of the node have stopped."""
+        self.nodes[node].send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.nodes[node].pid, os.WSTOPPED)
+
+    def resume(self, node: int) -> None:
+        self.nodes[node].send_signal(signal.SIGCONT)
+
+    def others(self, node: int) -> list[int]:
+        return [other for other in range(self.size) if other != node]
+
+    def primary_named_by(self, node: int) -> int | None:
+        status = json.loads(ask_admin(node, "/api/v1/status") or "{}")
+        name = (status.get("routing") or {}).get("primary")
+        return int(name[1:]) if name else None
+
+    async def primary(self) -> int:
+        """Waits until all nodes name the same primary."""
+        agreed: list[int] = []
+
+        def agree() -> bool:
+            first, *rest = {self.primary_named_by(node) for node in self.nodes}
+            if first is not None and not rest:
+                agreed.append(first)
+            return bool(agreed)
+
+        await wait_until(agree, "the nodes do not agree on a primary")
+        return agreed[0]
+
+    async def await_ready(self) -> None:
+        await wait_until(lambda: all(ask_admin(node, "/readyz?caught-up") is not None for node in self.nodes), "a node is not ready")
+
 
 @contextmanager
 def running(binary: str, size: int, flags: Sequence[str] = (), settings: str = "") -> Iterator[Cluster]:
-    """Runs a cluster in a new folder, which becomes the working directory. After a failure, the folder is kept for its logs."""
+    """Runs a cluster in a new folder, which becomes the working directory. It is kept after a failure, or if KEEP_LOGS is set."""
     cluster, folder = Cluster(os.path.abspath(binary), size, flags), Path(tempfile.mkdtemp(prefix="rumour-"))
     os.chdir(folder)
     Path("rumour.toml").write_text(settings)
@@ -71,4 +110,7 @@ def running(binary: str, size: int, flags: Sequence[str] = (), settings: str = "
     finally:
         for node in cluster.nodes:
             cluster.kill(node)
-    shutil.rmtree(folder)
+    if os.environ.get("KEEP_LOGS"):
+        print(f"the logs of the nodes are in {folder}", file=sys.stderr)
+    else:
+        shutil.rmtree(folder)

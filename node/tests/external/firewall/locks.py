@@ -13,7 +13,8 @@ import threading
 import time
 from collections import Counter
 
-from cluster import cut, enter_namespace, mend, port, running
+from cluster import running
+from network import cut, enter_namespace, mend, port
 
 NODES, CLIENTS, LEASE_MS = 5, 20, 1000
 SETTINGS = """

@@ -1,4 +1,7 @@
-"""The rules that a history of clients must keep. An operation in doubt may take effect once, at any time after its start, or never."""
+"""The rules that a history of clients must keep, whatever the faults were.
+
+An operation in doubt may take effect once, at any time after its start, or never. `fault_rules.py` narrows that down.
+"""
 
 import bisect
 import itertools
@@ -18,8 +21,6 @@ Contents = dict[str, Counter[str]]
 class Finding:
     text: str
     operations: list[Operation]
-    # A documented limit: the unanswered writes of a deposed primary merge later.
-    is_late_merge: bool = False
 
 
 def select(operations: Iterable[Operation], key: str, *actions: str) -> list[Operation]:
@@ -67,7 +68,6 @@ def check_queue(operations: list[Operation], contents: Contents) -> Iterator[Fin
 def check_moves(operations: list[Operation], contents: Contents) -> Iterator[Finding]:
     moves, removals = select(operations, "waiting", "LMOVE"), {it.value: it for it in select(operations, "active", "LREM")}
     moved, doubts = by_element(moves), in_doubt(moves)
-    spare = len(doubts)
     for push in select(operations, "waiting", "RPUSH"):
         removal, waiting, active = removals.get(push.value), contents["waiting"][push.value], contents["active"][push.value]
         story = [push, *moved[push.value], *([removal] if removal else [])]
@@ -81,8 +81,7 @@ def check_moves(operations: list[Operation], contents: Contents) -> Iterator[Fin
             yield Finding("a move survived in part, or a push ran too often", story)
         elif active + done > 1:
             earlier = [it for it in doubts if it.start < max(step.end for step in story)][-3:]
-            spare -= active + done - 1
-            yield Finding("the destination of a move has a second copy", story + earlier, is_late_merge=bool(earlier) and spare >= 0)
+            yield Finding("the destination of a move has a second copy", story + earlier)
 
 
 def check_counter(operations: list[Operation], key: str) -> Iterator[Finding]:
@@ -127,11 +126,21 @@ def check_records(operations: list[Operation], contents: Contents) -> Iterator[F
             yield Finding(f"a transaction or script was lost, repeated or torn: its three keys have {copies} copies", [operation])
 
 
+def check_marks(operations: list[Operation], contents: Contents) -> Iterator[Finding]:
+    for mark in select(operations, "marks", "SADD"):
+        if mark.outcome != "in doubt" and contents["marks"][mark.value] != (mark.outcome == "answered"):
+            yield Finding("an answered write is lost, or a refused one ran", [mark])
+    for read in answered(select(operations, "marks", "SMEMBERS")):
+        if not set(read.reply) <= contents["marks"].keys():
+            yield Finding("a write was undone after a client had read it", [read])
+
+
 def check(operations: list[Operation], contents: Contents) -> Iterator[Finding]:
     yield from check_errors(operations)
     yield from check_queue(operations, contents)
     yield from check_moves(operations, contents)
     yield from check_records(operations, contents)
+    yield from check_marks(operations, contents)
     for key in sorted({it.key for it in operations}):
         yield from check_counter(operations, key)
         yield from check_lock(operations, key)
