@@ -1,0 +1,81 @@
+//! Scenarios for `--preset one-redis`, with clients that time out, close their connection and continue elsewhere.
+//!
+//! Each is a series of [`episode`]s, whose [`history`] must be that of one Redis. Odd seeds have five nodes.
+
+mod clients;
+mod delays;
+mod episode;
+mod history;
+mod model;
+mod outages;
+mod overlaps;
+#[cfg(test)]
+mod tests;
+
+use rand::Rng;
+use rumour::{Partition, Route, Tuning};
+
+use super::{ROUTING, draw_conditions, finish};
+use crate::cluster::{CLOCK_RATE_ERROR, Cluster, Writers};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::scenario::common::start_settled;
+use crate::scenario::{Figures, Scenario};
+
+pub(in crate::scenario) const PAUSES: Scenario = Scenario {
+    name: "one-redis-pauses",
+    summary: "a node that resumes runs no command whose client has left, and its successor stays",
+    script: |world, nodes| Box::pin(run(world, nodes, outages::check_pauses)),
+    ..ROUTING
+};
+
+pub(in crate::scenario) const PARTITIONS: Scenario = Scenario {
+    name: "one-redis-partitions",
+    summary: "the unanswered writes of a replaced primary have no effect when a partition heals",
+    script: |world, nodes| Box::pin(run(world, nodes, outages::check_partitions)),
+    ..ROUTING
+};
+
+pub(in crate::scenario) const DELAYS: Scenario = Scenario {
+    name: "one-redis-delays",
+    summary: "a fast majority answers quickly beside a slow node, and a slow cluster stays linearizable",
+    script: |world, nodes| Box::pin(run(world, nodes, delays::check)),
+    ..ROUTING
+};
+
+pub(in crate::scenario) const OVERLAPS: Scenario = Scenario {
+    name: "one-redis-overlaps",
+    summary: "commands stay linearizable through two failures at once, crashes and moves of the primary",
+    script: |world, nodes| Box::pin(run(world, nodes, overlaps::check)),
+    ..ROUTING
+};
+
+/// A cluster with the preset's settings.
+struct Stage {
+    cluster: Cluster,
+    /// The faults that all links have between the episodes.
+    links: LinkFaults,
+}
+
+async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Stage)) -> Figures {
+    if world.ownership().replicas.is_some() {
+        world.violation("every member owns every key", "run this scenario without --replicas");
+        return Figures::default();
+    }
+    let nodes = if nodes == 3 && world.seed() % 2 == 1 { 5 } else { nodes };
+    world.parameter("cluster_nodes", nodes);
+
+    let mut rng = world.rng("one-redis");
+    let cluster = Cluster::new(world, nodes, Tuning::default(), Writers::Anyone);
+    cluster.configure(|_, builder| builder.partition(Partition::Majority).route(Route::All));
+    for node in 0..nodes {
+        let error = if rng.random() { CLOCK_RATE_ERROR } else { -CLOCK_RATE_ERROR };
+        cluster.clock(node).set_steady_rate(1.0 + error);
+    }
+    let links = draw_conditions(&cluster, &mut rng);
+    start_settled(&cluster).await;
+
+    let stage = Stage { cluster, links };
+    check(&stage).await;
+    finish(&stage.cluster, Ok(())).await
+}

@@ -1,0 +1,129 @@
+//! Moves of the primary, crash loops, and two faults at once.
+
+use futures_util::future::join;
+use tokio::time::{Instant, sleep};
+
+use super::Stage;
+use super::delays::{ROUND_TRIP_MS_MAX, slow_down};
+use super::episode::{Episode, POLL, SERVICE_BOUND};
+use super::outages::partition_primary;
+use crate::cluster::node_name;
+use crate::scenario::common::start;
+use crate::scenario::routing::SECOND;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Pause,
+    Partition,
+    Delay,
+    Crash,
+    Restart,
+    /// An operator asks the node to move the primary.
+    Move,
+}
+
+impl Fault {
+    const ALL: [Self; 6] =
+        [Self::Pause, Self::Partition, Self::Delay, Self::Crash, Self::Restart, Self::Move];
+
+    fn loses_data(self) -> bool {
+        matches!(self, Self::Crash | Self::Restart)
+    }
+}
+
+pub(super) async fn check(stage: &Stage) {
+    stage.episode("crash loop", crash_repeatedly).await;
+    stage.episode("move", move_primary).await;
+    stage.episode("failing successor", fail_successor).await;
+    for round in 0..2 {
+        stage.episode(&format!("two faults {round}"), overlap).await;
+    }
+}
+
+/// A new cluster's primary is the first node by name. It must not take the role back.
+async fn crash_repeatedly(episode: &Episode, primary: usize) {
+    inject(episode, Fault::Crash, primary).await;
+    let successor = episode.require_service(&episode.all_but(&[primary]), SERVICE_BOUND).await;
+    episode.lasting_primary.set(successor);
+    for _ in 0..2 {
+        start(&episode.cluster, primary).await;
+        episode.sleep_ms(100..=4_000).await;
+        episode.cluster.crash(primary);
+        episode.sleep_ms(10..=1_000).await;
+    }
+}
+
+async fn move_primary(episode: &Episode, primary: usize) {
+    let everyone = episode.all_but(&[]);
+    let writes = episode.clients.write_each(episode.choose(&everyone), SERVICE_BOUND);
+    let ((), begun) = join(writes, episode.cluster.move_primary(episode.choose(&everyone))).await;
+
+    let deadline = Instant::now() + SERVICE_BOUND;
+    while episode.primary_at(primary) == Some(primary) && Instant::now() < deadline {
+        sleep(POLL).await;
+    }
+    let successor = episode.require_service(&everyone, SERVICE_BOUND).await;
+    let has_moved = begun.is_ok() && successor != Some(primary);
+    episode.require(has_moved, "an operator can move the primary", || {
+        format!("from {}: {begun:?}", node_name(primary))
+    });
+    episode.lasting_primary.set(successor);
+}
+
+/// The successor fails just as the former primary returns, whose unanswered writes must still have no effect.
+async fn fail_successor(episode: &Episode, primary: usize) {
+    partition_primary(episode, primary).await;
+    let Some(successor) = episode.lasting_primary.take() else { return };
+    episode.heal();
+    episode.sleep_ms(0..=episode.choose(&[0, 300, 3_000])).await;
+    inject(episode, episode.choose(&[Fault::Crash, Fault::Pause, Fault::Partition]), successor).await;
+    episode.sleep_ms(3_000..=8_000).await;
+}
+
+/// Strikes the primary, and then its successor if it has one by then, or else any other node.
+async fn overlap(episode: &Episode, primary: usize) {
+    let can_lose_two = episode.cluster.losable() >= 2;
+    let first = episode.choose(&Fault::ALL);
+    inject(episode, first, primary).await;
+    episode.sleep_ms(0..=episode.choose(&[100, 5_000])).await;
+
+    let other = episode.choose(&episode.all_but(&[primary]));
+    let victim = episode.primary_at(other).filter(|node| *node != primary).unwrap_or(other);
+    let mut faults = Fault::ALL.to_vec();
+    // An answered write need not survive a majority that loses its memory.
+    faults.retain(|fault| can_lose_two || !(first.loses_data() && fault.loses_data()));
+    inject(episode, episode.choose(&faults), victim).await;
+
+    if can_lose_two {
+        episode.require_service(&episode.all_but(&[primary, victim]), SERVICE_BOUND).await;
+    }
+    episode.sleep_ms(500..=8_000).await;
+}
+
+/// Injects a fault while the node works on writes.
+async fn inject(episode: &Episode, fault: Fault, node: usize) {
+    let cluster = &episode.cluster;
+    let strike = async {
+        episode.sleep_ms(0..=10).await;
+        let name = format!("fault at {} ms", cluster.world().trace().elapsed_ms());
+        cluster.world().parameter(&name, format!("{fault:?} at {}", node_name(node)));
+        match fault {
+            Fault::Pause => cluster.pause(node),
+            Fault::Partition => cluster.isolate(node),
+            Fault::Delay => {
+                slow_down(episode, &[node], 0..=ROUND_TRIP_MS_MAX);
+            }
+            Fault::Crash => cluster.crash(node),
+            Fault::Restart => {
+                cluster.crash(node);
+                episode.sleep_ms(10..=500).await;
+                start(cluster, node).await;
+            }
+            Fault::Move => {
+                // The other fault may have left no primary or no candidate.
+                let _ = cluster.move_primary(node).await;
+            }
+        }
+    };
+    join(episode.clients.write_each(node, SECOND / 2), strike).await;
+}
