@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
+mod abandoned;
 mod admin;
 mod authority;
 mod bulk_tools;

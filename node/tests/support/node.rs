@@ -327,6 +327,9 @@ impl Node {
     /// Sends a signal by name, such as `TERM`.
     pub(crate) fn signal(&self, name: &str) {
         send_signal(self.process.id(), name);
+        if name == "CONT" {
+            wait_resumed(self.addr());
+        }
         if name == "STOP" {
             // Wait until all threads of the process have stopped.
             wait_for("it stands still", PATIENCE, || {
@@ -375,6 +378,15 @@ impl Drop for Node {
             eprintln!("{}", self.log_tail());
         }
     }
+}
+
+/// Waits until a node has closed the connections that were opened before it noticed its pause.
+pub(crate) fn wait_resumed(addr: SocketAddr) {
+    // A node may also stop when it resumes.
+    eventually("the node keeps new connections", || match Client::try_connect(addr) {
+        Ok(mut client) => client.try_call(&["PING"]).is_ok(),
+        Err(error) => error.kind() == std::io::ErrorKind::ConnectionRefused,
+    });
 }
 
 fn members_in(status: &Value) -> Vec<String> {

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should panic")]
 
+mod abandoned;
 mod cli;
 mod clocks;
 mod command_costs;

@@ -11,6 +11,7 @@ use anyhow::Result;
 use super::failures::OUTAGE;
 use super::load::{self, key};
 use super::servers::{NODES, Setup};
+use crate::shared::node::wait_resumed;
 use crate::shared::process::send_signal;
 use crate::support::peers::Fleet;
 use crate::support::report::{Goal, Pair, Row};
@@ -60,6 +61,7 @@ fn pause_and_resume(setup: &Setup, servers: &Fleet) -> Result<Vec<Row>> {
     load::write(addrs[0], NODES - 2, filled..filled + 2 * setup.capacity())?;
     interrupt::sleep(OUTAGE.saturating_sub(paused_at.elapsed()))?;
     send_signal(paused, "CONT");
+    wait_resumed(addrs[PAUSED]);
     read_rewritten_keys(&addrs)
 }
 

@@ -120,7 +120,7 @@ pub(crate) async fn execute_routed(engine: Engine, job: Job) -> JobResult {
             let is_void = matches!(result, Err(CacheError::PrimaryLost));
             return JobResult { executed: 1, replies: encode_reply(result), is_void, ..JobResult::default() };
         }
-        if !engine.routing().await_claim(job.slot, deadline).await {
+        if !engine.routing().hold_job(job.slot, deadline).await {
             break;
         }
     }

@@ -136,7 +136,7 @@ impl Engine {
                 let replies = codec::encode_large(&result.map_err(Failure::of_list)).unwrap_or_default();
                 return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
             }
-            if !self.routing().await_claim(slot_of(&operation.key), deadline).await {
+            if !self.routing().hold_job(slot_of(&operation.key), deadline).await {
                 break;
             }
         }

@@ -24,6 +24,9 @@ pub struct LocalConnection {
     parser: Parser,
     input: BytesMut,
     client: Arc<Client>,
+    server: Arc<ServerState>,
+    /// The end of the node's latest pause before the connection was opened.
+    resumed_ms: u64,
 }
 
 impl LocalServer {
@@ -40,21 +43,44 @@ impl LocalServer {
         let client = self.0.clients.unlisted(self.0.local_addr, self.0.local_addr, Instant::now());
         let pipeline = Pipeline::new(self.0.clone(), client.clone());
         let parser = self.0.parser();
-        LocalConnection { pipeline, parser, input: BytesMut::new(), client }
+        let resumed_ms = self.0.engine.routing().recorded_resumed_ms();
+        LocalConnection {
+            pipeline,
+            parser,
+            input: BytesMut::new(),
+            client,
+            server: self.0.clone(),
+            resumed_ms,
+        }
     }
 }
 
 impl LocalConnection {
     /// Sends bytes of the Redis protocol, and returns the replies to all requests that they complete. Drop the
-    /// connection if this future is dropped.
+    /// connection if this future is dropped. The client never gives up, so a pause does not close its connection.
     pub async fn exchange(&mut self, requests: &[u8]) -> Bytes {
-        self.exchange_until(requests, pending).await.unwrap_or_default()
+        self.answer(requests, pending).await.unwrap_or_default()
     }
 
     /// Like [`exchange`](Self::exchange), for a client that may disconnect. `has_left` returns a future that
-    /// completes once it has. Returns `None` if the server noticed that while a request was blocked, in which case
-    /// the connection must be dropped.
+    /// completes once it has. Returns `None` if the server noticed that while a request was blocked, or if the node
+    /// was paused. The connection must then be dropped, and also if replies are missing.
     pub async fn exchange_until<F: Future<Output = ()>>(
+        &mut self,
+        requests: &[u8],
+        has_left: impl Fn() -> F,
+    ) -> Option<Bytes> {
+        let routing = self.server.engine.routing().clone();
+        let resumed_ms = self.resumed_ms;
+        self.pipeline.close_on_pause_after(resumed_ms);
+        tokio::select! {
+            biased;
+            () = routing.await_pause(resumed_ms) => None,
+            replies = self.answer(requests, has_left) => replies,
+        }
+    }
+
+    async fn answer<F: Future<Output = ()>>(
         &mut self,
         requests: &[u8],
         has_left: impl Fn() -> F,

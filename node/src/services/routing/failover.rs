@@ -71,6 +71,7 @@ impl RoutingService {
     pub(super) async fn keep_time(self: Arc<Self>) {
         loop {
             if self.state.read().primaries.is_needed() {
+                self.disruptions.handle_need(Instant::now());
                 self.refresh();
                 self.start_release();
                 self.start_probes();

@@ -304,7 +304,11 @@ impl RoutingService {
                 close_silent(&peer);
             }
             let rest = std::iter::from_fn(|| submitted.try_recv().ok());
-            let (jobs, waiting): (Vec<_>, Vec<_>) = [first].into_iter().chain(rest).take(JOBS_LIMIT).unzip();
+            let awaited = [first].into_iter().chain(rest).filter(|(_, done)| !done.is_closed());
+            let (jobs, waiting): (Vec<_>, Vec<_>) = awaited.take(JOBS_LIMIT).unzip();
+            if jobs.is_empty() {
+                continue;
+            }
             let service = self.clone();
             let peer = peer.clone();
             let prober = prober.clone();
@@ -372,7 +376,7 @@ impl RoutingService {
             return Err(malformed("the request has too many jobs, or a slot that does not exist"));
         }
         let age = Duration::from_millis(replica.clock.now_ms().saturating_sub(clock.millis()));
-        if age > replica.clock.timeouts.request_age_limit {
+        if age > replica.clock.timeouts.request_age_limit || self.predates_resumption(age) {
             return Err(unavailable("the request was sent too long ago"));
         }
         replica.follow(clock, flushed);

@@ -2,6 +2,7 @@
 //!
 //! A node sends no message of this service until it, or a peer, has a command to route.
 
+mod abandoned;
 mod availability;
 mod barrier;
 mod capability;
@@ -79,6 +80,7 @@ pub(crate) struct RoutingService {
     availability: Mutex<availability::Availability>,
     invalidation: Arc<InvalidationService>,
     barrier: barrier::BarrierState,
+    disruptions: abandoned::Disruptions,
     links: jobs::Links,
     receipts: receipts::Receipts,
 }
@@ -134,6 +136,7 @@ impl RoutingService {
             availability: Mutex::default(),
             invalidation,
             barrier: barrier::BarrierState::default(),
+            disruptions: abandoned::Disruptions::default(),
             links: jobs::Links::default(),
             receipts: receipts::Receipts::new(&peers.replica),
         }

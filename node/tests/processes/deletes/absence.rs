@@ -88,17 +88,17 @@ fn nothing_returns_with_an_absent_node(policy: &str, moves_slots: bool) {
     });
     let (absent, present) = nodes.split_last().unwrap();
     check(&mut nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL"), writes_before());
-    let mut clients = [absent, &nodes[1]].map(|node| node.client_with(QUORUM));
 
     absent.signal("STOP");
     wait_all_list(present, &["a healthy", "b healthy", "c healthy", "d healthy", "e down"]);
     if moves_slots {
         wait_settled(present);
     }
-    check(&mut clients[1], writes_meanwhile());
+    check(&mut nodes[1].client_with(QUORUM), writes_meanwhile());
     force_tombstones_out(present, "");
 
     absent.signal("CONT");
+    let mut clients = [absent, &nodes[1]].map(|node| node.client_with(QUORUM));
     std::thread::scope(|scope| {
         clients.iter_mut().for_each(|client| _ = scope.spawn(|| check_answered_reads(client)));
     });

@@ -42,6 +42,7 @@ impl Pipeline {
         output: &mut BytesMut,
     ) -> Batch {
         if self.executor.session.is_sentinel {
+            self.close_if_paused();
             return self.answer_as_sentinel(parser, input, output);
         }
         let server = Arc::clone(&self.executor.session.server);
@@ -56,6 +57,8 @@ impl Pipeline {
         let lock = &server.execution_lock;
         let has_receipt = self.routing.receipt.is_some();
         let mut guard = if has_receipt { lock.exclusive() } else { lock.shared() };
+        // A pause may have begun during the wait for the lock.
+        self.close_if_paused();
         let began = Instant::now();
         let mut ended = None;
         let mut commands = 0;
@@ -320,6 +323,7 @@ impl Pipeline {
             guard.exclusive(|| ());
         }
         self.routing.led = None;
+        self.delays.has_awaited_handover &= batch != Batch::Drained;
         self.turns.end_batch();
         self.routing.keep_mandate_if_needed(&self.executor.session.engine);
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());

@@ -3,6 +3,7 @@
 //! A request that has to wait ends its batch. The connection's task writes the replies so far,
 //! [awaits](Pipeline::wait) what the request needs, and continues with the next batch.
 
+mod abandoned;
 mod batch;
 mod blocking;
 #[cfg(feature = "scripts")]
@@ -80,6 +81,7 @@ pub(crate) struct Pipeline {
     requests: u64,
     spans: CommandSpans,
     routing: routed::Routing,
+    delays: abandoned::Delays,
     blocked: Option<Box<blocking::Blocked>>,
     /// The fingerprint of the latest blocking request, if it has found nothing.
     timed_out: Option<u64>,
@@ -105,6 +107,7 @@ impl Pipeline {
             unconfirmed: Vec::new(),
             requests: 0,
             routing: routed::Routing::default(),
+            delays: abandoned::Delays::default(),
             blocked: None,
             timed_out: None,
             turns: turns::WaiterTurns::default(),

@@ -46,9 +46,9 @@ impl Pipeline {
                     self.routing.receipt.iter_mut().for_each(|draft| draft.carry(&output));
                     replies.unsplit(output.split());
                 }
-                // A job is never routed on: it waits for this node to become the primary, or returns to its sender.
+                // A job is never routed on: it runs here, or returns to its sender.
                 Batch::Routed => {
-                    if !routing.await_claim(job.slot, deadline).await {
+                    if !routing.hold_job(job.slot, deadline).await {
                         break;
                     }
                 }

@@ -255,8 +255,9 @@ impl Pipeline {
         true
     }
 
-    /// Makes one attempt to have the held requests executed by their primary.
-    pub(super) async fn route(&mut self, output: &mut BytesMut) {
+    /// Makes one attempt to have the held requests executed by their primary. `is_gone` returns whether the
+    /// client has closed the connection.
+    pub(super) async fn route(&mut self, output: &mut BytesMut, is_gone: impl Fn() -> bool) {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
@@ -278,17 +279,24 @@ impl Pipeline {
         let Some((command, slot)) = slot else { return };
         let has_progressed = match self.primary(command, slot) {
             Primary::Here(_) => true,
-            Primary::Other(primary) => self.route_to(&primary, slot, output).await,
+            Primary::Other(primary) => self.route_to(&primary, slot, output, is_gone).await,
             Primary::Undecided => false,
         };
         if !has_progressed {
+            self.note_handover();
             routing.await_change().await;
             self.time_out_held_attempt(output);
         }
     }
 
     /// Routes the leading requests that share a primary. Returns whether any was answered.
-    async fn route_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
+    async fn route_to(
+        &mut self,
+        primary: &Peer,
+        slot: u16,
+        output: &mut BytesMut,
+        is_gone: impl Fn() -> bool,
+    ) -> bool {
         if let Err(error) = version_4::check_transaction(primary, &self.executor.transaction)
             && let Some(request) = self.routing.held.pop_front()
         {
@@ -299,7 +307,9 @@ impl Pipeline {
         let (mut job, count, only_reads) = self.job(primary, slot);
         let slots = self.held_slots(count);
         let visit = self.executor.session.engine.enter_primary(primary, slots).await;
-        if !primary.is_open() {
+        self.close_if_paused();
+        self.close_if_abandoned(is_gone);
+        if self.executor.session.closing || !primary.is_open() {
             return false;
         }
         let routing = self.executor.session.engine.routing().clone();
@@ -312,7 +322,10 @@ impl Pipeline {
         let result = match (outcome, sent) {
             (Ok(result), _) => result,
             (Err(_), None) => return false,
-            (Err(_), Some(sent)) => Box::pin(self.recover(&sent, slot, count)).await,
+            (Err(_), Some(sent)) => {
+                self.note_handover();
+                Box::pin(self.recover(&sent, slot, count)).await
+            }
         };
         let executed = result.executed;
         if !only_reads && executed > 0 {

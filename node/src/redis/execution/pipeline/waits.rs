@@ -1,14 +1,19 @@
 //! The wait between two batches, which all kinds of connection share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
+use tokio::time::Instant;
 
 use super::{Batch, Pipeline};
 use crate::redis::execution::executor::Executor;
 use crate::redis::protocol::Reply;
 use crate::redis::server_state::Client;
+
+/// A longer wait for a slot counts as a handover: the node that has the slot's earlier writes is not answering.
+const SLOT_WAIT_LIMIT: Duration = Duration::from_secs(1);
 
 /// The end of a [wait](Pipeline::wait).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +31,8 @@ impl Pipeline {
     /// are [pushes](Self::write_pushes), which the caller must write before it waits again.
     ///
     /// `has_left` returns a future that completes once the client has left. That future may be slow to notice a
-    /// later departure, so a new one is polled before each further attempt to pop an element.
+    /// later departure, so a new one is polled before each further attempt to pop an element, or to
+    /// execute a request after a handover.
     pub(crate) async fn wait<F: Future<Output = ()>>(
         &mut self,
         batch: Batch,
@@ -41,14 +47,16 @@ impl Pipeline {
             Batch::Forwarded => Box::pin(self.forward_held(output)).await,
             Batch::Unconfirmed => self.confirm(output).await,
             Batch::Routed | Batch::Reserved => {
+                let is_gone = || has_left().now_or_never().is_some();
                 match batch {
-                    Batch::Routed => Box::pin(self.route(output)).await,
+                    Batch::Routed => Box::pin(self.route(output, is_gone)).await,
                     _ => Box::pin(self.await_reserved_keys(output)).await,
                 }
                 // The client may have left while its pop was held.
-                if self.is_blocked() && has_left().now_or_never().is_some() {
+                if self.is_blocked() && is_gone() {
                     return Waited::ClientLeft;
                 }
+                self.close_if_abandoned(is_gone);
             }
             Batch::Blocked => return Box::pin(self.wait_blocked(output, has_left)).await,
             // A client may have closed its sending side and still read replies.
@@ -82,7 +90,11 @@ impl Pipeline {
     }
 
     async fn await_reserved_keys(&mut self, output: &mut BytesMut) {
+        let began = Instant::now();
         if self.await_slots().await {
+            if began.elapsed() >= SLOT_WAIT_LIMIT {
+                self.delays.has_awaited_handover = true;
+            }
             return;
         }
         self.turns.await_release().await;

@@ -44,6 +44,8 @@ pub(super) struct Admitted {
     server: Arc<ServerState>,
     pub(super) client: Arc<Client>,
     seat: ConnectionPermit,
+    /// The end of the latest pause that certainly preceded the connection.
+    resumed_ms: u64,
 }
 
 impl Admitted {
@@ -53,6 +55,7 @@ impl Admitted {
         peer: SocketAddr,
         seat: ConnectionPermit,
         is_sentinel: bool,
+        resumed_ms: u64,
     ) -> Self {
         let local = stream.local_addr().unwrap_or(server.local_addr);
         let client = server.clients.add(peer, local, Instant::now());
@@ -61,7 +64,7 @@ impl Admitted {
         client.update(|details| details.descriptor = std::os::fd::AsRawFd::as_raw_fd(stream));
         RedisStats::add(&server.stats.connections, 1);
         RedisStats::add(&server.stats.connections_open, 1);
-        Self { server: Arc::clone(server), client, seat }
+        Self { server: Arc::clone(server), client, seat, resumed_ms }
     }
 }
 
@@ -124,6 +127,7 @@ async fn open_and_serve(admitted: &Admitted, stream: TcpStream, tls: Option<Door
         read_bytes: READ_BYTES_SMALL,
         has_quit: false,
     };
+    connection.pipeline.close_on_pause_after(admitted.resumed_ms);
     connection.converse().await
 }
 
