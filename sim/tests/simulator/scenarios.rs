@@ -48,3 +48,31 @@ fn deployments() {
 fn scan() {
     assert_passes("scan", 4);
 }
+
+#[test]
+fn one_redis_pauses() {
+    assert_passes("one-redis-pauses", 3);
+}
+
+#[test]
+fn one_redis_partitions() {
+    assert_passes("one-redis-partitions", 3);
+}
+
+#[test]
+fn one_redis_delays() {
+    assert_passes("one-redis-delays", 3);
+}
+
+#[test]
+fn one_redis_overlaps() {
+    assert_passes("one-redis-overlaps", 3);
+}
+
+#[test]
+#[ignore = "runs four scenarios on five nodes"]
+fn release_only_one_redis_on_five_nodes() {
+    for faults in ["pauses", "partitions", "delays", "overlaps"] {
+        assert_passes(&format!("one-redis-{faults}"), 5);
+    }
+}

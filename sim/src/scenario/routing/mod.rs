@@ -12,6 +12,7 @@ mod groups;
 mod hyperloglogs;
 mod interleavings;
 mod messages;
+pub(super) mod one_redis;
 mod queues;
 mod registers;
 mod scripts;

@@ -242,14 +242,15 @@ impl Episode<'_> {
         self.events.set(Events { died: Some(Instant::now()), ..self.events.get() });
     }
 
-    /// Allows for a primary that is replaced while it runs.
+    /// Allows for a primary that is replaced while it runs. That excuses nothing if a majority is required.
     pub(super) fn allow_deposition(&self) {
-        self.events.set(Events { deposed: true, ..self.events.get() });
+        self.events.set(Events { deposed: !self.stage.needs_majority, ..self.events.get() });
     }
 
     /// Allows for a partition.
     pub(super) fn allow_split(&self) {
-        self.events.set(Events { deposed: true, split: !self.stage.needs_majority, ..self.events.get() });
+        self.allow_deposition();
+        self.events.set(Events { split: !self.stage.needs_majority, ..self.events.get() });
     }
 
     /// Allows for a primary that dies while all members lag.

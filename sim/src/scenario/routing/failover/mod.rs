@@ -1,7 +1,7 @@
 //! Scenarios in which one node is the primary of all keys, and faults strike at chosen moments.
 //!
 //! Most scenarios are a series of [`episode`]s, whose histories are checked against the promises of routing. Odd seeds
-//! run with `--partition majority`.
+//! run with `--partition majority` and `--route all`.
 
 mod crashes;
 mod episode;
@@ -15,7 +15,7 @@ mod rules;
 use std::time::Duration;
 
 use rand::Rng;
-use rumour::{Partition, Tuning};
+use rumour::{Partition, Route, Tuning};
 use tokio::time::sleep;
 
 use super::{ROUTING, SECOND, draw_conditions, finish};
@@ -110,7 +110,7 @@ impl Stage {
         world.parameter("needs_majority", needs_majority);
         let cluster = Cluster::new(world, nodes, tuning, Writers::Anyone);
         if needs_majority {
-            cluster.configure(|_, builder| builder.partition(Partition::Majority));
+            cluster.configure(|_, builder| builder.partition(Partition::Majority).route(Route::All));
         }
         for node in 0..nodes {
             let error = if rng.random() { CLOCK_RATE_ERROR } else { -CLOCK_RATE_ERROR };

@@ -16,7 +16,7 @@ const RECEIPT_BYTES: usize = 64 * 1024;
 /// What has happened in an episode, as far as the promises depend on it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Events {
-    /// A primary that is still running may have been replaced, so its unanswered writes may merge late.
+    /// A running primary that needs no majority may have been replaced, so its unanswered writes may merge late.
     pub(super) deposed: bool,
     /// Two sides may have had a primary each.
     pub(super) split: bool,

@@ -70,8 +70,8 @@ async fn slow_cluster(episode: &Episode, _primary: usize) {
     let round_trip = slow_down(episode, &everyone, shortest_ms..=SERVED_MS_MAX);
     sleep(SERVICE_BOUND).await;
 
-    // The sudden delay may have cost the primary its lease, and a takeover needs several round trips.
-    episode.require_service(&everyone, SERVICE_BOUND).await;
+    // The sudden delay may have cost the primary its lease, and a takeover needs about ten round trips.
+    episode.require_service(&everyone, SERVICE_BOUND + 10 * round_trip).await;
     // A forwarded write takes three round trips, and may wait for the one before it.
     require_replies(episode, &everyone, SECOND + 6 * round_trip, "a cluster with slow links answers").await;
 }

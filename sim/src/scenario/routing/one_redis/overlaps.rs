@@ -7,7 +7,7 @@ use super::Stage;
 use super::delays::{ROUND_TRIP_MS_MAX, slow_down};
 use super::episode::{Episode, POLL, SERVICE_BOUND};
 use super::outages::partition_primary;
-use crate::cluster::node_name;
+use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::start;
 use crate::scenario::routing::SECOND;
 
@@ -56,7 +56,7 @@ async fn crash_repeatedly(episode: &Episode, primary: usize) {
 async fn move_primary(episode: &Episode, primary: usize) {
     let everyone = episode.all_but(&[]);
     let writes = episode.clients.write_each(episode.choose(&everyone), SERVICE_BOUND);
-    let ((), begun) = join(writes, episode.cluster.move_primary(episode.choose(&everyone))).await;
+    let ((), begun) = join(writes, request_move(&episode.cluster, episode.choose(&everyone))).await;
 
     let deadline = Instant::now() + SERVICE_BOUND;
     while episode.primary_at(primary) == Some(primary) && Instant::now() < deadline {
@@ -121,9 +121,17 @@ async fn inject(episode: &Episode, fault: Fault, node: usize) {
             }
             Fault::Move => {
                 // The other fault may have left no primary or no candidate.
-                let _ = cluster.move_primary(node).await;
+                let _ = request_move(cluster, node).await;
             }
         }
     };
     join(episode.clients.write_each(node, SECOND / 2), strike).await;
+}
+
+/// Begins a move of the primary, as `SENTINEL FAILOVER` at this node does.
+async fn request_move(cluster: &Cluster, node: usize) -> Result<(), String> {
+    let down = || format!("{} is down", node_name(node));
+    let engine = cluster.engine(node).ok_or_else(down)?;
+    let process = cluster.process(node).ok_or_else(down)?;
+    process.run(engine.move_primary()).await
 }
