@@ -11,6 +11,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::primaries::CandidacyExtension;
 use super::{Announcement, RoutingService, SILENCE_LIMIT};
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, malformed};
 
@@ -18,7 +19,7 @@ const ZSTD_LEVEL: i32 = 1;
 /// Maximum size after decompression. It has room for 400 distant candidates.
 const PLAIN_BYTES_LIMIT: usize = 2 << 20;
 
-/// An [`Announcement`], compressed with zstd.
+/// An [`Announcement`] and the extension of its candidacy, compressed with zstd.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CompressedAnnouncement {
     plain_bytes: usize,
@@ -47,14 +48,26 @@ impl CompressedAnnouncement {
 }
 
 impl Announcement {
+    fn compress(&self) -> Result<CompressedAnnouncement, CodecError> {
+        CompressedAnnouncement::new(&(self, &self.candidacy.extension))
+    }
+
+    fn from_compressed(compressed: &CompressedAnnouncement) -> Result<Self, CodecError> {
+        let (mut announcement, extension) = compressed.expand::<(Self, CandidacyExtension)>()?;
+        announcement.candidacy.extension = extension;
+        Ok(announcement)
+    }
+
     /// Sends this announcement in the smallest form that the peer understands, and returns the peer's.
     pub(super) async fn exchange(&self, peer: &Peer) -> Result<Self, PeerError> {
+        // The peer may use nearly all of the limit to deliver its writes.
+        let patience = SILENCE_LIMIT + 2 * peer.rtt();
         if !CompressedAnnouncement::is_supported_by(peer) {
-            return self.send(peer, SILENCE_LIMIT).await;
+            return self.send(peer, patience).await;
         }
-        let request = CompressedAnnouncement::new(self)?;
-        let reply = request.send(peer, SILENCE_LIMIT).await?;
-        Ok(reply.expand::<Self>()?)
+        let request = self.compress()?;
+        let reply = request.send(peer, patience).await?;
+        Ok(Self::from_compressed(&reply)?)
     }
 }
 
@@ -64,9 +77,9 @@ impl Serve<CompressedAnnouncement> for RoutingService {
         from: &PeerInfo,
         request: CompressedAnnouncement,
     ) -> Result<CompressedAnnouncement, RequestRefused> {
-        let theirs: Announcement = request.expand().map_err(malformed)?;
+        let theirs = Announcement::from_compressed(&request).map_err(malformed)?;
         let answer = <Self as Serve<Announcement>>::serve(self, from, theirs).await?;
-        CompressedAnnouncement::new(&answer).map_err(malformed)
+        answer.compress().map_err(malformed)
     }
 }
 

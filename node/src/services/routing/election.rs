@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestError, RequestRefused};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::primaries::{Connection, Primaries, PrimaryCandidacy, Surroundings};
 use super::{RoutingService, SILENCE_LIMIT, poll_until};
@@ -16,7 +16,7 @@ use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4, VERSION_5, unavailable};
 
 /// The interval at which the surroundings are read, and a failed round is repeated.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ pub(super) const TERM_LIMIT: Duration = Duration::from_secs(6);
 pub(crate) struct Announcement {
     clock: Hlc,
     flushed: Stamp,
-    candidacy: PrimaryCandidacy,
+    pub(super) candidacy: PrimaryCandidacy,
 }
 
 impl Rpc for Announcement {
@@ -130,9 +130,13 @@ impl RoutingService {
             (cluster.owners().cloned(), cluster.voters())
         };
         let connected = peers.iter().map(|peer| (peer.node().clone(), connection_of(peer))).collect();
+        let old_peers = peers.iter().filter(|peer| peer.protocol_version() < VERSION_5);
+        let old_peers = old_peers.map(|peer| peer.node().clone()).collect();
+        self.update_majority_round_trip(&peers, &voters);
         let evicts = replica.store.has_evicted_keys();
         let writes = self.writes.load(Relaxed);
-        let surroundings = Surroundings { connected, owners, voters, servable, is_serving, evicts, writes };
+        let surroundings =
+            Surroundings { connected, old_peers, owners, voters, servable, is_serving, evicts, writes };
         self.state.write().connected = peers.into();
         if self.update(|primaries| primaries.handle_surroundings(surroundings)) {
             self.changed.notify_waiters();
@@ -201,28 +205,46 @@ impl RoutingService {
     }
 
     /// Announces this node's candidacy, and waits for all connected peers.
-    async fn announce(&self) {
+    pub(super) async fn announce(&self) {
         let peers = self.state.read().connected.clone();
         join_all(peers.iter().map(|peer| self.peers.unless_silent(peer, self.announce_to(peer, false))))
             .await;
     }
 
     /// Announces this node's candidacy to all connected members. Returns the slots that they keep, or `None`
-    /// if one of them did not answer. Lite nodes keep no slots, so they are not awaited.
+    /// if one of them did not answer. Lite nodes keep no slots, so they are not awaited. Neither are late members.
     async fn announce_round(self: &Arc<Self>, is_claim: bool) -> Option<SlotSet> {
         let peers = self.state.read().connected.clone();
-        let (lite, owners): (Vec<Peer>, Vec<Peer>) =
-            peers.iter().cloned().partition(|peer| is_lite(peer.info().incarnation));
-        for peer in lite {
-            let service = self.clone();
-            self.peers.spawn(async move {
-                if service.announce_to(&peer, is_claim).await.is_none() {
-                    service.update(Primaries::handle_missed_announcement);
-                }
-            });
-        }
-        let answers = join_all(owners.iter().map(|peer| self.announce_to(peer, is_claim))).await;
+        let answers = join_all(peers.iter().map(|peer| self.ask_for_kept(peer, is_claim))).await;
         answers.into_iter().try_fold(SlotSet::none(), |kept, keeps| Some(&kept | &keeps?))
+    }
+
+    async fn ask_for_kept(self: &Arc<Self>, peer: &Peer, is_claim: bool) -> Option<SlotSet> {
+        let incarnation = peer.info().incarnation;
+        if !is_lite(incarnation) {
+            tokio::select! {
+                biased;
+                () = self.await_late(incarnation) => {}
+                keeps = self.announce_to(peer, is_claim) => return keeps,
+            }
+        }
+        // A claim would make a late member assume that the takeover includes its receipts.
+        let is_claim = is_claim && is_lite(incarnation);
+        let service = self.clone();
+        let peer = peer.clone();
+        self.peers.spawn(async move {
+            if service.announce_to(&peer, is_claim).await.is_none() {
+                service.update(Primaries::handle_missed_announcement);
+            }
+        });
+        Some(SlotSet::none())
+    }
+
+    async fn await_late(&self, member: u64) {
+        let is_late = || self.state.read().primaries.is_late(member);
+        while !is_late() {
+            sleep(TICK).await;
+        }
     }
 
     pub(super) async fn announce_to(&self, peer: &Peer, is_claim: bool) -> Option<SlotSet> {

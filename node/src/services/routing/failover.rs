@@ -1,6 +1,7 @@
 //! Keeps the choice of a primary true as time passes: probes the primary, renews its lease, and releases its slots.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestError, RequestRefused};
@@ -8,13 +9,19 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestError, RequestRefused};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+#[cfg(feature = "redis")]
+use super::MoveError;
 use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
 use super::primaries::{Heartbeat, PAUSE_MS};
+use crate::cluster::configuration::Voters;
 use crate::peers::{PeerError, Probe, Rpc, Serve, VERSION_4};
 
-/// The pause between two probes or heartbeats to one member. A tick may add to it.
-const BEAT_PAUSE: Duration = Duration::from_millis(400);
+/// The pause between two probes of one member. A tick may add to it.
+const PROBE_PAUSE: Duration = Duration::from_millis(400);
+/// A member gets a heartbeat in each period of this length, even if earlier ones are unanswered. A lease must outlast
+/// a period, a tick and a round trip.
+const BEAT_PERIOD_MS: u64 = 250;
 /// How long a member may leave a probe or a heartbeat unanswered. A pause this long is noticed by the paused node.
 const BEAT_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS + 250);
 
@@ -67,6 +74,42 @@ impl RoutingService {
         self.state.read().primaries.needs_relay(slot)
     }
 
+    /// Begins to hand the role of the primary to the next member by name that is ready for it.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn move_primary(self: &Arc<Self>) -> Result<(), MoveError> {
+        self.need_primary();
+        self.refresh();
+        self.update(super::Primaries::handle_move)?;
+        self.wake.notify_one();
+        self.changed.notify_waiters();
+        // The caller may ask another member next. The election task informs those that take longer.
+        let _ = timeout(TICK, self.announce()).await;
+        Ok(())
+    }
+
+    /// Returns the slow members of a cluster that needs a majority. They may include this node.
+    pub(crate) fn slow_members(&self) -> Vec<NodeId> {
+        self.state.read().primaries.slow_members()
+    }
+
+    /// Returns the round trip within which a majority answers, or all connected members if they are too few.
+    pub(super) fn majority_round_trip(&self) -> Duration {
+        Duration::from_micros(self.majority_round_trip_us.load(Relaxed))
+    }
+
+    /// Uses the transport's estimates, which exist in every mode and rise with the load.
+    pub(super) fn update_majority_round_trip(&self, connected: &[Peer], voters: &Voters) {
+        let members = connected.iter().filter(|peer| voters.members.contains(&peer.info().incarnation));
+        let mut round_trips = Vec::from_iter(members.map(Peer::rtt));
+        if voters.members.contains(&self.peers.me.incarnation) {
+            round_trips.push(Duration::ZERO);
+        }
+        round_trips.sort_unstable();
+        round_trips.truncate(voters.members.len() / 2 + 1);
+        let round_trip = round_trips.pop().unwrap_or_default();
+        self.majority_round_trip_us.store(round_trip.as_micros() as u64, Relaxed);
+    }
+
     /// Runs the timers. Unlike the election task, this one never waits for a member.
     pub(super) async fn keep_time(self: Arc<Self>) {
         loop {
@@ -92,18 +135,35 @@ impl RoutingService {
         self.view.send_if_modified(|published| std::mem::replace(published, view) != *published);
     }
 
-    fn start_probes(&self) {
-        let peers = {
+    fn start_probes(self: &Arc<Self>) {
+        let mut due = Vec::new();
+        {
             let state = self.state.read();
             let watched = state.primaries.watched();
-            Vec::from_iter(state.connected.iter().filter(|peer| watched.contains(&peer.node())).cloned())
-        };
-        for peer in peers {
-            self.probes.spawn(&self.peers, peer.info().incarnation, async move {
-                ask_or_close(&peer, Probe).await;
-                sleep(BEAT_PAUSE).await;
-            });
+            for peer in state.connected.iter() {
+                let is_watched = watched.contains(&peer.node());
+                if is_watched || state.primaries.measures(peer.info().incarnation) {
+                    due.push((peer.clone(), is_watched));
+                }
+            }
         }
+        for (peer, is_watched) in due {
+            let incarnation = peer.info().incarnation;
+            self.probes.spawn(&self.peers, incarnation, self.clone().probe(peer, is_watched));
+        }
+    }
+
+    async fn probe(self: Arc<Self>, peer: Peer, is_watched: bool) {
+        let sent_ms = self.peers.replica.clock.steady_ms();
+        let reply = if is_watched {
+            ask_or_close(&peer, Probe).await
+        } else {
+            Probe.send(&peer, BEAT_TIMEOUT).await.ok()
+        };
+        if reply.is_some() {
+            self.update(|primaries| primaries.handle_probe_reply(peer.info().incarnation, sent_ms));
+        }
+        sleep(PROBE_PAUSE).await;
     }
 
     fn start_heartbeats(self: &Arc<Self>) {
@@ -112,12 +172,13 @@ impl RoutingService {
             return;
         };
         let peers = self.state.read().connected.clone();
-        let next = Instant::now() + BEAT_PAUSE;
+        let period = clock.steady_ms() / BEAT_PERIOD_MS;
+        let next = Instant::now() + Duration::from_millis(BEAT_PERIOD_MS);
         for peer in peers.iter() {
             let service = self.clone();
             let incarnation = peer.info().incarnation;
             let peer = peer.clone();
-            self.heartbeats.spawn(&self.peers, incarnation, async move {
+            self.heartbeats.spawn(&self.peers, (incarnation, period), async move {
                 if ask_or_close(&peer, heartbeat).await == Some(true) {
                     service.update(|primaries| primaries.handle_grant(incarnation, &heartbeat));
                 }

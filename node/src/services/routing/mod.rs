@@ -38,6 +38,8 @@ pub(crate) use holders::AwaitHolders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };
+#[cfg(feature = "redis")]
+pub(crate) use primaries::MoveError;
 use primaries::Primaries;
 pub(crate) use primaries::{Heartbeat, Mandate};
 pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
@@ -71,7 +73,9 @@ pub(crate) struct RoutingService {
     /// The running sync sessions, by the peer's incarnation.
     sessions: Jobs<u64>,
     probes: Jobs<u64>,
-    heartbeats: Jobs<u64>,
+    /// The running heartbeats, by the peer's incarnation and their period.
+    heartbeats: Jobs<(u64, u64)>,
+    majority_round_trip_us: AtomicU64,
     releases: Jobs<()>,
     view: watch::Sender<PrimaryView>,
     /// The number of batches of routed writes that this node has executed.
@@ -129,6 +133,7 @@ impl RoutingService {
             sessions: Jobs::default(),
             probes: Jobs::default(),
             heartbeats: Jobs::default(),
+            majority_round_trip_us: AtomicU64::new(0),
             releases: Jobs::default(),
             view: watch::Sender::default(),
             writes: AtomicU64::new(0),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::appointment::Appointment;
 use super::{Connection, Primaries};
 use crate::base::partition::Partition;
 use crate::cluster::slot_set::SlotSet;
@@ -38,6 +39,18 @@ pub(crate) struct PrimaryCandidacy {
     connected: BTreeSet<NodeId>,
     /// The candidates that the node reaches, and the recipient does not.
     distant: BTreeMap<NodeId, Distant>,
+    #[serde(skip)]
+    pub(crate) extension: CandidacyExtension,
+}
+
+/// The fields of a candidacy that wire version 4 lacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CandidacyExtension {
+    appointment: Appointment,
+    /// The connected members that the node finds slow.
+    pub(super) slow: BTreeSet<NodeId>,
+    /// The connected nodes of wire version 4.
+    pub(super) old_peers: BTreeSet<NodeId>,
 }
 
 /// A candidate that is known only through another member.
@@ -56,7 +69,7 @@ pub(super) struct Side {
 }
 
 impl PrimaryCandidacy {
-    fn lacks(&self, node: &NodeId) -> bool {
+    pub(super) fn lacks(&self, node: &NodeId) -> bool {
         !self.connected.contains(node)
     }
 }
@@ -85,6 +98,11 @@ impl Primaries {
             is_undrained: false,
             connected: self.members.keys().cloned().collect(),
             distant: distant.filter_map(|node| Some((node.clone(), self.describe(node)?))).collect(),
+            extension: CandidacyExtension {
+                appointment: self.appointment.clone(),
+                slow: self.slow.clone(),
+                old_peers: self.old_peers.clone(),
+            },
         }
     }
 
@@ -100,6 +118,7 @@ impl Primaries {
         }
         let has_returned =
             known.is_none() && !theirs.offers.is_empty() && (member.own_side, &self.me) < (theirs.side, from);
+        let had_majority = member.own_side.members as usize > self.voters.members.len() / 2;
         let has_new_offers = known.is_none_or(|known| known.offers != theirs.offers);
         let is_news = has_new_offers || known.is_some_and(|known| known.holds != theirs.holds);
         if theirs.holds.is_empty() {
@@ -110,6 +129,7 @@ impl Primaries {
             Partition::Continue => self.continuing.insert(from.clone(), on.0).is_none(),
         };
         let is_needed = theirs.is_needed;
+        let appointment = theirs.extension.appointment.clone();
         let keeps = member.candidacy.insert(theirs).keeps.clone();
         if !self.ignores(from) {
             self.note_led(&keeps);
@@ -117,12 +137,15 @@ impl Primaries {
         if is_needed {
             self.handle_need();
         }
-        if has_returned {
+        // A member that reconnects again and again must not keep the majority's candidates from offering.
+        let has_stayed = self.excludes_rivals() || self.needs_majority && had_majority;
+        if has_returned && !has_stayed {
             self.withdraw_to_sync();
         }
         self.has_news |= is_news && self.is_missed(from);
         let has_new_distant = self.update_distant();
-        self.decide(has_new_offers || has_new_distant || has_new_setting);
+        let has_new_appointment = self.adopt(appointment);
+        self.decide(has_new_offers || has_new_distant || has_new_setting || has_new_appointment);
     }
 
     /// Returns whether this node reports a candidate to a member that cannot reach it.
@@ -141,15 +164,18 @@ impl Primaries {
     /// Collects the candidates that only other members reach. Returns whether they have changed.
     pub(super) fn update_distant(&mut self) -> bool {
         let mut distant = BTreeMap::new();
-        for (relay, member) in &self.members {
+        // The reports of a slow member are old, and the quick majority reaches every candidate that could get a lease.
+        for (relay, member) in self.members.iter().filter(|(relay, _)| !self.slow.contains(*relay)) {
             for (node, candidate) in member.candidacy.iter().flat_map(|theirs| &theirs.distant) {
                 if *node != self.me && !self.members.contains_key(node) {
                     distant.entry(node.clone()).or_insert_with(|| (relay.clone(), candidate.clone()));
                 }
             }
         }
-        // Their writes do not reach this node by replication.
-        distant.values().for_each(|(_, candidate)| self.fall_behind(&candidate.holds));
+        if !self.excludes_rivals() {
+            // Their writes do not reach this node by replication.
+            distant.values().for_each(|(_, candidate)| self.fall_behind(&candidate.holds));
+        }
         std::mem::replace(&mut self.distant, distant) != self.distant
     }
 

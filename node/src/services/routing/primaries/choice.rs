@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use rumour_transport::NodeId;
 
 use super::Primaries;
+use super::appointment::Precedence;
 use super::syncing::ISOLATION_MS;
 use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
@@ -107,7 +108,7 @@ impl Primaries {
             .chain(self.distant.iter().map(|(node, (_, candidate))| (node, &candidate.offers)))
     }
 
-    fn first_candidate(&self, slot: u16) -> Option<&NodeId> {
+    pub(super) fn first_candidate(&self, slot: u16) -> Option<&NodeId> {
         let owner = self.owners.as_ref().filter(|_| !self.has_one_primary()).and_then(|owners| {
             let members = owners.configuration().members();
             let in_order = owners.in_order(slot).into_iter().map(|owner| &members[usize::from(owner)].node);
@@ -124,15 +125,15 @@ impl Primaries {
     }
 
     /// Returns a node's place among the candidates where the order of owners does not apply. The lowest is first.
-    fn rank<'a>(&self, node: &'a NodeId) -> (Reverse<Capability>, &'a NodeId) {
-        (Reverse(self.capability_of(node)), node)
+    pub(super) fn rank<'a>(&self, node: &'a NodeId) -> (Reverse<Capability>, Precedence, &'a NodeId) {
+        (Reverse(self.capability_of(node)), self.appointment.precedence_of(node), node)
     }
 
     pub(super) fn capability_of(&self, candidate: &NodeId) -> Capability {
         self.offer_of(candidate).map_or(self.capability, |(capability, _)| capability)
     }
 
-    fn offer_of(&self, node: &NodeId) -> Option<(Capability, &SlotSet)> {
+    pub(super) fn offer_of(&self, node: &NodeId) -> Option<(Capability, &SlotSet)> {
         match self.candidacy_of(node) {
             Some(theirs) => Some((theirs.capability, &theirs.offers)),
             None if *node == self.me => Some((self.capability, &self.offers)),

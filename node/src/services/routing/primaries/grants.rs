@@ -82,9 +82,14 @@ impl Primaries {
         let is_free = self.grant.holder.is_none()
             && (heartbeat.is_renewal || self.voters.members == [self.incarnation]);
         let is_holder = self.grant.holder == Some(from);
+        // A node whose grants arrive too late for a lease would keep them from its successor.
+        let first = self.first_candidate(0).and_then(|first| self.members.get(first));
+        let is_replaced = !heartbeat.is_renewal
+            && self.is_late(from)
+            && first.is_none_or(|first| first.connection.0 != from);
         let grant = &mut self.grant;
         let is_taken = !is_holder && !is_free && self.now_ms < grant.until_ms;
-        if is_taken || has_released || heartbeat.placed < self.voters.placed {
+        if is_taken || is_replaced || has_released || heartbeat.placed < self.voters.placed {
             return false;
         }
         if !is_holder {

@@ -7,16 +7,23 @@
 //!
 //! A node that ceases to be first *releases* its slots, once its last writes are replicated. If it disappears
 //! instead, the successor *catches up* with all members between two claims.
+//!
+//! If the cluster needs a majority, the lease excludes a second primary. Claims and catch-ups then skip the members
+//! that are [late](round_trips).
 
+mod appointment;
 mod candidacy;
 mod choice;
 mod grants;
+#[cfg(feature = "redis")]
+mod moving;
+mod round_trips;
 mod syncing;
 mod tenure;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rumour_transport::NodeId;
@@ -29,11 +36,15 @@ use crate::cluster::configuration::Voters;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot_set::SlotSet;
 use crate::report::status::routing::outgrown;
-pub(super) use candidacy::PrimaryCandidacy;
+use appointment::Appointment;
+pub(super) use candidacy::{CandidacyExtension, PrimaryCandidacy};
 use candidacy::{Distant, Side};
 pub(super) use choice::Choice;
 use grants::Grant;
 pub(crate) use grants::Heartbeat;
+#[cfg(feature = "redis")]
+pub(crate) use moving::MoveError;
+use round_trips::RoundTrips;
 use syncing::CatchUp;
 pub(crate) use tenure::Mandate;
 pub(super) use tenure::PAUSE_MS;
@@ -45,6 +56,8 @@ pub(super) type Connection = (u64, Instant);
 /// What the choice of primaries depends on, besides the members' candidacies.
 pub(super) struct Surroundings {
     pub(super) connected: BTreeMap<NodeId, Connection>,
+    /// The connected nodes of wire version 4.
+    pub(super) old_peers: BTreeSet<NodeId>,
     pub(super) owners: Option<Arc<Owners>>,
     pub(super) voters: Voters,
     /// The slots for which this node could execute commands.
@@ -97,6 +110,11 @@ pub(super) struct Primaries {
     evicts: bool,
     members: BTreeMap<NodeId, Member>,
     absent: BTreeMap<NodeId, Absent>,
+    old_peers: BTreeSet<NodeId>,
+    round_trips: RoundTrips,
+    /// The connected members that have been late for a while.
+    slow: BTreeSet<NodeId>,
+    appointment: Appointment,
     /// The candidates that are not connected, each with a member that reaches it.
     distant: BTreeMap<NodeId, (NodeId, Distant)>,
     /// The incarnations that do not ask for `Partition::Majority`.
@@ -157,6 +175,10 @@ impl Primaries {
             evicts: false,
             members: BTreeMap::new(),
             absent: BTreeMap::new(),
+            old_peers: BTreeSet::new(),
+            round_trips: RoundTrips::default(),
+            slow: BTreeSet::new(),
+            appointment: Appointment::default(),
             distant: BTreeMap::new(),
             continuing: BTreeMap::new(),
             needs_majority: partition == Partition::Majority,
@@ -207,14 +229,15 @@ impl Primaries {
         }
     }
 
-    /// Records that a lite node may lack this node's candidacy, so that another round is due.
+    /// Records that a lite or late node may lack this node's candidacy, so that another round is due.
     pub(super) fn handle_missed_announcement(&mut self) {
         self.has_news = true;
     }
 
     /// Applies the current surroundings. Returns whether any primary may have changed.
     pub(super) fn handle_surroundings(&mut self, surroundings: Surroundings) -> bool {
-        let Surroundings { connected, owners, voters, servable, is_serving, evicts, writes } = surroundings;
+        let Surroundings { connected, old_peers, owners, voters, servable, is_serving, evicts, writes } =
+            surroundings;
         let has_new_owners = self.owners.as_ref().map(Arc::as_ptr) != owners.as_ref().map(Arc::as_ptr);
         if has_one_primary(owners.as_deref()) {
             self.outgrown_at_ms = None;
@@ -231,12 +254,14 @@ impl Primaries {
         self.servable = servable;
         self.is_serving = is_serving;
         self.evicts = evicts;
+        self.old_peers = old_peers;
         let has_new_members = self.update_members(connected, writes);
-        if has_new_members {
+        let has_new_slow = self.update_round_trips();
+        if has_new_members || has_new_slow {
             self.has_news |= self.is_needed;
             self.update_distant();
         }
-        self.decide(has_new_owners || has_new_members)
+        self.decide(has_new_owners || has_new_members || has_new_slow)
     }
 
     fn update_members(&mut self, connected: BTreeMap<NodeId, Connection>, writes: u64) -> bool {
@@ -269,9 +294,11 @@ impl Primaries {
                 self.has_news = true;
                 continue;
             }
-            // The member may have led the same slots meanwhile, so they must be claimed again.
-            self.leads = SlotSet::none();
-            self.claiming = SlotSet::none();
+            if !self.excludes_rivals() {
+                // The member may have led the same slots meanwhile, so they must be claimed again.
+                self.leads = SlotSet::none();
+                self.claiming = SlotSet::none();
+            }
             has_changed = true;
         }
         has_changed
@@ -286,8 +313,13 @@ impl Primaries {
         let has_new_mode = std::mem::replace(&mut self.needs_majority, needs_majority) != needs_majority;
         if has_new_mode && !needs_majority {
             self.tenure.release(self.sequence, true);
+            // Without the lease, only a claim from every member excludes a second primary.
+            self.leads = SlotSet::none();
+            self.claiming = SlotSet::none();
         }
-        let has_changed = self.update_offers() || has_changed || has_new_mode;
+        let has_new_offers = self.update_offers();
+        let has_new_appointment = self.update_appointment();
+        let has_changed = has_changed || has_new_mode || has_new_offers || has_new_appointment;
         if has_changed {
             let first = self.first_slots();
             if self.is_needed {
@@ -343,7 +375,8 @@ impl Primaries {
             self.has_news = true;
             return SlotSet::none();
         };
-        let held = self.distant.values().map(|(_, candidate)| &candidate.holds);
+        let held =
+            self.distant.values().filter(|_| !self.excludes_rivals()).map(|(_, candidate)| &candidate.holds);
         let won = held.fold(without(claimed, &kept), without);
         self.note_drain(&won);
         let taken = without(won.clone(), &self.behind);
@@ -399,12 +432,24 @@ impl Primaries {
         self.needs_majority && (!self.tenure.has_lease() || !self.releasing.is_empty())
     }
 
+    /// Returns whether this node's lease proves that no other node leads. A lease from a cluster of one proves nothing
+    /// about the cluster that this node joins.
+    fn excludes_rivals(&self) -> bool {
+        let members = &self.voters.members;
+        self.needs_majority
+            && self.tenure.has_lease()
+            && members.len() > 1
+            && members.contains(&self.incarnation)
+    }
+
     fn reaches(&self, incarnation: u64) -> bool {
         incarnation == self.incarnation || self.members.values().any(|it| it.connection.0 == incarnation)
     }
 
     fn knows_all(&self) -> bool {
-        self.members.values().all(|member| member.candidacy.is_some() || member.is_lite())
+        self.members
+            .values()
+            .all(|member| member.candidacy.is_some() || member.is_lite() || self.is_late(member.connection.0))
     }
 
     fn is_preparing(&self) -> bool {

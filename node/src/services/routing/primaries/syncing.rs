@@ -105,7 +105,7 @@ impl Primaries {
             self.members.values().all(super::Member::is_lite)
                 && (waited_ms >= ISOLATION_MS || self.voters.members.len() <= 1)
         } else {
-            !self.members.values().any(|member| member.needs_sync)
+            !self.members.values().any(|member| member.needs_sync && !self.is_late(member.connection.0))
                 || waited_ms >= SYNC_PATIENCE_MS && !self.is_covered()
         };
         if is_over {
@@ -155,19 +155,22 @@ impl Primaries {
 
     pub(super) fn update_catch_up(&mut self) {
         self.catch_up.take_if(|catch_up| (&catch_up.slots & &self.first).is_empty());
-        let Some(catch_up) = &mut self.catch_up else { return };
-        catch_up.unsynced.retain(|node| self.members.contains_key(node));
+        let Some(mut catch_up) = self.catch_up.take() else { return };
+        let needs_late =
+            !catch_up.voters.have_all_writes(|voter| self.reaches(voter) && !self.is_late(voter));
+        catch_up.unsynced.retain(|node| {
+            self.members.get(node).is_some_and(|member| needs_late || !self.is_late(member.connection.0))
+        });
         let patience_ms = if self.evicts { CATCH_UP_PATIENCE_EVICTING_MS } else { CATCH_UP_PATIENCE_MS };
         let is_finished = catch_up.unsynced.is_empty();
         let is_overdue = self.now_ms - catch_up.since_ms >= patience_ms;
         let suffices =
             !self.needs_majority || catch_up.voters.have_all_writes(|voter| catch_up.synced.contains(&voter));
+        // If the sessions have finished and do not suffice, the next claim starts again.
         if suffices && (is_finished || is_overdue) {
             self.behind = &self.behind & &!&(&catch_up.slots & &self.first);
-            self.catch_up = None;
-        } else if is_finished {
-            // The next claim starts again.
-            self.catch_up = None;
+        } else if !is_finished {
+            self.catch_up = Some(catch_up);
         }
     }
 }

@@ -1,7 +1,7 @@
+mod appointments;
 mod handovers;
 mod undrained;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::grants::GRANT_MS;
@@ -25,6 +25,10 @@ struct Net {
     /// The time at which each link was established, for both directions.
     links: BTreeMap<(usize, usize), Instant>,
     paused: BTreeSet<usize>,
+    /// The links whose probes report a round trip of a second, each with the lower index first.
+    slow_links: BTreeSet<(usize, usize)>,
+    /// The nodes that count as having wire version 4.
+    old: BTreeSet<usize>,
     resigned: BTreeSet<usize>,
     /// The slots that the resigned nodes still offer.
     retained: SlotSet,
@@ -55,6 +59,8 @@ impl Net {
             evicts: false,
             links: BTreeMap::new(),
             paused: BTreeSet::new(),
+            slow_links: BTreeSet::new(),
+            old: BTreeSet::new(),
             resigned: BTreeSet::new(),
             retained: SlotSet::none(),
             syncs_stall: false,
@@ -126,6 +132,7 @@ impl Net {
                 .into_iter()
                 .map(|other| (name(other), self.connection(me, other)))
                 .collect(),
+            old_peers: self.others(me).into_iter().filter(|it| self.old.contains(it)).map(name).collect(),
             owners: self.owners.clone(),
             voters: self.voters[me].clone(),
             servable: if self.resigned.contains(&me) { self.retained.clone() } else { SlotSet::all() },
@@ -147,6 +154,7 @@ impl Net {
         let heartbeat = self.nodes[me].poll_heartbeat(self.now_ms);
         let (due, incarnation) = (self.nodes[me].due_sessions(), self.nodes[me].incarnation);
         for &other in &running {
+            self.probe(me, other);
             if let Some(heartbeat) =
                 heartbeat.filter(|it| self.nodes[other].handle_heartbeat(incarnation, it))
             {
@@ -166,6 +174,13 @@ impl Net {
             }
             self.nodes[me].finish_round((running == others).then_some(kept));
         }
+    }
+
+    fn probe(&mut self, me: usize, other: usize) {
+        let is_slow = self.slow_links.contains(&(me.min(other), me.max(other)));
+        let sent_ms = if is_slow { self.now_ms - 1_000 } else { self.now_ms };
+        let from = self.nodes[other].incarnation;
+        self.nodes[me].handle_probe_reply(from, sent_ms);
     }
 
     fn announce(&mut self, from: usize, to: usize) -> SlotSet {
@@ -277,6 +292,9 @@ fn earlier_candidate_behind_a_broken_link_waits_for_the_release() {
         net.run(GRANT_MS + 1_500);
         assert_eq!(net.leaders(), [1]);
         (net.resigned, net.sessions, net.releases_stall) = (BTreeSet::new(), Vec::new(), true);
+        if partition == Partition::Majority {
+            net.nodes[0].appoint(Some(name(0)), 1);
+        }
         assert!(net.run(5_000) <= 1 && net.leaders().is_empty());
         net.releases_stall = false;
         net.run(1_500);
