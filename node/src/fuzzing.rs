@@ -21,7 +21,7 @@ use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
 use crate::replica::Replica;
 use crate::runtime::{
-    AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
+    AsksForAll, FiguresRequest, ForgetSeed, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
 };
 use crate::services::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
 use crate::services::removal::VersionsRequest;
@@ -57,6 +57,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<configuration::Candidacy>(),
     rpc::<configuration::LeaseRequest>(),
     rpc::<Forgotten>(),
+    rpc::<ForgetSeed>(),
     rpc::<configuration::Maintenance>(),
     rpc::<FiguresRequest>(),
     rpc::<snapshot::protocol::Request>(),

@@ -306,14 +306,18 @@ async fn recent_events(State(engine): State<Engine>, Extension(right): Extension
 /// Makes the cluster forget a member. The route uses `DELETE`, so that a web page cannot trigger it from a
 /// browser.
 async fn forget(State(engine): State<Engine>, Path(name): Path<String>) -> Response {
-    let Ok(node) = name.parse::<NodeId>() else {
-        return (StatusCode::BAD_REQUEST, format!("{name:?} is not a valid node name\n")).into_response();
+    let forgotten = match name.parse::<NodeId>() {
+        Ok(node) => engine.forget(&node),
+        Err(_) if name.contains(':') => engine.forget_seed(&name),
+        Err(_) => {
+            return (StatusCode::BAD_REQUEST, format!("{name:?} is not a valid node name\n")).into_response();
+        }
     };
-    match engine.forget(&node) {
-        Ok(()) => Json(serde_json::json!({ "forgotten": node })).into_response(),
+    match forgotten {
+        Ok(()) => Json(serde_json::json!({ "forgotten": name })).into_response(),
         Err(error) => {
             let code = match error {
-                ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
+                ForgetError::Unknown(_) | ForgetError::UnknownSeed(_) => StatusCode::NOT_FOUND,
                 ForgetError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
                 _ => StatusCode::CONFLICT,
             };

@@ -44,9 +44,14 @@ fn describe(change: &ConfigurationChange) -> String {
 }
 
 pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
-    let node: NodeId =
-        args.node.parse().map_err(|error| Failure::usage(format!("{:?}: {error}", args.node)))?;
+    let node = &args.node;
+    let segment = if node.contains(':') {
+        // The address of a seed may have characters that a path must not.
+        Vec::from_iter(node.bytes().map(|byte| format!("%{byte:02X}"))).concat()
+    } else {
+        node.parse::<NodeId>().map_err(|error| Failure::usage(format!("{node:?}: {error}")))?.to_string()
+    };
     let response: serde_json::Value =
-        AdminClient::new(&args.ask.door)?.json(Method::DELETE, &format!("members/{node}"))?;
+        AdminClient::new(&args.ask.door)?.json(Method::DELETE, &format!("members/{segment}"))?;
     if args.ask.json { outln!("{response}") } else { outln!("{node} has been forgotten") }
 }

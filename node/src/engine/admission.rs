@@ -33,6 +33,21 @@ impl Engine {
         self.control().ok_or(ForgetError::Stopped)?.forget(member)
     }
 
+    /// Makes this node and its connected peers start without a [silent seed](Status::silent_seeds), given as
+    /// `HOST:PORT`. They then answer without the data that only this seed has.
+    ///
+    /// # Errors
+    /// See [`ForgetError`]. On error, nothing is forgotten.
+    pub fn forget_seed(&self, seed: &str) -> Result<(), ForgetError> {
+        self.control().ok_or(ForgetError::Stopped)?.forget_seed(seed)
+    }
+
+    /// Checks that the node's start waits for no silent seed.
+    pub(crate) fn check_seeds(&self) -> Result<(), NotReady> {
+        let seeds = self.control().map(|control| control.silent_seeds()).unwrap_or_default();
+        if seeds.is_empty() { Ok(()) } else { Err(NotReady::SilentSeeds { seeds }) }
+    }
+
     /// Returns this node's name.
     #[must_use]
     pub fn node(&self) -> &NodeId {
@@ -147,6 +162,7 @@ impl Engine {
     }
 
     fn check_joined(&self) -> Result<(), NotReady> {
+        self.check_seeds()?;
         self.check_serving()?;
         let cluster = self.inner.cluster.lock();
         if cluster.is_stopping() {

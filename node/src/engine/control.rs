@@ -22,6 +22,11 @@ pub(crate) trait NodeControl: Send + Sync {
 
     fn forget(self: Arc<Self>, node: &NodeId) -> Result<(), ForgetError>;
 
+    /// Returns the seeds that the node's start waits for.
+    fn silent_seeds(&self) -> Vec<String>;
+
+    fn forget_seed(&self, seed: &str) -> Result<(), ForgetError>;
+
     fn maintain(
         self: Arc<Self>,
         node: NodeId,

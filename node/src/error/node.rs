@@ -50,6 +50,27 @@ pub enum NotReady {
     /// The node is not connected to a majority of the members.
     #[error("this node does not reach a majority of the members")]
     NoMajority,
+    /// The node knows no cluster, and waits for [silent seeds](crate::Status::silent_seeds).
+    #[error(
+        "this node waits for {}, which may have the cluster's data, for up to --accept-loss-after: start or reconnect \
+         them, or continue without their data with `{}`",
+        .seeds.join(", "),
+        forget_commands(.seeds)
+    )]
+    SilentSeeds {
+        /// The addresses of the seeds, or their names if a snapshot lists them.
+        seeds: Vec<String>,
+    },
+}
+
+/// Returns the command line that ends the wait for these seeds.
+pub(crate) fn forget_commands(seeds: &[String]) -> String {
+    let command = |seed: &String| {
+        // A shell would expand the brackets of an IPv6 address.
+        let quote = if seed.contains('[') { "'" } else { "" };
+        format!("rumour forget {quote}{seed}{quote}")
+    };
+    Vec::from_iter(seeds.iter().map(command)).join(" && ")
 }
 
 /// The reason why a request to forget a member failed. Nothing has changed.
@@ -76,6 +97,9 @@ pub enum ForgetError {
     /// This node has stopped.
     #[error("this node has stopped")]
     Stopped,
+    /// This node does not wait for such a seed.
+    #[error("this node does not wait for the seed {0:?}; `rumour status` shows what it waits for")]
+    UnknownSeed(String),
 }
 
 /// The reason why a member could not be put into maintenance mode.

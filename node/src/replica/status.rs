@@ -81,6 +81,7 @@ impl StatusSource {
             expiry: replica.store.expiry_use(replica.clock.now_ms()),
             members: Vec::new(),
             seeds: Vec::new(),
+            silent_seeds: Vec::new(),
             replication: ReplicationStatus {
                 queued: replica.fanout.queued() as u64,
                 lag_ms: replica.fanout.lag(Instant::now()).as_millis() as u64,

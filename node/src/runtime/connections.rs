@@ -98,6 +98,7 @@ impl Runtime {
             match runtime.transport.dial(addr).await {
                 Ok(peer) => {
                     runtime.dial_plan.lock().succeeded(addr);
+                    runtime.seed_wait.lock().handle_answer(addr, peer.node());
                     runtime.greet(addr, &peer).await;
                 }
                 Err(error) => runtime.dial_failed(addr, &error),

@@ -32,6 +32,14 @@ impl NodeControl for Runtime {
         self.forget_member(node)
     }
 
+    fn silent_seeds(&self) -> Vec<String> {
+        self.awaited_seeds()
+    }
+
+    fn forget_seed(&self, seed: &str) -> Result<(), ForgetError> {
+        self.forget_silent_seed(seed)
+    }
+
     fn maintain(
         self: Arc<Self>,
         node: NodeId,

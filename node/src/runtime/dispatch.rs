@@ -13,6 +13,7 @@ use super::control::FiguresRequest;
 use super::forget::Forgotten;
 use super::lite::WatchShortages;
 use super::settling::Settle;
+use super::silent_seeds::ForgetSeed;
 use super::stop::{Goodbye, PausePops};
 use crate::cache;
 use crate::caching::subscriptions::Poll;
@@ -102,6 +103,7 @@ impl Runtime {
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
             LeaseRequest::KIND => request.serve::<LeaseRequest>(self).await,
             AsksForAll::KIND => request.serve::<AsksForAll>(self).await,
+            ForgetSeed::KIND => request.serve::<ForgetSeed>(self).await,
             Forgotten::KIND => request.serve::<Forgotten>(self).await,
             Maintenance::KIND => request.serve::<Maintenance>(self).await,
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,

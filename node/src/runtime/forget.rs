@@ -13,7 +13,7 @@ use crate::cluster::membership::MemberState;
 use crate::error::ForgetError;
 use crate::peers::{Rpc, Serve, VERSION_4};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of incarnations of one node in a forget request. A node normally knows only a few.
 const INCARNATIONS_LIMIT: usize = 64;
 

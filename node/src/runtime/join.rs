@@ -28,6 +28,7 @@ const FILL_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {
         self.start_decided().await;
+        self.await_seeds().await;
         if self.replica.is_lite() {
             self.await_links().await;
         }
@@ -91,6 +92,17 @@ impl Runtime {
         });
         tracing::info!(node = %self.me.node, addr = %self.me.addr, "serving");
         self.emit(Event::Serving);
+    }
+
+    /// Waits for the silent seeds. That time does not count towards the join deadline.
+    async fn await_seeds(&self) {
+        while self.poll_seed_wait() {
+            sleep(JOIN_TICK).await;
+        }
+        if self.needs_latest_data() {
+            let peers = self.peers.met_owners().into_iter().map(|peer| peer.info().addr);
+            self.joining.lock().resume(peers, Instant::now() + self.tuning.join_patience);
+        }
     }
 
     /// Lets a member of a cluster that evicts finish joining after any complete sync session with a serving peer.

@@ -26,6 +26,7 @@ mod report;
 mod seeds;
 mod service_tasks;
 mod settling;
+mod silent_seeds;
 mod snapshots;
 mod stop;
 mod suspension;
@@ -45,7 +46,7 @@ use rumour_transport::{NodeId, PeerInfo, Transport};
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 
 use crate::base::certificate::Expiry;
-use crate::cluster::membership::{DialPlan, Joining};
+use crate::cluster::membership::{DialPlan, Joining, SeedWait};
 use crate::config::Tuning;
 use crate::engine::Engine;
 use crate::error::NodeError;
@@ -58,7 +59,8 @@ pub(crate) use self::certificate::identity;
 #[cfg(fuzzing)]
 pub(crate) use self::{
     clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,
-    forget::Forgotten, lite::WatchShortages, settling::Settle, stop::Goodbye, stop::PausePops,
+    forget::Forgotten, lite::WatchShortages, settling::Settle, silent_seeds::ForgetSeed, stop::Goodbye,
+    stop::PausePops,
 };
 
 /// Everything the tasks of one node share.
@@ -83,6 +85,8 @@ pub(crate) struct Runtime {
     /// Pending requests to forget members that were not down yet, with the incarnations to forget.
     to_forget: Mutex<BTreeMap<NodeId, BTreeSet<u64>>>,
     joining: Mutex<Joining>,
+    /// No other lock is taken while this one is held.
+    seed_wait: Mutex<SeedWait>,
     dial_plan: Mutex<DialPlan>,
     /// Addresses that lead back to this node.
     own_addrs: Mutex<BTreeSet<SocketAddr>>,

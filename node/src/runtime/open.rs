@@ -107,6 +107,7 @@ impl Runtime {
             gossip: OnceLock::new(),
             gossip_in,
             gossip_bytes: AtomicUsize::new(0),
+            seed_wait: Mutex::default(),
             dial_plan: Mutex::default(),
             own_addrs: Mutex::default(),
             serving_peers: Mutex::default(),

@@ -37,6 +37,7 @@ impl Runtime {
             .map(|member| self.member_status(member, clocks.get(&member.node)))
             .collect();
         status.seeds = self.seeds.iter().map(|seed| self.seed_status(seed)).collect();
+        status.silent_seeds = self.awaited_seeds();
         let refused = self.transport.stats().refused.by_reason();
         status.refused.extend(refused.into_iter().map(|(reason, count)| (reason.to_owned(), count)));
     }

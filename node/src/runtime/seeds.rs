@@ -81,6 +81,10 @@ impl Runtime {
     /// Returns whether to resolve a seed again. A name that resolves only to this node may gain addresses as
     /// other nodes start and register.
     fn needs_lookup(&self, seed: &Seed) -> bool {
+        // A silent address may be that of a node that has restarted under another one.
+        if self.seed_wait.lock().is_waiting() {
+            return true;
+        }
         let addrs = seed.addrs.lock();
         let own = self.own_addrs.lock();
         let dials = self.dial_plan.lock();

@@ -145,6 +145,8 @@ pub(crate) struct RestoreBarrier {
     pub(crate) predecessors: Vec<Predecessor>,
     /// The predecessors that count as present, because the latest snapshot is final.
     pub(crate) replaced: BTreeSet<NodeId>,
+    /// Whether the latest snapshot is final, and no cluster can have been founded from it since.
+    pub(crate) has_all_data: bool,
     /// When the latest snapshot that a stopping node reported began, and the name of that node.
     reported: Option<(u64, NodeId)>,
     majority_since: Option<Instant>,
@@ -175,6 +177,7 @@ impl RestoreBarrier {
         states: &'a BTreeMap<NodeId, State>,
         now: Instant,
     ) -> Next<'a> {
+        self.has_all_data = false;
         // If a peer's cluster is running, keep trying to join it, however often that fails.
         let is_open = |state: &State| matches!(state, State::Undecided | State::Lives { .. });
         let undecided = names(states.iter().filter(|(_, state)| is_open(state)).map(|(node, _)| node));
@@ -206,6 +209,8 @@ impl RestoreBarrier {
         self.replaced = replaced.map(|writer| writer.node.clone()).collect();
         self.away = &manifest.awaited() - &self.replaced;
         self.away.retain(|node| !waits(node) && !self.forgotten.contains(node));
+        let is_marked = is_final || self.final_snapshot == Some(manifest.id);
+        self.has_all_data = is_marked && (manifest.is_shared || self.away.is_empty());
         let number = manifest.id.number;
         if !self.has_gathered(manifest, is_final, &waiting, now) {
             return Next::Wait(if self.away.is_empty() {
@@ -284,6 +289,16 @@ pub(crate) fn predecessor(folders: &BTreeMap<SnapshotId, Folder>) -> Option<Pred
 /// node that kept running alone may have used higher numbers.
 pub(crate) fn latest(states: &BTreeMap<NodeId, State>) -> Option<&Manifest> {
     manifests(states).max_by_key(|manifest| (manifest.until(), manifest.id))
+}
+
+/// Returns whether the running cluster took this snapshot without any of its reachable nodes.
+pub(crate) fn may_survivors_lack(manifest: &Manifest, states: &BTreeMap<NodeId, State>) -> bool {
+    states.iter().all(|(node, state)| {
+        let State::Lives { lineage, origin } = state else { return true };
+        let is_related = origin.unwrap_or(lineage.founder) == manifest.origin;
+        let took_part = manifest.portions.iter().any(|portion| portion.writer == *node);
+        is_related && lineage.founded_ms <= manifest.began_ms && !took_part
+    })
 }
 
 fn manifests(states: &BTreeMap<NodeId, State>) -> impl Iterator<Item = &Manifest> {

@@ -33,6 +33,8 @@ pub(crate) enum Request {
     Predecessor,
     /// Asks when the receiver last ran units. Repeated while it runs a long one. Since wire version 5.
     LatestUnits,
+    /// Asks up to which time the receiver has the data of a majority. Since wire version 5.
+    CompleteUntil,
 }
 
 /// The steps of a round, in order. All nodes complete each step before the next one begins.
@@ -85,6 +87,8 @@ pub(crate) enum Reply {
     Loaded(Option<Hlc>),
     Predecessor(Option<Predecessor>),
     LatestUnits(LatestUnits),
+    /// `None` if the receiver does not record that time.
+    CompleteUntil(Option<Hlc>),
 }
 
 /// The times at which a node's latest units ended, or zero if it has run none.

@@ -187,7 +187,7 @@ pub(crate) struct EventsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
-    /// Name of the member to remove; the request may go to any other member
+    /// Name of the member to remove, or HOST:PORT of a silent seed to start without; the request may go to any other node
     pub(crate) node: String,
     #[command(flatten)]
     pub(crate) ask: QueryArgs,

@@ -7,6 +7,7 @@ mod dial;
 mod gossip;
 mod joining;
 mod redis_addr;
+mod seed_wait;
 mod view;
 
 pub(crate) use dial::DialPlan;
@@ -15,5 +16,6 @@ pub(crate) use gossip::{
 };
 pub(crate) use joining::Joining;
 pub use redis_addr::{InvalidRedisAddr, RedisAddr};
+pub(crate) use seed_wait::{SeedWait, SilentNode, WaitState};
 pub use view::{Member, MemberState};
 pub(crate) use view::{MembershipView, Reported, ViewEvent};

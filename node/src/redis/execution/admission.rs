@@ -110,9 +110,18 @@ impl Executor {
     #[inline]
     pub(super) fn check_loading(&self, command: &Command) -> CommandResult {
         if !command.has(flag::LOADING) && !command.has(flag::STALE) {
-            self.session.engine.check_serving()?;
+            self.session.engine.check_serving().map_err(|error| self.explain_loading(error.into()))?;
         }
         Ok(())
+    }
+
+    /// Replaces the error of a node that does not serve, if it waits for silent seeds.
+    #[cold]
+    fn explain_loading(&self, error: CommandError) -> CommandError {
+        match self.session.engine.check_seeds() {
+            Ok(()) => error,
+            Err(reason) => CommandError::Loading(reason.to_string()),
+        }
     }
 
     /// Closes the connection if this node is stopping and the client relies on routing. Returns whether it did.

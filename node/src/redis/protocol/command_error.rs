@@ -17,6 +17,9 @@ pub(crate) enum CommandError {
     /// The error reply of an owner that executed the command.
     #[error("{0}")]
     Answered(String),
+    /// The node does not serve yet, for this reason.
+    #[error("LOADING {0}")]
+    Loading(String),
     #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]
     UnknownSubcommand { name: String, container: String },
     #[error("ERR wrong number of arguments for '{command}' command")]

@@ -65,6 +65,10 @@ pub struct Status {
     pub slots: SlotsStatus,
     /// The seeds and their connection state.
     pub seeds: Vec<SeedStatus>,
+    /// The seeds and snapshot members that this node's start waits for, because they may have the cluster's data.
+    /// Only a node that requires a majority and routes all commands waits.
+    #[serde(default)]
+    pub silent_seeds: Vec<String>,
     /// Replication to and from peers.
     pub replication: ReplicationStatus,
     /// Anti-entropy.

@@ -68,6 +68,7 @@ impl Runtime {
             self.catch_up();
             self.fill();
             self.note_readiness();
+            self.record_completeness();
             self.renew_lease();
             self.drain_if_missing();
             self.report_notices();
@@ -324,6 +325,9 @@ impl Runtime {
     /// If it is this node's turn, asks the nodes that have no configuration for consent to create the first
     /// one.
     fn campaign(self: &Arc<Self>) {
+        if self.poll_seed_wait() {
+            return;
+        }
         // Nodes that restart together must hear from the rest of their cluster before they found another.
         if !self.has_tried_seeds() && self.peers.started.elapsed() < FOUNDING_TIMEOUT {
             return;

@@ -110,6 +110,7 @@ impl Runtime {
             return Err(refused());
         }
         let awaited = &located.manifest.awaited() - &start.barrier.replaced;
+        let has_other_data = start.merging.as_ref().is_some_and(|merging| merging.id != id);
         let loading = start.loading.get_or_insert_with(|| {
             tracing::info!(number = id.number, "loading a snapshot");
             snapshots.origin.get_or_init(|| located.manifest.origin);
@@ -122,7 +123,7 @@ impl Runtime {
                 plans: VecDeque::new(),
             }
         });
-        if loading.id != id {
+        if loading.id != id || has_other_data {
             drop(start);
             self.start_again("this node started loading a different snapshot from the other nodes");
             return Err(refused());
@@ -143,7 +144,6 @@ impl Runtime {
         configuration: Configuration,
         loaded: Arc<tokio::sync::Mutex<SlotSet>>,
     ) -> Outcome<Reply> {
-        let snapshots = self.snapshots()?;
         let manifest = &located.manifest;
         // An operator may choose an older snapshot. Sources may have forgotten the deletes since then, and would accept its
         // queued writes.
@@ -151,11 +151,24 @@ impl Runtime {
         let mut loaded = loaded.lock().await;
         let wanted = &Owners::of(&configuration).slots_of(self.me.incarnation) & &!&*loaded;
         let readings = plan::readings(&located, &wanted, self.me.incarnation)?;
-        self.replica.clock.resume_after(manifest.until());
-        self.replica.store.flush(manifest.flushed());
         // All owners load the same entries, so none is owed a purge for those that do not fit here.
         self.replica.store.raise_floor(manifest.until());
         self.replica.filling.lock().record_filled(&wanted);
+        self.load_files(manifest, readings, is_latest).await?;
+        *loaded = &*loaded | &wanted;
+        Ok(Reply::Done)
+    }
+
+    /// Merges files of a snapshot into the store. Stops the node if one is damaged.
+    pub(super) async fn load_files(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        readings: Vec<Reading>,
+        is_latest: bool,
+    ) -> Outcome<()> {
+        let snapshots = self.snapshots()?;
+        self.replica.clock.resume_after(manifest.until());
+        self.replica.store.flush(manifest.flushed());
         let total = readings.len();
         let mut done = 0;
         // Invalidations must be loaded before the entries.
@@ -175,8 +188,7 @@ impl Runtime {
                 }
             }
         }
-        *loaded = &*loaded | &wanted;
-        Ok(Reply::Done)
+        Ok(())
     }
 
     /// Returns whether no waiting node has a later snapshot. Boxed, because answering a request can call this

@@ -3,6 +3,7 @@
 //! - `lead` coordinates a round, `round` is each node's part in it, and `write` writes the node's files,
 //! - `cut_checks` verifies that those files split no unit,
 //! - `start` finds out whether the cluster is running; if it is not, the nodes `load` the latest snapshot,
+//! - `survivors` brings that snapshot into a running cluster that has missed it,
 //! - `location` checks the node's location, and marks the snapshots in it,
 //! - `rewrite` restores keys of a snapshot into a running cluster.
 
@@ -14,6 +15,7 @@ mod location;
 mod rewrite;
 mod round;
 mod start;
+mod survivors;
 mod version_4;
 mod write;
 
@@ -68,6 +70,8 @@ pub(super) struct Snapshots {
     loaded: OnceLock<Hlc>,
     /// Set once the snapshots from before the cluster's founding have been reviewed. None is removed earlier.
     reviewed: OnceCell<()>,
+    /// See [`Runtime::record_completeness`].
+    complete_until: Mutex<Hlc>,
     start: Mutex<start::Start>,
     /// Cancelled once it is known where the node's data comes from.
     decided: CancellationToken,
@@ -91,6 +95,7 @@ impl Snapshots {
             origin: OnceLock::new(),
             loaded: OnceLock::new(),
             reviewed: OnceCell::new(),
+            complete_until: Mutex::default(),
             start: Mutex::default(),
             decided: CancellationToken::new(),
         }
@@ -254,6 +259,7 @@ impl Runtime {
             }
             Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
             Request::Predecessor => Ok(Reply::Predecessor(self.snapshots()?.start.lock().writer.clone())),
+            Request::CompleteUntil => Ok(Reply::CompleteUntil(self.complete_until())),
             Request::LatestUnits => Ok(self.report_latest_units()),
             Request::Loaded => Ok(Reply::Loaded(
                 self.snapshots.as_ref().and_then(|snapshots| snapshots.loaded.get().copied()),

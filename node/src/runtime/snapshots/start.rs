@@ -15,6 +15,7 @@ use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::load::Loading;
+use super::survivors::Merging;
 use super::{Outcome, Party, Snapshots, ask};
 use crate::cluster::membership::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
@@ -26,7 +27,7 @@ use crate::snapshot::protocol::{Predecessor, Reply, Request, State};
 use crate::snapshot::{Manifest, RestoreOptions, Restored, SnapshotError, plan};
 
 const TICK: Duration = Duration::from_millis(100);
-const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two scans of the storage while waiting for members.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -37,6 +38,9 @@ pub(super) struct Start {
     pub(super) writer: Option<Predecessor>,
     /// Set once loading starts. From then on the store holds data that must not reach another cluster.
     pub(super) loading: Option<Loading>,
+    pub(super) merging: Option<Merging>,
+    /// The members of the latest snapshot that any waiting node has.
+    pub(super) members: Vec<(NodeId, Option<SocketAddr>)>,
     /// The incarnations that hold the data, while a running cluster fills this node.
     pub(super) follows: Option<BTreeSet<u64>>,
     pub(super) barrier: RestoreBarrier,
@@ -94,10 +98,24 @@ impl Runtime {
         members.filter(|(node, _)| *node != self.me.node).filter_map(|(_, addr)| *addr).collect()
     }
 
-    /// Lets a start from a snapshot continue without `node`. Returns whether the start was waiting for it.
+    /// Returns whether the snapshot to start from is known to have the last data of its cluster.
+    pub(in crate::runtime) fn has_final_snapshot(&self) -> bool {
+        self.snapshots.as_ref().is_some_and(|snapshots| snapshots.start.lock().barrier.has_all_data)
+    }
+
+    /// Returns the members of the snapshot to start from, except those that a new name has replaced.
+    pub(in crate::runtime) fn snapshot_members(&self) -> Vec<(NodeId, Option<SocketAddr>)> {
+        let Some(snapshots) = &self.snapshots else { return Vec::new() };
+        let start = snapshots.start.lock();
+        start.members.iter().filter(|(node, _)| !start.barrier.replaced.contains(node)).cloned().collect()
+    }
+
+    /// Lets the start continue without `node`. Returns whether the start was waiting for it.
     pub(in crate::runtime) fn stop_awaiting(&self, node: &NodeId) -> bool {
-        self.awaits_snapshot()
-            && self.snapshots().is_ok_and(|snapshots| snapshots.start.lock().barrier.forget(node))
+        let was_silent = self.seed_wait.lock().forget(node.as_str());
+        let was_awaited = self.awaits_snapshot()
+            && self.snapshots().is_ok_and(|snapshots| snapshots.start.lock().barrier.forget(node));
+        was_silent || was_awaited
     }
 
     pub(super) fn start_state(&self) -> State {
@@ -145,13 +163,20 @@ impl Runtime {
             sleep(TICK).await;
         }
         snapshots.status.lock().waiting = None;
+        snapshots.start.lock().merging = None;
         self.record_latest_snapshot(snapshots).await;
     }
 
     async fn start_step(self: &Arc<Self>, snapshots: &Snapshots) -> Outcome<()> {
         // Check this before requesting the states, so that every peer reached by now is among the parties.
         let has_tried_all = self.has_tried_seeds();
+        let awaited_seeds = self.poll_seed_wait();
         let (parties, mut states) = self.start_states().await;
+        if self.must_check_survivors(snapshots, &states)
+            && !self.prepare_to_follow(snapshots, &mut states).await?
+        {
+            return Ok(());
+        }
         for party in parties.iter().filter(|party| party.peer.is_some()) {
             if let Some(State::Lives { lineage, origin }) = states.get(&party.node) {
                 self.follow(snapshots, party, *lineage).await;
@@ -170,20 +195,22 @@ impl Runtime {
         let asked = parties.iter().map(|party| self.predecessor_of(party, &states[&party.node]));
         let predecessors = join_all(asked).await;
         snapshots.start.lock().barrier.predecessors = predecessors.into_iter().flatten().collect();
-        let is_due =
-            snapshots.start.lock().survey.as_ref().is_none_or(|survey| survey.at.elapsed() > SURVEY_INTERVAL);
         let may_go_on = !matches!(
             snapshots.start.lock().barrier.next(&self.me.node, &states, Instant::now()),
             Next::Wait(_)
         );
-        if is_due || may_go_on {
+        if snapshots.is_survey_due() || may_go_on && !awaited_seeds {
             // Scan again before continuing, because a stopping member may have left a later snapshot.
             self.survey(snapshots).await?;
             states.insert(self.me.node.clone(), self.start_state());
         }
         let next = snapshots.start.lock().barrier.next(&self.me.node, &states, Instant::now());
+        snapshots.start.lock().members =
+            plan::latest(&states).map(|latest| latest.members.clone()).unwrap_or_default();
+        let awaits_seeds = self.poll_seed_wait();
         match next {
             Next::Wait(reason) => Err(SnapshotError::Unavailable(reason)),
+            _ if awaited_seeds || awaits_seeds => Ok(()),
             Next::Lead(manifest) => {
                 let parties = waiting(parties, &states);
                 let located = self.locate_whole(manifest, &parties).await?;
@@ -209,6 +236,13 @@ impl Runtime {
                 Ok(())
             }
         }
+    }
+
+    /// Returns whether this node is about to join a running cluster, which may lack the data of its snapshot.
+    fn must_check_survivors(&self, snapshots: &Snapshots, states: &BTreeMap<NodeId, State>) -> bool {
+        let is_founding = snapshots.start.lock().loading.is_some();
+        let has_survivors = states.values().any(|state| matches!(state, State::Lives { .. }));
+        self.needs_latest_data() && self.awaits_snapshot() && has_survivors && !is_founding
     }
 
     /// Founds the cluster from a snapshot with the nodes that are present, at an operator's request, even if
@@ -294,7 +328,7 @@ impl Runtime {
         }
     }
 
-    async fn survey(&self, snapshots: &Snapshots) -> Outcome<()> {
+    pub(super) async fn survey(&self, snapshots: &Snapshots) -> Outcome<()> {
         let mut latest = None;
         let mut unfinished = None;
         let mut final_snapshot = None;
@@ -419,6 +453,10 @@ impl Runtime {
 }
 
 impl Snapshots {
+    pub(super) fn is_survey_due(&self) -> bool {
+        self.start.lock().survey.as_ref().is_none_or(|survey| survey.at.elapsed() > SURVEY_INTERVAL)
+    }
+
     /// Records the latest snapshot of a party that may be stopping, because its location may vanish with it.
     async fn record_latest_of(&self, party: &Party) {
         let Some(peer) = &party.peer else { return };

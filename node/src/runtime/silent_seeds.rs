@@ -1,0 +1,130 @@
+//! Keeps a node that knows no cluster from serving, founding one or loading a snapshot while a seed is silent.
+//!
+//! Such a node cannot distinguish a first start from a restart, in which that seed may have the only copy of the data.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rumour_transport::{PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::Runtime;
+use super::forget::REQUEST_TIMEOUT;
+use crate::base::partition::Partition;
+use crate::base::route::Route;
+use crate::cluster::membership::{SilentNode, WaitState};
+use crate::error::{ForgetError, NotReady};
+use crate::peers::{Rpc, Serve, VERSION_5};
+
+impl Runtime {
+    /// Returns whether this node's settings promise the answers of one server, even after a restart.
+    pub(super) fn needs_latest_data(&self) -> bool {
+        let replica = &self.replica;
+        replica.partition == Partition::Majority && replica.route == Route::All && !replica.is_lite()
+    }
+
+    /// Updates the wait for silent seeds, and returns whether it continues.
+    pub(super) fn poll_seed_wait(&self) -> bool {
+        if !self.needs_latest_data() {
+            return false;
+        }
+        let knows_cluster = self.replica.cluster.lock().configuration().is_some();
+        let limit = self.replica.cluster.lock().accept_loss_after();
+        let silent = if knows_cluster { Vec::new() } else { self.find_silent_nodes() };
+
+        let mut wait = self.seed_wait.lock();
+        if wait.update(silent, limit, Instant::now()) {
+            match wait.state() {
+                WaitState::Waiting(seeds) => {
+                    let reason = NotReady::SilentSeeds { seeds: seeds.clone() };
+                    tracing::warn!("{reason}");
+                }
+                WaitState::TimedOut(seeds) => {
+                    tracing::warn!(?seeds, "continuing without the silent seeds: their data may be lost");
+                }
+                WaitState::NotWaiting | WaitState::Connecting => {}
+            }
+        }
+        wait.is_waiting()
+    }
+
+    /// Returns the silent seeds to report.
+    pub(super) fn awaited_seeds(&self) -> Vec<String> {
+        match self.seed_wait.lock().state() {
+            WaitState::Waiting(seeds) => seeds.clone(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn find_silent_nodes(&self) -> Vec<SilentNode> {
+        let mut silent = Vec::new();
+        if self.has_final_snapshot() {
+            return silent;
+        }
+        for (node, addr) in self.snapshot_members() {
+            if node != self.me.node && !self.peers.is_met(&node) {
+                silent.push(SilentNode { label: node.to_string(), addr });
+            }
+        }
+        for seed in &self.seeds {
+            let addrs = seed.addrs.lock().clone();
+            if addrs.is_empty() {
+                silent.push(SilentNode { label: seed.text.clone(), addr: None });
+            }
+            for addr in addrs {
+                let is_listed = silent.iter().any(|node| node.addr == Some(addr));
+                if !is_listed && !self.has_answer_from(addr) {
+                    silent.push(SilentNode { label: addr.to_string(), addr: Some(addr) });
+                }
+            }
+        }
+        // Name servers rotate their answers, which must not count as a change.
+        silent.sort_by(|one, other| one.label.cmp(&other.label));
+        silent
+    }
+
+    /// Returns whether an address leads to this node, or to a connected one that has reported its cluster.
+    fn has_answer_from(&self, addr: SocketAddr) -> bool {
+        if addr == self.me.addr || self.own_addrs.lock().contains(&addr) {
+            return true;
+        }
+        let connected = self.transport.peer_at(addr).map(|peer| peer.node().clone());
+        let dialed = self.seed_wait.lock().node_at(addr);
+        connected.or(dialed).is_some_and(|node| self.peers.is_met(&node))
+    }
+
+    /// Ends the wait for a seed on this node and on all connected peers.
+    pub(super) fn forget_silent_seed(&self, seed: &str) -> Result<(), ForgetError> {
+        if !self.seed_wait.lock().forget(seed) {
+            return Err(ForgetError::UnknownSeed(seed.to_owned()));
+        }
+        tracing::warn!(seed, "forgetting a silent seed at an operator's request");
+        for peer in self.peers.connected_owners() {
+            let request = ForgetSeed(seed.to_owned());
+            self.peers.spawn(async move {
+                if let Err(error) = request.send(&peer, REQUEST_TIMEOUT).await {
+                    tracing::warn!(peer = %peer.node(), %error, "cannot ask a peer to forget the seed");
+                }
+            });
+        }
+        Ok(())
+    }
+}
+
+/// A seed whose data an operator has given up.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ForgetSeed(String);
+
+impl Rpc for ForgetSeed {
+    const KIND: u8 = 211;
+    const SINCE: u16 = VERSION_5;
+    type Reply = ();
+}
+
+impl Serve<ForgetSeed> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: ForgetSeed) -> Result<(), RequestRefused> {
+        self.seed_wait.lock().forget(&request.0);
+        Ok(())
+    }
+}

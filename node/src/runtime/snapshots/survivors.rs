@@ -1,0 +1,138 @@
+//! Loads the latest snapshot before a join, if all survivors of the running cluster have missed its data.
+//!
+//! Sync then merges both, as after a partition. An older snapshot is never loaded, because the survivors may have
+//! removed the tombstones of the keys that were deleted since.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::NodeId;
+use tokio::time::{Instant, timeout};
+
+use super::start::STATE_TIMEOUT;
+use super::{Outcome, Party, Snapshots};
+use crate::cluster::slot_set::SlotSet;
+use crate::peers::VERSION_5;
+use crate::progress::Transfer;
+use crate::report::events::Event;
+use crate::runtime::Runtime;
+use crate::snapshot::protocol::{Reply, Request, State};
+use crate::snapshot::{Manifest, SnapshotError, SnapshotId, plan};
+
+/// A snapshot that this node brings into a running cluster.
+pub(super) struct Merging {
+    pub(super) id: SnapshotId,
+    is_loaded: bool,
+    /// Keeps the snapshot's tombstones until this node has synced with the survivors.
+    _tombstones: Transfer,
+}
+
+impl Runtime {
+    /// Records up to which time this node has the data of a majority, and thus every answered write. Call it
+    /// periodically, because the progress with a member is dropped when that member restarts.
+    pub(in crate::runtime) fn record_completeness(&self) {
+        let Some(snapshots) = self.snapshots.as_ref().filter(|_| self.needs_latest_data()) else { return };
+        let Some(owners) = self.replica.cluster.lock().owners().cloned() else { return };
+        let mut pulled = self.replica.progress().pulled_until();
+        pulled.insert(ActorId::new(self.me.incarnation), self.replica.clock.send_time());
+
+        let mut times = Vec::new();
+        for member in owners.configuration().members() {
+            times.push(pulled.get(&ActorId::new(member.incarnation)).copied().unwrap_or_default());
+        }
+        times.sort_unstable();
+        let of_majority = times.iter().rev().nth(times.len() / 2).copied().unwrap_or_default();
+        let mut complete_until = snapshots.complete_until.lock();
+        *complete_until = of_majority.max(*complete_until);
+    }
+
+    /// Returns the [recorded](Self::record_completeness) time, unless this node's settings keep no such record.
+    pub(super) fn complete_until(&self) -> Option<Hlc> {
+        let snapshots = self.snapshots.as_ref().filter(|_| self.needs_latest_data())?;
+        Some(*snapshots.complete_until.lock())
+    }
+
+    /// Loads the latest snapshot if the running cluster lacks its data. Returns whether this node may join now.
+    pub(super) async fn prepare_to_follow(
+        self: &Arc<Self>,
+        snapshots: &Snapshots,
+        states: &mut BTreeMap<NodeId, State>,
+    ) -> Outcome<bool> {
+        // A broken location must not keep a node out of its cluster.
+        if snapshots.is_survey_due()
+            && let Err(error) = self.survey(snapshots).await
+        {
+            tracing::warn!(%error, "joining without knowing whether this node has a later snapshot");
+        }
+        states.insert(self.me.node.clone(), self.start_state());
+        let Some(manifest) = plan::latest(states) else { return Ok(true) };
+        let is_loaded = snapshots.start.lock().merging.as_ref().is_some_and(|merging| merging.is_loaded);
+        if is_loaded || !plan::may_survivors_lack(manifest, states) {
+            return Ok(true);
+        }
+
+        snapshots.start.lock().members.clone_from(&manifest.members);
+        // Check this first, so that every node that is not silent is among the parties.
+        let awaits_seeds = self.poll_seed_wait();
+        let mut parties = self.parties();
+        let answers = join_all(parties.iter().map(|party| self.has_data_of(party, manifest))).await;
+        if answers.contains(&Some(true)) {
+            return Ok(true);
+        }
+        if awaits_seeds || answers.contains(&None) {
+            return Ok(false);
+        }
+
+        parties.retain(|party| matches!(states.get(&party.node), Some(State::Waits(_) | State::Undecided)));
+        self.load_for_survivors(snapshots, manifest, &parties).await?;
+        // The states are outdated after a long load.
+        Ok(false)
+    }
+
+    /// Returns whether a party may have all writes from before a snapshot, or `None` if it does not answer.
+    async fn has_data_of(self: &Arc<Self>, party: &Party, manifest: &Manifest) -> Option<bool> {
+        if party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_5) {
+            return Some(true);
+        }
+        match timeout(STATE_TIMEOUT, self.call_participant(party, Request::CompleteUntil)).await {
+            Ok(Ok(Reply::CompleteUntil(time))) => {
+                Some(time.is_none_or(|time| time.millis() >= manifest.began_ms))
+            }
+            _ => None,
+        }
+    }
+
+    async fn load_for_survivors(
+        self: &Arc<Self>,
+        snapshots: &Snapshots,
+        manifest: &Manifest,
+        holders: &[Party],
+    ) -> Outcome<()> {
+        let id = manifest.id;
+        let located = self.locate_whole(manifest, holders).await?;
+        let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+        let tombstones = self.replica.progress().begin_transfer(Instant::now());
+        {
+            let mut start = snapshots.start.lock();
+            if start.loading.is_some() {
+                return Err(SnapshotError::unavailable("another node has begun to load a snapshot"));
+            }
+            start.merging = Some(Merging { id, is_loaded: false, _tombstones: tombstones });
+        }
+
+        tracing::warn!(
+            number = id.number,
+            "the running nodes lack the data of a snapshot: loading it before joining them"
+        );
+        let loaded = self.load_files(manifest, readings, true).await;
+        snapshots.status.lock().progress = None;
+        loaded?;
+        if let Some(merging) = &mut snapshots.start.lock().merging {
+            merging.is_loaded = true;
+        }
+        self.emit(Event::SnapshotLoaded { number: id.number, keys: manifest.info().keys });
+        Ok(())
+    }
+}
