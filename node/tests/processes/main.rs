@@ -39,6 +39,7 @@ mod security;
 mod seeds;
 #[path = "../support/mod.rs"]
 mod shared;
+mod silent_seeds;
 mod size_limits;
 mod slots;
 mod snapshots;

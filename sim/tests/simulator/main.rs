@@ -29,6 +29,7 @@ mod runner;
 mod scenario_files;
 mod scenarios;
 mod service_tests;
+mod silent_seeds;
 mod slow_requests;
 mod stop;
 mod sweep;
