@@ -186,6 +186,7 @@ pub mod internals {
 
     pub use rumour_crdt::{Amount, Field, FieldName, Fields, Member, Score};
 
+    pub use crate::base::advice::shell_word;
     pub use crate::base::env::{Environment, Observer, Removal, SystemClock, WallClock};
     pub use crate::base::fault_points::{FaultPoint, Limit};
     pub use crate::base::process::{RESERVED_FILES, memory_limit_bytes, resident_bytes};

@@ -273,7 +273,14 @@ async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Resp
         Ok(()) => "ok\n".into_response(),
         Err(error) => {
             let failures = engine.dial_failures().map(|failures| format!("; {failures}")).unwrap_or_default();
-            (StatusCode::SERVICE_UNAVAILABLE, format!("{error}{failures}\n")).into_response()
+            // Very slow members lose their connections, and only the outage names them.
+            let outage = engine
+                .routing()
+                .check_primary()
+                .err()
+                .filter(|_| error == crate::error::NotReady::NoMajority);
+            let outage = outage.map(|outage| format!("; {outage}")).unwrap_or_default();
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{error}{outage}{failures}\n")).into_response()
         }
     }
 }

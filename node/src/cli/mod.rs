@@ -1,6 +1,7 @@
 //! The command line. Exit codes: 0 done, 1 failed, 2 wrong usage; errors are one line on standard error.
 
 mod admin_client;
+mod advice;
 mod args;
 mod bench;
 mod client;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Failure;
 use super::admin_client::AdminClient;
+use super::advice::AdminFlags;
 use super::args::{AdminArgs, QueryArgs};
 use super::members::print_problems;
 use super::output::{outln, print_json, time_text};
@@ -33,7 +34,11 @@ pub(super) fn status(args: &QueryArgs) -> Result<(), Failure> {
     let overview: Option<Overview> = is_needed.then(|| client.get("overview").ok()).flatten();
     // Nodes of version 0.2.0 report the verdict only in the overview.
     report.verdict = report.verdict.or_else(|| Some(overview.as_ref()?.verdict.clone()));
-    if args.json { print_json(&report) } else { print(&report, overview.as_ref()) }
+    if args.json {
+        print_json(&report)
+    } else {
+        print(&report, overview.as_ref(), &AdminFlags::new(&args.door))
+    }
 }
 
 pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
@@ -51,7 +56,11 @@ pub(super) fn describe_snapshot(snapshot: &SnapshotInfo) -> String {
     format!("snapshot {number} of {at}: {keys} keys, {size}, taken in {took_ms} ms")
 }
 
-fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Result<(), Failure> {
+fn print(
+    Report { status, verdict }: &Report,
+    overview: Option<&Overview>,
+    flags: &AdminFlags,
+) -> Result<(), Failure> {
     let seconds = status.uptime_s as u64;
     outln!(
         "{} in cluster {}: {}, up {}:{:02}:{:02}, version {}",
@@ -63,7 +72,7 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         seconds % 60,
         status.version
     )?;
-    verdict.iter().flat_map(verdict_lines).try_for_each(|line| outln!("{line}"))?;
+    verdict.iter().flat_map(verdict_lines).try_for_each(|line| outln!("{}", flags.add_to(&line)))?;
     match &status.configuration {
         Some(known) => {
             let recovered = match known.generation {
@@ -152,7 +161,7 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
                 .into_iter()
                 .flatten()
         {
-            outln!("  {news}")?;
+            outln!("  {}", flags.add_to(news))?;
         }
     }
     if let Some(certificate) = &status.certificate {
@@ -189,7 +198,11 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         outln!("{member} is in maintenance until {}", time_text(until_ms))?;
     }
     for warning in overview.map_or(&status.warnings, |overview| &overview.warnings) {
-        outln!("warning: {}. {}", warning.cause.replace(char::is_control, " "), warning.action)?;
+        outln!(
+            "warning: {}. {}",
+            warning.cause.replace(char::is_control, " "),
+            flags.add_to(&warning.action)
+        )?;
     }
     Ok(())
 }

@@ -146,13 +146,17 @@ impl Engine {
     /// A node that [owns nothing](crate::NodeBuilder::own_nothing) is ready while it is connected to a member.
     ///
     /// With [`Partition::Majority`](crate::Partition::Majority), this includes
-    /// [`check_majority`](Self::check_majority).
+    /// [`check_majority`](Self::check_majority). A node that routes its commands to one primary is not ready while
+    /// they fail for lack of it. A handover or failover only delays them, and does not count.
     ///
     /// # Errors
     /// Returns the reason why the node is not ready.
     pub fn check_ready(&self) -> Result<(), NotReady> {
         self.check_joined()?;
-        if self.routing().needs_majority() { self.check_majority() } else { Ok(()) }
+        if self.routing().needs_majority() {
+            self.check_majority()?;
+        }
+        self.routing().check_primary()
     }
 
     /// Returns whether this node has stopped together with all members.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use rumour_transport::NodeId;
 
 use super::CacheError;
+use crate::base::advice::forget_each;
 use crate::cluster::membership::MemberState;
 use crate::snapshot::SnapshotError;
 
@@ -40,8 +41,9 @@ pub enum NotReady {
     /// The node has a new name, and cannot reach some members. Stopping another node could cost the majority.
     #[error(
         "this node is new, and waits for the unreachable members {}: a majority removes them within a minute; \
-         if this lasts, restart them, or run `rumour forget NAME` for each one that is lost",
-        Vec::from_iter(.nodes.iter().map(NodeId::as_str)).join(", ")
+         if this lasts, restart them, or forget each one that is lost: {}",
+        Vec::from_iter(.nodes.iter().map(NodeId::as_str)).join(", "),
+        forget_each(.nodes)
     )]
     MembersDown {
         /// The members' names.
@@ -50,6 +52,16 @@ pub enum NotReady {
     /// The node is not connected to a majority of the members.
     #[error("this node does not reach a majority of the members")]
     NoMajority,
+    /// The node has had no working primary for so long that its routed commands fail.
+    #[error(
+        "this node cannot answer routed commands, because it has no working primary: check the load and the \
+         network of {}",
+        Vec::from_iter(.nodes.iter().map(NodeId::as_str)).join(", ")
+    )]
+    NoPrimary {
+        /// The members that are slow or unreachable, or else the one that should lead. This node may be among them.
+        nodes: Vec<NodeId>,
+    },
     /// The node knows no cluster, and waits for [silent seeds](crate::Status::silent_seeds).
     #[error(
         "this node waits for {}, which may have the cluster's data, for up to --accept-loss-after: start or reconnect \

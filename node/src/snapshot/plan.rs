@@ -196,8 +196,8 @@ impl RestoreBarrier {
         let Some(manifest) = latest(states) else { return Next::StartEmpty };
         if let Some(other) = manifests(states).find(|other| other.origin != manifest.origin) {
             return Next::Wait(format!(
-                "snapshots {} and {} belong to separately founded clusters: choose one with `rumour snapshot \
-                 restore NUMBER` on a node that has it",
+                "snapshots {0} and {1} belong to separately founded clusters: choose one with `rumour snapshot \
+                 restore {0}` or `rumour snapshot restore {1}` on a node that has it",
                 other.id.number, manifest.id.number
             ));
         }

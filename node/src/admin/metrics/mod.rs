@@ -133,7 +133,7 @@ pub(super) fn render(
     membership::register(registry, status);
     status.locks.iter().for_each(|status| locks::register(registry, status));
     status.rate_limits.iter().for_each(|status| rate_limits::register(registry, status));
-    status.routing.iter().for_each(|status| routing::register(registry, status));
+    status.routing.iter().for_each(|routing| routing::register(registry, routing, &status.members));
     operations::register(registry, status);
     let mut counter =
         |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
@@ -256,6 +256,11 @@ pub(super) fn render(
         collection.forced_ms,
     );
     gauge("replication_queued", "Keys queued for peers and not acknowledged", replication.queued);
+    gauge(
+        "silent_seeds",
+        "Silent seeds for which this starting node waits",
+        status.silent_seeds.len() as u64,
+    );
     gauge("ready", "1 when the node is ready to serve", u64::from(status.state == MemberState::Healthy));
 
     gauge(

@@ -1,12 +1,22 @@
 //! Metrics for routing. They appear once any node has routed a command.
 
+use std::collections::BTreeSet;
+
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 
-use super::health::gauge;
-use crate::report::status::RoutingStatus;
+use super::health::{gauge, gauges};
+use crate::report::status::{MemberStatus, RoutingStatus};
 
-pub(super) fn register(registry: &mut Registry, status: &RoutingStatus) {
+pub(super) fn register(registry: &mut Registry, status: &RoutingStatus, members: &[MemberStatus]) {
+    let nodes = BTreeSet::from_iter(members.iter().map(|member| &member.node).chain(&status.waiting_for));
+    gauges(
+        registry,
+        "routing_waiting_for",
+        "node",
+        "1 if this node cannot answer routed commands, and that member may be the cause",
+        nodes.into_iter().map(|node| (node.as_str(), f64::from(status.waiting_for.contains(node)))),
+    );
     for (name, help, value) in [
         ("routing_primary_slots", "Slots whose primary is this node", status.slots as f64),
         (

@@ -1,6 +1,7 @@
 //! Warnings about blocked membership changes and suspended slots.
 
 use super::verdict::names;
+use crate::base::advice::forget_each;
 use crate::report::status::{BlockReason, Status, Warning};
 
 /// Returns a warning that states how many slots refuse quorums, which nodes they wait for, and until when.
@@ -23,7 +24,8 @@ pub(super) fn suspension(status: &Status, now_ms: u64) -> Option<Warning> {
     Some(Warning::new(
         format!("{slots} slots have refused quorum operations for {lasted}, waiting for {missing}"),
         format!(
-            "Reconnect those nodes without restarting them. {deadline}; `rumour forget NAME` gives up on a node now."
+            "Reconnect those nodes without restarting them. {deadline}. To give up on a node now: {}.",
+            forget_each(&suspended.missing)
         ),
     ))
 }
@@ -34,18 +36,22 @@ pub(super) fn blocker(status: &Status, now_ms: u64) -> Option<Warning> {
     let (why, action) = match blocker.reason {
         BlockReason::NoMajority => (
             "there is no majority without",
-            "Start those nodes or fix the network. Run `rumour forget NAME` for each that is permanently \
-             lost.",
+            format!(
+                "Start those nodes or fix the network. Forget each that is permanently lost: {}.",
+                forget_each(&blocker.nodes)
+            ),
         ),
         BlockReason::OwnersDown | BlockReason::OldVersion => (
             "slots cannot move without",
             "Reconnect them if you can. After --rebalance-after the cluster suspends those slots and \
-             continues.",
+             continues."
+                .to_owned(),
         ),
         BlockReason::SlotsMoving => (
             "slots are still moving to or from",
             "Wait if `rumour events --follow` on those nodes shows progress. Otherwise check their links to \
-             all other nodes.",
+             all other nodes."
+                .to_owned(),
         ),
     };
     let lasted = duration(now_ms.saturating_sub(blocker.since_ms));

@@ -7,11 +7,12 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{History, MemberOverview, Sample};
+use crate::base::advice::{command_for_each, forget_each};
 use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::membership::MemberState;
 use crate::engine::MemberPlace;
 use crate::error::NotReady;
-use crate::report::status::{Coverage, Margins, Status, Warning};
+use crate::report::status::{Coverage, Margins, RoutingStatus, Status, Warning};
 
 /// Thresholds for lag and failure rate. They match those of the alert rules.
 const LAG_S: f64 = 10.0;
@@ -150,9 +151,11 @@ pub(super) fn judge(
         [one] => format!(
             "Restart {one}, or fix the network to it. If it is permanently lost, run `rumour forget {one}`."
         ),
-        _ => "Check one of those nodes. If it is running, fix the network and restart nothing. If not, \
-              restart them."
-            .to_owned(),
+        _ => format!(
+            "Check one of those nodes. If it is running, fix the network and restart nothing. If not, \
+             restart them. Forget only those that are permanently lost: {}.",
+            forget_each(&gone)
+        ),
     };
     let failing = latest.filter(|sample| sample.errors_per_s > FAILED_SHARE * sample.ops_per_s);
     let mut may_fail = slots.copies_min.saturating_sub(1);
@@ -171,17 +174,25 @@ pub(super) fn judge(
         not_ready,
         Some(NotReady::NoMember | NotReady::CatchingUp | NotReady::NoVoter | NotReady::MembersDown { .. })
     );
-    if slots.ownerless > 0 && !gone.is_empty() && status.state != MemberState::Leaving {
+    let outage = status.routing.as_ref().and_then(|routing| routing.outage(&status.members));
+    if let Some(NotReady::SilentSeeds { seeds }) = &not_ready {
+        let cause = format!("{me} waits for silent seeds that may have the data: {}", seeds.join(", "));
+        let action =
+            format!("Start or reconnect them. To continue without their data: {}.", forget_each(seeds));
+        verdict(Health::Unavailable, cause, &action)
+    } else if slots.ownerless > 0 && !gone.is_empty() && status.state != MemberState::Leaving {
         let cause = format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless);
         verdict(Health::Unavailable, cause, &bring_back)
-    } else if is_joining && gone.is_empty() {
+    } else if is_joining && gone.is_empty() && outage.is_none() {
         let action = "Wait: the node is admitted within 30 seconds, and then receives its data.";
         degraded(format!("{me} is joining"), action)
-    } else if matches!(not_ready, Some(NotReady::MembersDown { .. })) {
+    } else if matches!(not_ready, Some(NotReady::MembersDown { .. })) && outage.is_none() {
         degraded(format!("{me} is new, and not ready while {} unreachable", are(&gone)), &bring_back)
     } else if matches!(not_ready, Some(NotReady::NoMajority)) && !gone.is_empty() {
         let cause = format!("{} unreachable, so {me} has no majority", are(&gone));
         verdict(Health::Unavailable, cause, &bring_back)
+    } else if let Some(Warning { cause, action }) = outage {
+        verdict(Health::Unavailable, format!("At {me}, {cause}"), &action)
     } else if let Some(why) = not_ready {
         let waiting = status.snapshots.as_ref().and_then(|snapshots| snapshots.waiting.clone());
         let why = waiting.unwrap_or_else(|| why.to_string());
@@ -204,6 +215,9 @@ pub(super) fn judge(
     } else if let Some(wrong) = some(MemberProblem::Clock) {
         let cause = format!("{} refusing writes because of a wrong clock", are(&wrong));
         degraded(cause, "Correct the clock there with NTP. Do not restart the node.")
+    } else if let Some(Warning { cause, action }) = status.routing.as_ref().and_then(RoutingStatus::slowness)
+    {
+        degraded(cause, &action)
     } else if let Some(sample) = failing {
         let action = "Run `INFO errorstats` on the nodes to see the errors, then check memory, sources or \
                       owners accordingly.";
@@ -213,9 +227,9 @@ pub(super) fn judge(
                       its queues.";
         degraded(format!("{} over {LAG_S} s behind with replication", are(&late)), action)
     } else if let Some(away) = some(MemberProblem::Maintenance) {
-        let action = "Nothing, if this is planned. `rumour maintenance off --node NAME` moves its slots to \
-                      other nodes.";
-        degraded(format!("{} away for maintenance", are(&away)), action)
+        let commands = command_for_each("rumour maintenance off --node", &away);
+        let action = format!("Nothing, if this is planned. To move the slots to other nodes: {commands}.");
+        degraded(format!("{} away for maintenance", are(&away)), &action)
     } else if slots.short + slots.ownerless > 0 {
         let health = if slots.ownerless > 0 { Health::Unavailable } else { Health::Degraded };
         let cause = format!("{} slots are being copied to their owners", slots.short + slots.ownerless);
@@ -299,7 +313,7 @@ mod tests {
     use super::*;
     use crate::engine::Engine;
     use crate::engine::testing::engine_at;
-    use crate::report::status::{ConfigurationStatus, RoutingStatus};
+    use crate::report::status::ConfigurationStatus;
 
     #[tokio::test]
     async fn only_a_minority_may_fail_if_routed_commands_need_a_majority() {
@@ -327,5 +341,24 @@ mod tests {
         let minority = verdict(2, Some(NotReady::NoMajority));
         assert_eq!(minority.health, Health::Unavailable);
         assert!(minority.cause.unwrap().starts_with("x and y are unreachable, so "));
+        assert!(minority.action.unwrap().ends_with("`rumour forget x`, `rumour forget y`."));
+    }
+
+    #[tokio::test]
+    async fn node_that_cannot_answer_is_unavailable_and_names_the_cause() {
+        let nodes: Vec<NodeId> = vec!["far".parse().unwrap()];
+        let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
+        status.routing = Some(RoutingStatus { waiting_for: nodes.clone(), ..RoutingStatus::default() });
+        let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min: 3, moving: false };
+        let verdict = |not_ready| judge(&status, not_ready, None, &[], slots, Margins::default(), None);
+        for not_ready in [None, Some(NotReady::CatchingUp), Some(NotReady::NoPrimary { nodes })] {
+            let outage = verdict(not_ready);
+            assert_eq!(outage.health, Health::Unavailable);
+            assert!(outage.cause.unwrap().ends_with("waiting for far"));
+        }
+
+        let waiting = verdict(Some(NotReady::SilentSeeds { seeds: vec!["[::1]:7470".to_owned()] }));
+        assert_eq!(waiting.health, Health::Unavailable);
+        assert!(waiting.action.unwrap().contains("`rumour forget '[::1]:7470'`"));
     }
 }

@@ -3,7 +3,9 @@
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::Warning;
+use super::{MemberStatus, Warning};
+use crate::base::advice::forget_each;
+use crate::cluster::membership::MemberState;
 
 /// How long a warning lasts after its cause.
 const WARNING_S: f64 = 3_600.0;
@@ -34,6 +36,11 @@ pub struct RoutingStatus {
     pub outgrown_s: Option<f64>,
     /// The connected members that may lack answered writes, because routed commands do not wait for them.
     pub lagging: Vec<NodeId>,
+    /// The members that respond much more slowly than a majority does. This node may be among them.
+    pub slow: Vec<NodeId>,
+    /// Empty while this node can answer routed commands. Otherwise the members that are slow or unreachable, or else
+    /// the one that should lead.
+    pub waiting_for: Vec<NodeId>,
     /// The node's setting for partitions: `continue` or `majority`.
     pub partition: String,
     /// Whether `majority` is in force.
@@ -57,10 +64,52 @@ pub(crate) fn outgrown() -> Warning {
     )
 }
 
+fn listed(nodes: &[NodeId]) -> String {
+    Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ")
+}
+
 impl RoutingStatus {
-    pub(super) fn warnings(&self) -> Vec<Warning> {
+    /// Returns a warning if the node cannot answer routed commands.
+    pub(crate) fn outage(&self, members: &[MemberStatus]) -> Option<Warning> {
+        if self.waiting_for.is_empty() {
+            return None;
+        }
+        let names = listed(&self.waiting_for);
+        let is_down = |node: &&NodeId| {
+            members.iter().all(|member| member.node != **node || member.state == MemberState::Down)
+        };
+        let down = Vec::from_iter(self.waiting_for.iter().filter(is_down));
+        let check = format!("Check the load and the network of {names}.");
+        let action = if self.needs_majority && !down.is_empty() {
+            format!(
+                "{check} Start those that are down. Forget only those that are lost: {}.",
+                forget_each(down)
+            )
+        } else {
+            check
+        };
+        Some(Warning::new(
+            format!("routed commands fail without a working primary, waiting for {names}"),
+            action,
+        ))
+    }
+
+    /// Returns a warning if some members are slow.
+    pub(crate) fn slowness(&self) -> Option<Warning> {
+        let names = listed(&self.slow);
+        (!self.slow.is_empty()).then(|| {
+            Warning::new(
+                format!("routed commands are slow at {names}"),
+                format!("Check the load and the network of {names}, or send the clients to other nodes."),
+            )
+        })
+    }
+
+    pub(super) fn warnings(&self, members: &[MemberStatus]) -> Vec<Warning> {
         let is_recent = |since_s: Option<f64>| since_s.is_some_and(|since_s| since_s < WARNING_S);
-        let mut warnings = Vec::from_iter(is_recent(self.outgrown_s).then(outgrown));
+        let mut warnings = Vec::from_iter(self.outage(members));
+        warnings.extend(self.slowness());
+        warnings.extend(is_recent(self.outgrown_s).then(outgrown));
         if is_recent(self.spanning_last_s) {
             warnings.push(Warning::new(
                 "routed commands have used keys with different primaries, and were not atomic for all of them",
@@ -70,7 +119,7 @@ impl RoutingStatus {
         warnings.extend(self.lagging.iter().map(|node| {
             Warning::new(
                 format!("routed commands do not wait for {node}, which lags and may lack answered writes"),
-                "Check that node's load and network. Commands wait for it again once it has caught up.",
+                "Check that node's load and network. Commands wait for it again once it keeps up.",
             )
         }));
         if let Some((primary, relay)) = self.primary.as_ref().zip(self.relay.as_ref()) {
@@ -81,17 +130,11 @@ impl RoutingStatus {
                 "Check the network between this node and the primary.",
             ));
         }
-        if self.is_cut_off {
-            warnings.push(Warning::new(
-                "this node refuses routed commands, because it reaches no majority with a primary",
-                "Bring back the members that are down, or remove them with `rumour forget`.",
-            ));
-        }
         if !self.continuing.is_empty() {
-            let names = Vec::from_iter(self.continuing.iter().map(ToString::to_string)).join(", ");
+            let names = listed(&self.continuing);
             warnings.push(Warning::new(
                 format!("both sides of a partition would continue, because --partition majority is not set on {names}"),
-                "Give all members that setting.",
+                format!("Restart {names} with --partition majority, one at a time."),
             ));
         } else if self.partition == "majority" && !self.needs_majority {
             warnings.push(Warning::new(

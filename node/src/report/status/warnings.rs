@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{RoutingStatus, Status};
+use super::Status;
+use crate::base::advice::forget_each;
 use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
 use crate::cluster::configuration::{ClusterConfig, FullReplicationObstacle};
@@ -125,7 +126,7 @@ impl Status {
             ));
         }
         warnings.extend(self.locks.iter().flat_map(lock_warnings));
-        warnings.extend(self.routing.iter().flat_map(RoutingStatus::warnings));
+        warnings.extend(self.routing.iter().flat_map(|routing| routing.warnings(&self.members)));
         warnings
     }
 }
@@ -134,9 +135,11 @@ impl Status {
 pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item = Warning> + use<> {
     let listed = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ");
     let timed_out = cluster.is_ready_by_timeout().then(|| {
+        let unreachable = cluster.unreachable_members();
+        let commands = forget_each(&unreachable);
         Warning::new(
-            format!("readiness no longer waits for {}", listed(&cluster.unreachable_members())),
-            "Stop no further node. Restart those members, or run `rumour forget NAME` for each one that is lost.",
+            format!("readiness no longer waits for {}", listed(&unreachable)),
+            format!("Stop no further node. Restart those members, or forget each lost one: {commands}."),
         )
     });
     let not_full = cluster.full_replication_obstacle().map(|obstacle| {
@@ -165,7 +168,8 @@ fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
                 "Check the network between the voters that `rumour locks` lists.".to_owned()
             }
             nodes => {
-                format!("Restart or reconnect {nodes}. Run `rumour forget NAME` for a node that is lost.")
+                let commands = forget_each(&locks.unreachable);
+                format!("Restart or reconnect {nodes}. Forget each node that is lost: {commands}.")
             }
         };
         warnings.push(Warning::new(

@@ -41,7 +41,7 @@ impl Lags {
         self.0.retain(|_, lag| lag.recovered_at.is_none_or(|at| now < at + RELAPSE_WINDOW));
         let probation = match self.0.get(&member) {
             Some(lag) if lag.recovered_at.is_none() => return false,
-            Some(lag) => (2 * lag.probation).clamp(TRIAL_INTERVAL, PROBATION_LIMIT),
+            Some(lag) => (lag.probation * 2).clamp(TRIAL_INTERVAL, PROBATION_LIMIT),
             None => Duration::ZERO,
         };
         self.0.insert(member, Lag { probation, passing_since: None, recovered_at: None });
