@@ -79,7 +79,7 @@ def node(binary: str, name: str, *flags: str) -> Iterator[subprocess.Popen[bytes
 
 
 def write_at_once(ports: list[int]) -> None:
-    """Conflicts have no series before the first one, and neither has the lock group before its first request."""
+    """Conflicts have no series before the first one, and neither have routing and the lock group before a request."""
     tls = ssl.create_default_context(cafile="door.pem")
     with ExitStack() as stack:
         plain = [stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=5)) for port in ports]
@@ -88,8 +88,11 @@ def write_at_once(ports: list[int]) -> None:
             for number, client in enumerate(clients):
                 client.sendall(f"SET key{key} {number}\r\n".encode())
         for client in clients:
-            client.sendall(b"GET lock:a\r\n")
-            client.recv(1)
+            client.sendall(b"GET lock:a\r\nLPUSH jobs 1\r\nECHO done\r\n")
+            # The node may drop the waiting commands of a client that has left.
+            with client.makefile("rb") as replies:
+                while replies.readline() not in (b"done\r\n", b""):
+                    pass
 
 
 def scrape(binary: str) -> str:
@@ -122,6 +125,7 @@ def scrape(binary: str) -> str:
             if healthy and (blocked := re.search(r"(?m)(^.*\brumour_membership_blocked[ {].*\n)+", text)):
                 return blocked[0] + healthy
             awaited = ["rumour_conflicts_total{", "rumour_clock_off_seconds{", "rumour_copies_missing 1", "rumour_lock_holders "]
+            awaited.append("rumour_routing_waiting_for{")
             if not healthy and all(f"\n{series}" in text for series in awaited):
                 healthy = text
                 two.kill()

@@ -83,6 +83,24 @@ groups:
           summary: 'Membership changes of {{ $labels.job }} have waited for {{ $labels.node }} for over 3 minutes ({{ $labels.reason }}).'
           runbook: docs/runbook.md#rumourmembershipblocked
 
+      # The nodes themselves allow for an ordinary failover.
+      - alert: RumourRoutingUnavailable
+        expr: sum by (job, node) (rumour_routing_waiting_for) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} nodes of {{ $labels.job }} cannot answer routed commands, and wait for {{ $labels.node }}.'
+          runbook: docs/runbook.md#rumourroutingunavailable
+
+      # Fires early, because the nodes continue without the seeds' data after --accept-loss-after.
+      - alert: RumourSeedsSilent
+        expr: count by (job) (rumour_silent_seeds > 0)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} nodes of {{ $labels.job }} wait for a silent seed that may have the data.'
+          runbook: docs/runbook.md#rumourseedssilent
+
       - alert: RumourLocksUnavailable
         expr: min by (job) (rumour_lock_leaderless_seconds) > 30
         labels: {severity: critical}

@@ -340,3 +340,31 @@ tests:
         exp_samples:
           - {labels: '{alertname="RumourLocksUnavailable", job="rumour"}', value: 1}
           - {labels: '{alertname="RumourLocksLost", job="rumour"}', value: 1}
+
+  - name: an outage of routing that lasts is one alert, which names the slow member
+    interval: 30s
+    input_series:
+      - *up
+      - *ready
+      - {series: 'rumour_routing_waiting_for{job="rumour", instance="a", node="b"}', values: 0x30}
+      - {series: 'rumour_routing_waiting_for{job="rumour", instance="a", node="c"}', values: 0 1 0x9 1x18}
+      - {series: 'rumour_routing_waiting_for{job="rumour", instance="b", node="c"}', values: 0 1 0x9 1x18}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 6m, exp_samples: []}
+      - expr: *fired
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="RumourRoutingUnavailable", job="rumour", node="c"}', value: 1}
+
+  - name: a restarted node keeps waiting for a seed
+    interval: 30s
+    input_series:
+      - *up
+      - *ready
+      - {series: 'rumour_silent_seeds{job="rumour", instance="b"}', values: 2 1 0x9 1x18}
+    promql_expr_test:
+      - {expr: *fired, eval_time: 6m, exp_samples: []}
+      - expr: *fired
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="RumourSeedsSilent", job="rumour"}', value: 1}

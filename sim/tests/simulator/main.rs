@@ -30,6 +30,7 @@ mod scenario_files;
 mod scenarios;
 mod service_tests;
 mod silent_seeds;
+mod slow_members;
 mod slow_requests;
 mod stop;
 mod sweep;
