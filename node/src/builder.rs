@@ -185,6 +185,9 @@ impl NodeBuilder {
     /// gives up on writes that only those owners may hold. Must be at least two minutes; `None` waits for the
     /// owners or for `rumour forget`. Tombstones wait as long for an unreachable member. Use the same value on
     /// all nodes; if they differ, the longest applies. Default five minutes.
+    ///
+    /// With [`Partition::Majority`] and [`Route::All`], a node that finds no cluster waits as long for silent seeds
+    /// before it serves, so start the nodes of a new cluster concurrently.
     pub fn accept_loss_after(mut self, time: Option<Duration>) -> Self {
         self.accept_loss_after = Some(time.unwrap_or(Duration::MAX));
         self

@@ -6,6 +6,5 @@ mod node;
 
 pub use self::cache::{CacheError, LoadError};
 pub(crate) use self::failure::Failure;
-pub(crate) use self::node::forget_commands;
 pub use self::node::{ForgetError, MaintenanceError, NodeError, NotReady};
 pub use crate::consensus::LockError;

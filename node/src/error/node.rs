@@ -65,24 +65,14 @@ pub enum NotReady {
     /// The node knows no cluster, and waits for [silent seeds](crate::Status::silent_seeds).
     #[error(
         "this node waits for {}, which may have the cluster's data, for up to --accept-loss-after: start or reconnect \
-         them, or continue without their data with `{}`",
+         them, or continue without their data with {}",
         .seeds.join(", "),
-        forget_commands(.seeds)
+        forget_each(.seeds)
     )]
     SilentSeeds {
         /// The addresses of the seeds, or their names if a snapshot lists them.
         seeds: Vec<String>,
     },
-}
-
-/// Returns the command line that ends the wait for these seeds.
-pub(crate) fn forget_commands(seeds: &[String]) -> String {
-    let command = |seed: &String| {
-        // A shell would expand the brackets of an IPv6 address.
-        let quote = if seed.contains('[') { "'" } else { "" };
-        format!("rumour forget {quote}{seed}{quote}")
-    };
-    Vec::from_iter(seeds.iter().map(command)).join(" && ")
 }
 
 /// The reason why a request to forget a member failed. Nothing has changed.

@@ -59,7 +59,7 @@ impl Runtime {
 
     fn find_silent_nodes(&self) -> Vec<SilentNode> {
         let mut silent = Vec::new();
-        if self.has_final_snapshot() {
+        if self.is_snapshot_settled() {
             return silent;
         }
         for (node, addr) in self.snapshot_members() {

@@ -11,7 +11,6 @@ use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
 use crate::cluster::configuration::{ClusterConfig, FullReplicationObstacle};
 use crate::consensus::{LockStatus, STATE_BYTES_LIMIT};
-use crate::error::forget_commands;
 
 /// A source counts as behind once a write has waited this long for it.
 const SOURCE_WAIT_MS: u64 = 60_000;
@@ -119,10 +118,10 @@ impl Status {
         }
         if !self.silent_seeds.is_empty() {
             let seeds = self.silent_seeds.join(", ");
-            let commands = forget_commands(&self.silent_seeds);
+            let commands = forget_each(&self.silent_seeds);
             warnings.push(Warning::new(
                 format!("the start waits for {seeds}, which may have the cluster's data"),
-                format!("Start or reconnect them, or continue without their data with `{commands}`."),
+                format!("Start or reconnect them, or continue without their data with {commands}."),
             ));
         }
         warnings.extend(self.locks.iter().flat_map(lock_warnings));

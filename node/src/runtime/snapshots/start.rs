@@ -98,9 +98,11 @@ impl Runtime {
         members.filter(|(node, _)| *node != self.me.node).filter_map(|(_, addr)| *addr).collect()
     }
 
-    /// Returns whether the snapshot to start from is known to have the last data of its cluster.
-    pub(in crate::runtime) fn has_final_snapshot(&self) -> bool {
-        self.snapshots.as_ref().is_some_and(|snapshots| snapshots.start.lock().barrier.has_all_data)
+    /// Returns whether the snapshot to start from has the last data of its cluster, or is being loaded already.
+    pub(in crate::runtime) fn is_snapshot_settled(&self) -> bool {
+        let Some(snapshots) = &self.snapshots else { return false };
+        let start = snapshots.start.lock();
+        start.barrier.has_all_data || start.loading.is_some()
     }
 
     /// Returns the members of the snapshot to start from, except those that a new name has replaced.
