@@ -12,7 +12,7 @@ use crate::cluster::membership::{Member, RedisAddr};
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::peers::{Probe, Rpc};
-use crate::services::clients::ClientService;
+use crate::services::clients::{ClientService, ReplicaLookup};
 
 impl Engine {
     pub(crate) fn clients(&self) -> &Arc<ClientService> {
@@ -53,6 +53,25 @@ impl Engine {
     /// Returns whether this node stops answering routed commands while it has no majority.
     pub(crate) fn wants_majority(&self) -> bool {
         self.inner.partition == Partition::Majority
+    }
+
+    /// Returns how many members form a majority.
+    pub(crate) fn majority_size(&self) -> usize {
+        self.inner.cluster.lock().voters().members.len() / 2 + 1
+    }
+
+    /// Returns whether this node cannot answer routed commands, because it reaches no majority with a primary.
+    pub(crate) fn is_in_minority(&self) -> bool {
+        let routing = self.routing();
+        routing.needs_majority() && (!routing.has_majority() || routing.outage().is_some())
+    }
+
+    /// Returns whether a member would confirm to a Sentinel client that it is a replica. Members of 0.4.0 and those
+    /// without a Sentinel port would not.
+    pub(crate) fn can_report_replica_role(&self, node: &NodeId) -> bool {
+        let peers = &self.services().peers;
+        let has_port = node == self.node() || peers.view.lock().sentinel(node).is_some();
+        has_port && peers.by_name(node).is_none_or(|peer| ReplicaLookup::is_supported_by(&peer))
     }
 
     /// Returns whether a member answers a request within `timeout`.

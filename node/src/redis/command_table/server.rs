@@ -9,7 +9,7 @@ use crate::redis::command::flag::{
 };
 use crate::redis::command::{Command, StrongUse};
 use crate::redis::commands::connection::select;
-use crate::redis::commands::sentinel;
+use crate::redis::commands::role;
 use crate::redis::commands::server::{command, config, dbsize, flush, info, namespace, save, slowlog, time};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -55,8 +55,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[UNSTABLE])
         .run(save::last_save),
     Command::new("role", 1, ANYWHERE | FAST | SENTINEL, ADMINISTRATION | DANGEROUS)
-        .doc("server", "2.8.12", cost::CONSTANT, "Reports a master, because every node accepts writes.")
-        .run(sentinel::role),
+        .doc("server", "2.8.12", cost::CONSTANT, "Reports whether this node counts as a master or a replica.")
+        .run(role::role),
     Command::new("rumour.namespace", -2, 0, 0)
         .doc("server", "7.4.0", cost::BY_SUBCOMMAND, "Manages this node's rules for key prefixes.")
         .containing(NAMESPACE),

@@ -62,18 +62,14 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         "slots are assigned and moved automatically",
     ),
     row("sentinel", "only the Sentinel port serves it; start the node with --sentinel"),
-    row(
-        "sentinel|failover sentinel|simulate-failure",
-        "the primary is chosen automatically; stop its node to move it",
-    ),
+    row("sentinel|simulate-failure", "failures are not simulated; use SENTINEL FAILOVER, or stop a node"),
     row(
         "sentinel|config sentinel|flushconfig sentinel|monitor sentinel|remove sentinel|reset sentinel|set",
         "the only master is this cluster; name it with --sentinel-master",
     ),
-    row("sentinel|ckquorum", "nodes vote among themselves; ask the admin port for /readyz?majority"),
     row(
         "sentinel|debug sentinel|info-cache sentinel|is-master-down-by-addr \
-         sentinel|is-primary-down-by-addr sentinel|myid sentinel|pending-scripts",
+         sentinel|is-primary-down-by-addr sentinel|pending-scripts",
         "it concerns the internals of Sentinel; use rumour members",
     ),
     row("cluster|meet", "a node joins through its seeds; start it with --seed"),

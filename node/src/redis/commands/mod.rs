@@ -17,6 +17,7 @@ pub(crate) mod loading;
 mod multi_pop;
 pub(crate) mod pubsub;
 mod random_elements;
+pub(crate) mod role;
 #[cfg(feature = "scripts")]
 pub(crate) mod scripts;
 pub(crate) mod sentinel;

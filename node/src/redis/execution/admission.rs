@@ -52,7 +52,7 @@ impl Executor {
         Ok(limits.check_members(lengths().sum(), REQUEST_BYTES_LIMIT)?)
     }
 
-    /// Like [`admit`](Self::admit), at the Sentinel port. The user's permissions do not apply there.
+    /// Like [`admit`](Self::admit), at the Sentinel port. Only administrative commands need a permission there.
     pub(super) fn admit_as_sentinel(
         &mut self,
         args: Args<'_>,
@@ -63,6 +63,9 @@ impl Executor {
         let command = self.resolve(command, args)?;
         if !command.has(flag::SENTINEL) {
             return Err(unknown_at_sentinel(args));
+        }
+        if command.has(flag::ADMIN) {
+            self.check_user(command, args)?;
         }
         self.check_mode(command).map(|()| Some(command))
     }

@@ -39,6 +39,7 @@ pub enum RedisError {
 pub struct RedisDoor {
     port: Port,
     sentinel: Option<Port>,
+    sentinel_users: Option<Users>,
     master_name: MasterName,
     config: RedisConfig,
     lists_own_keys: bool,
@@ -93,6 +94,7 @@ impl RedisDoor {
         Ok(Self {
             port: Port::bind(addr, false).await.map_err(|source| RedisError::Listen { addr, source })?,
             sentinel: None,
+            sentinel_users: None,
             master_name: MasterName::default(),
             lists_own_keys: false,
             covers_all_clients: false,
@@ -116,6 +118,13 @@ impl RedisDoor {
     pub async fn bind_sentinel(self, addr: SocketAddr, master: MasterName) -> Result<Self, RedisError> {
         let port = Port::bind(addr, true).await.map_err(|source| RedisError::Listen { addr, source })?;
         Ok(Self { sentinel: Some(port), master_name: master, ..self })
+    }
+
+    /// Authenticates the clients of the Sentinel port against `users`, instead of the users of the Redis port. With
+    /// `Users::with_password(None)`, every client may use that port, and move the primary.
+    #[must_use]
+    pub fn for_sentinel_users(self, users: Users) -> Self {
+        Self { sentinel_users: Some(users), ..self }
     }
 
     /// Requires TLS for all connections.
@@ -228,6 +237,7 @@ impl RedisDoor {
         server.lists_own_keys = self.lists_own_keys;
         server.covers_all_clients = self.covers_all_clients;
         server.sentinel.name = self.master_name;
+        server.sentinel.users = self.sentinel_users;
         server.shutdown = self.shutdown;
         server.script_limits = self.script_limits;
         server.buffer_budget = self.buffer_budget;
@@ -291,7 +301,7 @@ async fn maintain(server: &ServerState) {
         server.load_turns.drop_expired();
         // The Sentinel port shares the node's limit, which a reload or `CONFIG SET` may have changed.
         server.sentinel.subscribers.set_limits(server.engine.pubsub().subscribers.limits());
-        let changes = server.users.changes();
+        let changes = server.users.changes() + server.sentinel.users.as_ref().map_or(0, Users::changes);
         if std::mem::replace(&mut user_changes, changes) != changes {
             server.close_revoked();
         }

@@ -3,92 +3,114 @@
 //! Every node executes or forwards every command, so a client works at any node that is alive. Naming the primary
 //! only saves a hop, whereas naming a dead node can stall a client until that node returns.
 
-use std::future::pending;
+use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rumour_transport::NodeId;
+use tokio::net::TcpStream;
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::membership::{Member, MemberState, RedisAddr};
 use crate::engine::Engine;
+use crate::redis::acl::Users;
 use crate::redis::config::MasterName;
 use crate::services::pubsub::{Audience, PublishedMessage, Subscribers};
-use crate::services::routing::PrimaryView;
 
-/// How long a query waits for a failover to end. After that, its client had better ask another node.
-const FAILOVER_LIMIT: Duration = Duration::from_secs(4);
-/// The interval at which the members are read, and a failed probe is repeated.
+/// How long a query waits for another node in each step. Clients give a Sentinel a few hundred milliseconds.
+const STEP_LIMIT: Duration = Duration::from_millis(50);
+/// How long a joining node waits to learn of the primary before it names another member.
+const JOIN_PATIENCE: Duration = Duration::from_secs(4);
+/// The interval at which the members are read.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The state of the Sentinel port.
 #[derive(Default)]
 pub(crate) struct Sentinel {
     pub(crate) name: MasterName,
+    /// The users of this port, unless it shares those of the Redis port.
+    pub(crate) users: Option<Users>,
     /// The subscribers of this port, who must not receive the applications' messages.
     pub(crate) subscribers: Arc<Subscribers>,
-    naming: watch::Sender<Naming>,
-    /// The node that has answered the latest probe, and when that was sent. Waiting queries share one probe.
-    probed: Mutex<Option<(NodeId, Instant)>>,
+    /// The latest published master. It stays during a handover.
+    named: watch::Sender<Option<Member>>,
+    /// Waiting queries share one check.
+    checked: Mutex<Option<ExitCheck>>,
+}
+
+struct ExitCheck {
+    node: NodeId,
+    began: Instant,
+    has_exited: bool,
 }
 
 /// What the Sentinel port reports about the master.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Master {
-    /// The address of the present master, or else of the latest one. `None` until there has been one.
-    pub(crate) addr: Option<RedisAddr>,
+    /// The present master, or else the latest one. `None` until there has been one, and without a Sentinel port.
+    pub(crate) member: Option<Member>,
     pub(crate) is_up: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Naming {
-    node: Option<NodeId>,
-    addr: Option<RedisAddr>,
-    /// Since when there has been no master.
-    missing_since: Option<Instant>,
+impl Master {
+    pub(crate) fn addr(&self) -> Option<&RedisAddr> {
+        self.member.as_ref()?.redis.as_ref()
+    }
+
+    /// Returns the members that are listed as replicas of this master.
+    pub(crate) fn replicas(&self, engine: &Engine) -> Vec<ListedReplica> {
+        let Some(master) = &self.member else { return Vec::new() };
+        let members = engine.advertised_members();
+        let Some(me) = members.iter().find(|member| member.node == *engine.node()) else { return Vec::new() };
+        let list = |member: &Member| {
+            Some(ListedReplica {
+                member: member.clone(),
+                addr: client_addr(me, member)?.clone(),
+                is_up: self.is_up && is_connected(me, member) && member.state == MemberState::Healthy,
+            })
+        };
+        members
+            .iter()
+            .filter(|member| member.node != master.node && engine.can_report_replica_role(&member.node))
+            .filter_map(list)
+            .collect()
+    }
 }
 
-impl Naming {
-    /// Records the present master. Returns its address if the subscribers must be told.
-    fn handle_choice(&mut self, master: Option<&Member>, now: Instant) -> Option<RedisAddr> {
-        self.node = master.map(|master| master.node.clone());
-        self.missing_since = master.is_none().then(|| self.missing_since.unwrap_or(now));
-        let addr = master?.redis.clone().filter(|addr| Some(addr) != self.addr.as_ref())?;
-        Some(self.addr.insert(addr).clone())
-    }
-
-    /// Returns until when a query that arrived at `asked` waits for a master that responds.
-    fn deadline(&self, asked: Instant) -> Instant {
-        self.missing_since.map_or(asked, |since| since.min(asked)) + FAILOVER_LIMIT
-    }
+/// What the Sentinel port reports about another member than the master.
+#[derive(Debug)]
+pub(crate) struct ListedReplica {
+    pub(crate) member: Member,
+    pub(crate) addr: RedisAddr,
+    pub(crate) is_up: bool,
 }
 
 impl Sentinel {
     /// Follows the primary and the members. Returns once the node is stopping.
     pub(crate) async fn follow(&self, engine: &Engine) {
+        let started = Instant::now();
         let mut views = engine.routing().watch_primary();
         while !engine.is_stopping() {
             let view = views.borrow_and_update().clone();
-            self.refresh(engine, &view);
+            // Joining can take minutes, and some clients ask no second Sentinel while the first one answers. An
+            // early guess would make subscribers drop their connections to a healthy primary.
+            let must_guess =
+                !engine.is_serving() && self.named.borrow().is_none() && started.elapsed() >= JOIN_PATIENCE;
+            if view.primary.is_some() || !view.has_one_primary || must_guess {
+                self.refresh(engine, view.primary.as_ref());
+            }
             let _ = timeout(TICK, views.changed()).await;
         }
     }
 
-    fn refresh(&self, engine: &Engine, view: &PrimaryView) {
-        // Joining can take minutes, and some clients ask no second Sentinel while the first one answers.
-        let has_master = view.primary.is_some() || !view.has_one_primary || !engine.is_serving();
+    fn refresh(&self, engine: &Engine, primary: Option<&NodeId>) {
         let members = engine.advertised_members();
         let Some(me) = members.iter().find(|member| member.node == *engine.node()) else { return };
-        let master = choose(me, &members, view.primary.as_ref()).filter(|_| has_master);
-        let before = self.naming.borrow().clone();
-        let mut naming = before.clone();
-        let switched = naming.handle_choice(master, Instant::now());
-        if naming != before {
-            self.naming.send_replace(naming);
-        }
-        // The first master is published too, because a subscriber may still use the one from before a restart.
-        if let Some((old, new)) = before.addr.or_else(|| me.redis.clone()).zip(switched) {
+        let Some(master) = choose(me, &members, primary) else { return };
+        let before = self.named.send_replace(Some(master.clone()));
+        if let Some((old, new)) = switch(me, before.as_ref(), master) {
             let name = &self.name;
             let old = format!("{} {}", old.host(), old.port());
             self.publish("+sdown", format!("master {name} {old}"));
@@ -106,57 +128,89 @@ impl Sentinel {
     }
 
     /// Returns the master as it is known now.
-    pub(crate) fn master(&self) -> Master {
-        let naming = self.naming.borrow();
-        Master { addr: naming.addr.clone(), is_up: naming.node.is_some() }
+    pub(crate) fn master(&self, engine: &Engine) -> Master {
+        let member = self.named.borrow().clone();
+        let is_up = member.is_some() && !(engine.is_serving() && engine.is_in_minority());
+        Master { member, is_up }
     }
 
-    /// Returns a master that has responded since the call. Clients ask the moment that their connection breaks,
-    /// which is seconds before the members notice a crash, so this waits for the end of a failover.
-    pub(crate) async fn responding_master(&self, engine: &Engine) -> Master {
+    /// Returns the master to which a client should connect.
+    ///
+    /// Clients ask the moment that their connection breaks, which is seconds before the members notice a crash. The
+    /// likely successor then stands in, and holds their commands. A master that is merely late stays named, because
+    /// clients that leave it resend commands which it may still execute.
+    pub(crate) async fn living_master(&self, engine: &Engine) -> Master {
+        // A node that has just started may be about to name its first master.
+        let mut changes = self.named.subscribe();
+        let _ = timeout(STEP_LIMIT, changes.wait_for(Option::is_some)).await;
+
+        let master = self.master(engine);
+        let Some(named) = &master.member else { return master };
+        if !master.is_up || named.node == *engine.node() {
+            return master;
+        }
+        let mut members = engine.advertised_members();
+        if self.has_exited(engine, named).await {
+            members.retain(|member| member.node != named.node);
+        }
+        let me = members.iter().find(|member| member.node == *engine.node());
+        match me.and_then(|me| choose(me, &members, Some(&named.node))) {
+            Some(member) => Master { member: Some(member.clone()), is_up: true },
+            None => Master { is_up: false, ..master },
+        }
+    }
+
+    /// Returns whether a member neither answers a probe nor listens on its Redis port.
+    async fn has_exited(&self, engine: &Engine, member: &Member) -> bool {
         let asked = Instant::now();
-        let mut changes = self.naming.subscribe();
-        loop {
-            let naming = changes.borrow_and_update().clone();
-            let responded = async {
-                match &naming.node {
-                    Some(node) => self.await_response(engine, node, asked).await,
-                    None => pending().await,
-                }
-            };
-            let is_up = tokio::select! {
-                biased;
-                () = responded => true,
-                () = sleep_until(naming.deadline(asked)) => false,
-                Ok(()) = changes.changed() => continue,
-            };
-            return Master { addr: naming.addr, is_up };
+        let mut checked = self.checked.lock().await;
+        if let Some(check) =
+            checked.as_ref().filter(|check| check.node == member.node && check.began >= asked)
+        {
+            return check.has_exited;
         }
+        let began = Instant::now();
+        let has_exited = !engine.probe(&member.node, STEP_LIMIT).await && refuses_clients(member).await;
+        *checked = Some(ExitCheck { node: member.node.clone(), began, has_exited });
+        has_exited
     }
+}
 
-    /// Waits until `node` has answered a probe that was sent after `asked`.
-    async fn await_response(&self, engine: &Engine, node: &NodeId, asked: Instant) {
-        if node == engine.node() {
-            return;
-        }
-        let mut probed = self.probed.lock().await;
-        while !probed.as_ref().is_some_and(|(responder, sent)| responder == node && *sent >= asked) {
-            let sent = Instant::now();
-            if engine.probe(node, FAILOVER_LIMIT).await {
-                *probed = Some((node.clone(), sent));
-            } else {
-                sleep(TICK).await;
-            }
-        }
-    }
+async fn refuses_clients(member: &Member) -> bool {
+    let ip = member.addr.ip();
+    // Any other advertised host may lead elsewhere from here than from the clients.
+    let Some(addr) = member.redis.as_ref().filter(|addr| addr.host().parse::<IpAddr>() == Ok(ip)) else {
+        return false;
+    };
+    let connected = timeout(STEP_LIMIT, TcpStream::connect((ip, addr.port()))).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+}
+
+/// Returns the old and the new address, if the subscribers must be notified. The first master is published too,
+/// because a subscriber may still use the one from before a restart.
+fn switch<'a>(
+    me: &'a Member,
+    before: Option<&'a Member>,
+    master: &'a Member,
+) -> Option<(&'a RedisAddr, &'a RedisAddr)> {
+    let old = before.unwrap_or(me).redis.as_ref()?;
+    let new = master.redis.as_ref()?;
+    (before.is_none() || old != new).then_some((old, new))
+}
+
+fn is_connected(me: &Member, member: &Member) -> bool {
+    member.node == me.node || member.connected_ms.is_some()
+}
+
+/// Returns a member's Redis address, if this node's clients can reach it.
+fn client_addr<'a>(me: &Member, member: &'a Member) -> Option<&'a RedisAddr> {
+    member.redis.as_ref().filter(|addr| !addr.is_local() || me.shares_machine_with(member))
 }
 
 /// Returns the primary if this node and its clients can reach it, and otherwise the first such member that is healthy.
 fn choose<'a>(me: &Member, members: &'a [Member], primary: Option<&NodeId>) -> Option<&'a Member> {
-    let mut reachable = members.iter().filter(|member| {
-        (member.node == me.node || member.connected_ms.is_some())
-            && member.redis.as_ref().is_some_and(|addr| !addr.is_local() || me.shares_machine_with(member))
-    });
+    let mut reachable =
+        members.iter().filter(|member| is_connected(me, member) && client_addr(me, member).is_some());
     let primary = reachable.clone().find(|member| Some(&member.node) == primary);
     primary.or_else(|| reachable.find(|member| member.state == MemberState::Healthy))
 }
@@ -209,20 +263,9 @@ mod tests {
 
     #[test]
     fn only_a_new_address_is_published() {
-        let (members, mut naming, now) = (members([0; 4]), Naming::default(), Instant::now());
-        let published = |at: Option<usize>| naming.handle_choice(at.map(|at| &members[at]), now).is_some();
-        let choices = [None, Some(0), Some(0), None, Some(0), None, Some(1), Some(0)];
-        assert_eq!(choices.map(published), [false, true, false, false, false, false, true, true]);
-    }
-
-    #[test]
-    fn queries_wait_only_while_a_failover_may_be_in_progress() {
-        let (mut naming, lost) = (Naming::default(), Instant::now());
-        let later = lost + 2 * FAILOVER_LIMIT;
-        naming.handle_choice(None, lost);
-        naming.handle_choice(None, later);
-        assert_eq!(naming.deadline(later), lost + FAILOVER_LIMIT);
-        naming.handle_choice(members([0; 4]).first(), later);
-        assert_eq!(naming.deadline(later), later + FAILOVER_LIMIT);
+        let members = members([0; 4]);
+        let mut before = None;
+        let published = |at: usize| switch(&members[0], before.replace(&members[at]), &members[at]).is_some();
+        assert_eq!([0, 0, 1, 1, 0].map(published), [true, false, true, false, true]);
     }
 }

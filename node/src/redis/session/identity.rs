@@ -5,9 +5,14 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::Session;
-use crate::redis::acl::{Denial, User};
+use crate::redis::acl::{Denial, User, Users};
 
 impl Session {
+    /// Returns the users of the port to which the client has connected.
+    pub(crate) fn users(&self) -> &Users {
+        self.server.sentinel.users.as_ref().filter(|_| self.is_sentinel).unwrap_or(&self.server.users)
+    }
+
     pub(crate) fn log_in(&mut self, user: Arc<User>) {
         self.client.update(|details| details.user = Some(Arc::clone(&user)));
         // The user may have been revoked just before this client was listed as one of its clients.
@@ -19,7 +24,7 @@ impl Session {
     /// Logs in as the default user if that is enabled and needs no password. Otherwise leaves the client
     /// unauthenticated.
     pub(super) fn log_out(&mut self) {
-        let user = self.server.users.default_user();
+        let user = self.users().default_user();
         if user.is_on && user.is_open {
             return self.log_in(user);
         }
@@ -31,9 +36,9 @@ impl Session {
     /// Applies changes to the session's user, starting with the next request.
     #[inline]
     pub(crate) fn refresh_user(&mut self) {
-        let changes = self.server.users.changes();
+        let changes = self.users().changes();
         if std::mem::replace(&mut self.user_changes, changes) != changes && self.authenticated {
-            match self.server.users.get(self.user.name.as_bytes()).filter(|_| !self.user.is_revoked()) {
+            match self.users().get(self.user.name.as_bytes()).filter(|_| !self.user.is_revoked()) {
                 Some(user) => self.log_in(user),
                 None => self.closing = true,
             }

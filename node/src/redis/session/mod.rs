@@ -71,7 +71,7 @@ pub(crate) struct Session {
     user_changes: u64,
     /// Whether the client has sent `MONITOR`.
     pub(crate) is_monitor: bool,
-    /// Whether the client has connected to the Sentinel port, where every authenticated user may do everything.
+    /// Whether the client has connected to the Sentinel port.
     pub(crate) is_sentinel: bool,
     /// Whether the connection closes after the reply to the current request.
     pub(crate) closing: bool,
@@ -126,7 +126,7 @@ impl Session {
         let mut session = Self {
             engine: server.engine.remembering().counting(lookups).at(Levels::default()),
             authenticated: false,
-            user_changes: server.users.changes(),
+            user_changes: 0,
             user: server.users.default_user(),
             is_monitor: false,
             is_sentinel: client.update(|details| details.is_sentinel),
@@ -161,6 +161,7 @@ impl Session {
             input: InputDetails::default(),
             transaction: TransactionDetails::default(),
         };
+        session.user_changes = session.users().changes();
         session.log_out();
         session
     }

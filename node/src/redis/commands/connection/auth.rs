@@ -9,7 +9,7 @@ use crate::redis::session::Session;
 
 pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     match args.len() {
-        2 if session.server.users.default_user().is_open => return Err(CommandError::NoPasswordConfigured),
+        2 if session.users().default_user().is_open => return Err(CommandError::NoPasswordConfigured),
         2 => authenticate(session, DEFAULT_USER.as_bytes(), args.at(1))?,
         3 => authenticate(session, args.at(1), args.at(2))?,
         _ => return Err(CommandError::Syntax),
@@ -20,7 +20,7 @@ pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 
 /// Logs the session in. After a wrong password the session keeps its current user.
 fn authenticate(session: &mut Session, name: &[u8], password: &[u8]) -> CommandResult {
-    let Some(user) = session.server.users.get(name).filter(|user| user.accepts(password)) else {
+    let Some(user) = session.users().get(name).filter(|user| user.accepts(password)) else {
         RedisStats::add(&session.server.stats.wrong_passwords, 1);
         tracing::debug!(client = session.client.id, "wrong password on a Redis connection");
         session.log_denial("auth", b"AUTH", name);

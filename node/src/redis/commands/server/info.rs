@@ -6,8 +6,8 @@ use std::fmt::{Display, Write as _};
 use tokio::time::Instant;
 
 use crate::base::process::{ProcessorTime, memory_limit_bytes};
-use crate::redis::commands::cluster::topology::id_of;
-use crate::redis::commands::sentinel::address_of;
+use crate::redis::commands::role::Role;
+use crate::redis::commands::sentinel::{address_of, run_id};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
@@ -48,6 +48,8 @@ struct Facts<'a> {
     session: &'a Session,
     status: Status,
     totals: Totals,
+    /// Whether the client has asked for the section on replication by name.
+    names_replication: bool,
 }
 
 type Section = fn(&Facts<'_>, &mut Text);
@@ -88,7 +90,8 @@ pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     // Earlier requests of the same batch may have changed what is counted for this client.
     session.publish(Instant::now());
     let status = session.engine.status();
-    let facts = Facts { totals: session.server.totals(&status), session, status };
+    let names_replication = args.from(1).any(|name| name.eq_ignore_ascii_case(b"replication"));
+    let facts = Facts { totals: session.server.totals(&status), session, status, names_replication };
     let mut text = Text(String::new());
     let sections: &[(&str, Section)] = if facts.session.is_sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
     for &(title, fill) in sections {
@@ -112,28 +115,27 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("os", std::env::consts::OS);
     text.field("arch_bits", usize::BITS);
     text.field("process_id", std::process::id());
-    text.field("run_id", run_id(session, status));
+    text.field("run_id", run_id(&status.node, session.engine.incarnation()));
     text.field("tcp_port", session.client.local().port());
     text.field("server_time_usec", session.engine.now_ms().saturating_mul(1000));
     text.field("uptime_in_seconds", uptime_s);
     text.field("uptime_in_days", uptime_s / 86_400);
 }
 
-/// Returns an identifier that changes with each start of the node.
-fn run_id(session: &Session, status: &Status) -> String {
-    id_of(&format!("run {}", session.engine.incarnation()), &status.node)
-}
-
 fn sentinel(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     let name = &session.server.sentinel.name;
-    let master = session.server.sentinel.master();
+    let master = session.server.sentinel.master(&session.engine);
+    let replicas = master.replicas(&session.engine).len();
     let (host, port) = address_of(&master, session);
     let sentinels = session.engine.other_sentinels().len() + 1;
     let status = if master.is_up { "ok" } else { "sdown" };
     text.field("sentinel_masters", 1);
+    text.field("sentinel_tilt", 0);
     text.field(
         "master0",
-        format_args!("name={name},status={status},address={host}:{port},slaves=0,sentinels={sentinels}"),
+        format_args!(
+            "name={name},status={status},address={host}:{port},slaves={replicas},sentinels={sentinels}"
+        ),
     );
 }
 
@@ -224,12 +226,37 @@ fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn replication(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
-    // Clients check the role to find out whether a node accepts writes, and every node does.
-    text.field("role", "master");
-    text.field("connected_slaves", 0);
+fn replication(Facts { session, status, names_replication, .. }: &Facts<'_>, text: &mut Text) {
+    // Load balancers and libraries ask for this section by name to learn whether a node accepts writes. Monitoring,
+    // which expects one master, and ioredis, which may expect a replica, ask for all sections.
+    match Role::of(session, !*names_replication) {
+        Role::Master { replicas } => {
+            text.field("role", "master");
+            text.field("connected_slaves", replicas.len());
+            for (index, replica) in replicas.iter().enumerate() {
+                text.field(
+                    &format!("slave{index}"),
+                    format_args!(
+                        "ip={},port={},state=online,offset=0",
+                        replica.addr.host(),
+                        replica.addr.port()
+                    ),
+                );
+            }
+        }
+        Role::Replica { host, port, is_linked } => {
+            text.field("role", "slave");
+            text.field("master_host", host);
+            text.field("master_port", port);
+            text.field("master_link_status", if is_linked { "up" } else { "down" });
+            text.field("master_sync_in_progress", u8::from(!session.engine.is_serving()));
+            text.field("slave_repl_offset", 0);
+            text.field("slave_read_only", 0);
+            text.field("connected_slaves", 0);
+        }
+    }
     text.field("master_failover_state", "no-failover");
-    text.field("master_replid", run_id(session, status));
+    text.field("master_replid", run_id(&status.node, session.engine.incarnation()));
     text.field("master_repl_offset", 0);
 }
 
