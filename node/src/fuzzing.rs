@@ -80,6 +80,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::pubsub::Broadcast>(),
     rpc::<crate::services::pubsub::Census>(),
     rpc::<crate::services::clients::ClientRequest>(),
+    rpc::<crate::services::clients::ReplicaLookup>(),
     rpc::<crate::services::pubsub::EventSetting>(),
     rpc::<crate::services::pubsub::Received>(),
     rpc::<crate::services::routing::AwaitHolders>(),

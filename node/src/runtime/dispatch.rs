@@ -22,7 +22,7 @@ use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standi
 use crate::peers::{Incoming, Probe, Rpc, Serve};
 use crate::progress::DeliveryRequest;
 use crate::services::Services;
-use crate::services::clients::ClientRequest;
+use crate::services::clients::{ClientRequest, ReplicaLookup};
 use crate::services::eviction::{HotKeysRequest, ReadHints};
 use crate::services::forwarding::version_4::{Forward, ForwardUpdates, QueryRequest};
 use crate::services::forwarding::{
@@ -167,6 +167,7 @@ impl Runtime {
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
             ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,
+            ReplicaLookup::KIND => request.serve::<ReplicaLookup>(clients).await,
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
             Received::KIND => request.serve::<Received>(pubsub).await,

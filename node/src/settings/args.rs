@@ -128,13 +128,19 @@ pub struct RunArgs {
     /// Scope of CLIENT LIST, CLIENT KILL and CLIENT UNBLOCK [default: node]
     #[arg(long, env = "RUMOUR_REDIS_CLIENTS", value_name = "cluster|node")]
     pub redis_clients: Option<RedisKeys>,
-    /// TCP address at which Sentinel clients find the primary, or "off"; it has the users, TLS and limits of
+    /// TCP address at which Sentinel clients find the primary, or "off"; it has the TLS and limits of
     /// the Redis port [default: off]
     #[arg(long, env = "RUMOUR_SENTINEL", value_name = "ADDR")]
     pub sentinel: Option<String>,
     /// The master's name that Sentinel clients ask for [default: mymaster]
     #[arg(long, env = "RUMOUR_SENTINEL_MASTER", value_name = "NAME")]
     pub sentinel_master: Option<MasterName>,
+    /// File with a password for the Sentinel port, which otherwise has the users of the Redis port [default: none]
+    #[arg(long, env = "RUMOUR_SENTINEL_PASSWORD_FILE", value_name = "FILE")]
+    pub sentinel_password_file: Option<PathBuf>,
+    /// Ask for no password at the Sentinel port; anyone who reaches it can then move the primary
+    #[arg(long, env = "RUMOUR_SENTINEL_NO_PASSWORD", value_parser = BoolishValueParser::new())]
+    pub sentinel_no_password: bool,
     /// TCP address of the admin port, or "off" [default: 127.0.0.1:7480]
     #[arg(long, env = "RUMOUR_ADMIN", value_name = "ADDR")]
     pub admin: Option<String>,

@@ -34,6 +34,7 @@ impl BoundPorts {
                 keys,
                 clients,
                 sentinel,
+                sentinel_users,
                 users,
                 tls,
                 limits,
@@ -44,6 +45,9 @@ impl BoundPorts {
             let mut door = empower(RedisDoor::bind(config).await.map_err(SettingsError::failed)?);
             if let Some((addr, master)) = sentinel {
                 door = door.bind_sentinel(addr, master).await.map_err(SettingsError::failed)?;
+            }
+            if let Some(users) = sentinel_users {
+                door = door.for_sentinel_users(users);
             }
             if clients == RedisKeys::Cluster {
                 door = door.covering_all_clients();

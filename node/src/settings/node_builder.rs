@@ -174,6 +174,7 @@ pub fn warn_about_settings(args: &RunArgs) {
         (&args.cert_key_file, "the certificate's private key"),
         (&args.snapshot_key_file, "the snapshot key"),
         (&args.redis_password_file, "the Redis password"),
+        (&args.sentinel_password_file, "the Sentinel password"),
         (&args.redis_users_file, "the users file"),
         (&args.redis_cert_key_file, "the private key of the Redis certificate"),
         (&args.admin_cert_key_file, "the private key of the admin certificate"),

@@ -31,6 +31,7 @@ pub struct RedisSetup {
     pub keys: RedisKeys,
     pub clients: RedisKeys,
     pub sentinel: Option<(SocketAddr, MasterName)>,
+    pub sentinel_users: Option<Users>,
     pub users: Option<Users>,
     pub tls: Option<DoorTls>,
     pub limits: ClientLimits,
@@ -56,6 +57,7 @@ impl RedisSetup {
             keys: RedisKeys::Cluster,
             clients: RedisKeys::Node,
             sentinel: None,
+            sentinel_users: None,
             users: None,
             tls: None,
             subscribers: OutputBufferLimit::default(),
@@ -75,6 +77,7 @@ impl RedisSetup {
             keys: args.redis_keys.unwrap_or(RedisKeys::Cluster),
             clients: args.redis_clients.unwrap_or(RedisKeys::Node),
             sentinel: sentinel.map(|addr| (addr, args.sentinel_master.clone().unwrap_or_default())),
+            sentinel_users: sentinel_users(args, watched)?,
             users: users(args, watched)?,
             tls: tls(
                 "redis",
@@ -112,6 +115,12 @@ impl ClientPorts {
     ) -> Result<Self, SettingsError> {
         let redis = address("redis", args.redis.as_deref().unwrap_or(redis))?;
         let sentinel = sentinel_address(args, redis)?;
+        if sentinel.is_none() && (args.sentinel_password_file.is_some() || args.sentinel_no_password) {
+            return Err(SettingsError::usage(
+                "--sentinel-password-file and --sentinel-no-password need the Sentinel port: give --sentinel an \
+                 address",
+            ));
+        }
         let admin = address("admin", args.admin.as_deref().unwrap_or(admin))?;
         Ok(Self {
             metrics: address("metrics", args.metrics.as_deref().unwrap_or("off"))?,
@@ -235,21 +244,7 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
             );
             Ok(Some(users))
         }
-        (None, Some(path)) => {
-            let text = read_password(&path)?;
-            let users = Users::with_password(Some(&password(&text)));
-            let changed = users.clone();
-            watched.watch(
-                "Redis password",
-                text,
-                move || read_password(&path),
-                move |text| {
-                    changed.set_password(&password(text));
-                    Ok(())
-                },
-            );
-            Ok(Some(users))
-        }
+        (None, Some(path)) => user_with_password(path, "Redis password", watched).map(Some),
         (Some(_), Some(_)) => Err(SettingsError::usage(
             "give either --redis-users-file or --redis-password-file; to set a password in the users file, \
              write `user default on >PASSWORD ~* &* +@all`",
@@ -257,10 +252,42 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
     }
 }
 
-fn read_password(path: &Path) -> Result<String, SettingsError> {
-    let text = text_file::read(path, "the Redis password")?;
+/// Returns the users of the Sentinel port, or `None` if it shares those of the Redis port.
+fn sentinel_users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>, SettingsError> {
+    match args.sentinel_password_file.clone() {
+        Some(_) if args.sentinel_no_password => {
+            Err(SettingsError::usage("give either --sentinel-password-file or --sentinel-no-password"))
+        }
+        Some(path) => user_with_password(path, "Sentinel password", watched).map(Some),
+        None => Ok(args.sentinel_no_password.then(|| Users::with_password(None))),
+    }
+}
+
+/// Creates the user `default`, whose password follows a file.
+fn user_with_password(
+    path: PathBuf,
+    what: &'static str,
+    watched: &mut WatchedFiles<'_>,
+) -> Result<Users, SettingsError> {
+    let text = read_password(&path, what)?;
+    let users = Users::with_password(Some(&password(&text)));
+    let changed = users.clone();
+    watched.watch(
+        what,
+        text,
+        move || read_password(&path, what),
+        move |text| {
+            changed.set_password(&password(text));
+            Ok(())
+        },
+    );
+    Ok(users)
+}
+
+fn read_password(path: &Path, what: &str) -> Result<String, SettingsError> {
+    let text = text_file::read(path, &format!("the {what}"))?;
     match text_file::word(&text).trim() {
-        "" => Err(SettingsError::failed(format!("the Redis password in {} is empty", path.display()))),
+        "" => Err(SettingsError::failed(format!("the {what} in {} is empty", path.display()))),
         _ => Ok(text),
     }
 }

@@ -111,3 +111,20 @@ fn sentinel_port_of_the_preset_follows_the_redis_port() {
     }
     assert!(sentinel("127.0.0.1:50000", "").is_err_and(|error| error.contains("RUMOUR_SENTINEL")));
 }
+
+#[test]
+fn sentinel_password_settings_need_the_port_and_exclude_each_other() {
+    let folder = Folder::new();
+    let path = folder.write("password", "secret");
+    let file = ("RUMOUR_SENTINEL_PASSWORD_FILE", path.as_str());
+    let open = ("RUMOUR_SENTINEL_NO_PASSWORD", "true");
+    let redis = ("RUMOUR_REDIS", "127.0.0.1:0");
+    let port = ("RUMOUR_SENTINEL", "127.0.0.1:0");
+    let error =
+        |variables: &[(&str, &str)]| folder.read("host", variables).err().map(|error| error.to_string());
+    for setting in [file, open] {
+        assert!(error(&[redis, setting]).unwrap().contains("need the Sentinel port"));
+        assert_eq!(error(&[redis, port, setting]), None);
+    }
+    assert!(error(&[redis, port, file, open]).unwrap().contains("either"));
+}

@@ -82,7 +82,11 @@ impl RedisConf {
         for &(names, key, conversion) in MATCHES {
             let used = Vec::from_iter(names.iter().copied().filter(|name| self.value(name).is_some()));
             let Some(first) = used.first() else { continue };
-            let key = if key == "redis" && self.0.contains_key("sentinel") { "sentinel" } else { key };
+            let key = match key {
+                "redis" if self.0.contains_key("sentinel") => "sentinel",
+                "redis_password_file" if self.0.contains_key("sentinel") => "sentinel_password_file",
+                _ => key,
+            };
             let value = self.convert(first, conversion).filter(|value| is_valid(key, value));
             let setting = match (value, conversion) {
                 (Some(value), _) => format!("`{key} = {value:?}`"),
