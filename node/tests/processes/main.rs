@@ -37,6 +37,7 @@ mod replication;
 mod scans;
 mod security;
 mod seeds;
+mod sentinel;
 #[path = "../support/mod.rs"]
 mod shared;
 mod silent_seeds;

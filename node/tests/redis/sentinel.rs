@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use rumour::Route;
-use rumour::redis::{MasterName, RedisDoor};
+use rumour::redis::{MasterName, RedisDoor, Users};
 use tokio::runtime::Runtime;
 
 use crate::support::cluster::Nodes;
@@ -28,12 +28,16 @@ fn idle_node_names_its_advertised_address_in_both_protocols() {
     let advertise = Some("cache.example:7001".parse().unwrap());
     let door = Door::open_equipped(|node| node, |config| config.advertise = advertise, with_sentinel);
     let mut client = sentinel_of(&door);
+    eventually("a master is named", || client.say("INFO").text().contains("status=ok"));
+    let id = client.say("SENTINEL MYID").text().to_owned();
     for (protocol, map, null) in [("2", '*', "*-1"), ("3", '%', "_")] {
         let hello = client.say(&format!("HELLO {protocol}"));
         assert_eq!(hello.items()[8..10], [bulk("mode"), bulk("sentinel")]);
         assert_eq!(client.say(ADDR).texts(), ["cache.example", "7001"]);
-        let record =
-            "name mymaster ip cache.example port 7001 flags master num-slaves 0 num-other-sentinels 0";
+        let record = format!(
+            "name mymaster ip cache.example port 7001 runid {id} flags master role-reported master num-slaves 0 \
+             num-other-sentinels 0 quorum 1"
+        );
         let record = Reply::Many(map, record.split(' ').map(bulk).collect());
         let replies = client.say_all(&["SENTINEL MASTERS", "PING", "sentinel master mymaster"]);
         assert_eq!(replies, [Reply::Many('*', vec![record.clone()]), line("+PONG"), record]);
@@ -59,8 +63,14 @@ fn port_admits_every_user_but_shows_neither_data_nor_messages() {
     assert_line(&mut client, ADDR, "-NOAUTH");
     assert_line(&mut client, "AUTH app wrong", "-WRONGPASS");
     assert_line(&mut client, "AUTH app secret", "+OK");
-    assert_eq!(client.say(ADDR), named(door.addr));
-    for request in ["SET k v", "PUBLISH c m", "CLIENT LIST", "MULTI", "SENTINEL FAILOVER mymaster"] {
+    client.wait_reply(ADDR, &named(door.addr));
+    assert_line(&mut client, "SENTINEL FAILOVER mymaster", "-NOPERM");
+    for (rules, start) in [("+@all -@admin", "-NOPERM"), ("+sentinel|failover", "-ERR No such master")] {
+        assert_line(&mut operator, &format!("ACL SETUSER app {rules}"), "+OK");
+        assert_line(&mut client, "SENTINEL FAILOVER other", start);
+    }
+    assert_line(&mut client, "SENTINEL FAILOVER mymaster now", "-ERR syntax");
+    for request in ["SET k v", "PUBLISH c m", "CLIENT LIST", "MULTI", "SENTINEL RESET mymaster"] {
         assert_contains(&client.say(request).line(), &["-ERR unknown ", "(not supported: "]);
     }
     assert!(!client.say("INFO everything").text().contains("# Keyspace"));
@@ -98,6 +108,43 @@ fn clients_learn_of_the_other_sentinels_and_of_each_successor() {
 
     // The query arrives before the crash is noticed.
     nodes.crash(0);
-    assert_ne!(client.say(ADDR), named(addrs[1]));
-    client.wait_reply(ADDR, &named(addrs[2]));
+    assert_eq!(client.say(ADDR), named(addrs[2]));
+}
+
+#[test]
+fn port_without_a_password_leaves_the_redis_port_protected() {
+    let door = Door::open_equipped(
+        |node| node,
+        |_| {},
+        |door, runtime| with_sentinel(door, runtime).for_sentinel_users(Users::with_password(None)),
+    );
+    assert_line(&mut door.client(), "ACL SETUSER default resetpass >secret", "+OK");
+    sentinel_of(&door).wait_reply(ADDR, &named(door.addr));
+    assert_line(&mut door.client(), "GET k", "-NOAUTH");
+}
+
+#[test]
+fn follower_reports_a_replica_only_to_clients_that_may_expect_one() {
+    let nodes = Nodes::start_equipped(3, |node| node.route(Route::All), with_sentinel);
+    let mut sentinel = sentinel_of(&nodes[0]);
+    let mut follower = nodes[1].client();
+    eventually("the primary has replicas", || {
+        nodes[0].client().say("INFO").text().contains("connected_slaves:2")
+    });
+    eventually("the follower is a replica", || follower.say("INFO").text().contains("role:slave"));
+    assert_contains(follower.say("INFO all").text(), &["role:slave", "master_link_status:up"]);
+    assert_eq!(follower.say("ROLE").items()[0], bulk("master"));
+    assert_line(&mut sentinel, "SENTINEL CKQUORUM mymaster", "+OK ");
+
+    let expected = [1, 2].map(|at| format!("{} slave", nodes[at].addr));
+    eventually("a listed replica confirms its role", || {
+        let listed = sentinel.say("SENTINEL REPLICAS mymaster");
+        let records = listed.items().iter().map(Reply::texts);
+        let names_and_flags = Vec::from_iter(records.map(|record| format!("{} {}", record[1], record[9])));
+        names_and_flags == expected && follower.say("ROLE").items()[0] == bulk("slave")
+    });
+    assert_contains(follower.say("INFO replication").text(), &["role:master"]);
+    assert_line(&mut follower, "SET k v", "+OK");
+    assert_line(&mut follower, "CLIENT SETINFO LIB-NAME SE.Redis", "+OK");
+    assert_contains(follower.say("INFO").text(), &["role:master"]);
 }
