@@ -19,6 +19,13 @@ impl Engine {
         &self.services().routing
     }
 
+    /// Begins to move the role of the primary, as `SENTINEL FAILOVER` does. For the simulator.
+    #[cfg(feature = "redis")]
+    #[doc(hidden)]
+    pub async fn move_primary(&self) -> Result<(), String> {
+        self.routing().move_primary().await.map_err(|error| error.to_string())
+    }
+
     /// Returns the lock that all Redis commands and list operations of this node take, including routed ones.
     pub(crate) fn execution_lock(&self) -> Arc<ExecutionLock> {
         self.services().execution_lock.clone()

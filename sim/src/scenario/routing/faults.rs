@@ -261,6 +261,7 @@ impl Clients<'_> {
 /// sync sessions first.
 pub(super) async fn await_one_primary(cluster: &Cluster) {
     let amiss = || async {
+        move_towards_first_node(cluster).await;
         let engines = (0..cluster.len()).filter_map(|node| cluster.engine(node));
         let statuses = Vec::from_iter(engines.filter_map(|engine| engine.status().routing));
         let slots = Vec::from_iter(statuses.iter().map(|status| status.slots as usize));
@@ -270,6 +271,18 @@ pub(super) async fn await_one_primary(cluster: &Cluster) {
         (!is_settled && !statuses.is_empty()).then(|| format!("{statuses:?}"))
     };
     eventually(cluster, "every slot has one primary", CONVERGENCE_BOUND, amiss).await;
+}
+
+/// The scenarios strike the first node as the primary. If a majority is needed, it does not take the role back itself.
+async fn move_towards_first_node(cluster: &Cluster) {
+    for node in 1..cluster.len() {
+        let Some((engine, process)) = cluster.engine(node).zip(cluster.process(node)) else { continue };
+        if engine.status().routing.is_some_and(|status| status.needs_majority && status.slots > 0) {
+            // The caller repeats a refused move.
+            let _ = process.run(engine.move_primary()).await;
+            return;
+        }
+    }
 }
 
 /// Returns the primary of `key` in a healthy cluster.

@@ -3,7 +3,7 @@
 //! A member that takes much longer is *late*, and the election does not wait for it. One that stays late is *slow*, and
 //! may be [replaced](super::appointment) as the primary.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rumour_transport::NodeId;
 
@@ -17,8 +17,6 @@ pub(super) const WINDOW_MS: u64 = 2_000;
 const MARGIN_MS: u64 = 250;
 /// How long a member is late before it is slow. A change of all links shows in every measurement within this time.
 pub(super) const SLOW_AFTER_MS: u64 = 2_000;
-/// The longest round trip at which a lease is certainly renewed in time.
-const RENEWAL_LIMIT_MS: u64 = 1_500;
 
 /// The measurements by incarnation. Those of a voter outlast its connection, which a slow link breaks repeatedly.
 #[derive(Default)]
@@ -95,8 +93,7 @@ impl Primaries {
         self.needs_majority && self.round_trips.late_since_ms(member).is_some()
     }
 
-    /// Returns the members that are much slower than a majority, which may include this node. If there are none,
-    /// returns those that are too far away for a lease.
+    /// Returns the members that are much slower than a majority, which may include this node.
     pub(crate) fn slow_members(&self) -> Vec<NodeId> {
         let mut slow = self.slow.clone();
         let finds_me_slow = |voter: u64| {
@@ -106,9 +103,6 @@ impl Primaries {
         };
         if self.voters.is_majority(finds_me_slow) {
             slow.insert(self.me.clone());
-        }
-        if slow.is_empty() {
-            slow = self.members_with(|measurement| measurement.round_trip_ms(self.now_ms) > RENEWAL_LIMIT_MS);
         }
         Vec::from_iter(slow)
     }
@@ -122,15 +116,13 @@ impl Primaries {
         let measured = Vec::from_iter(connected.filter(|member| self.measures(*member)));
         self.round_trips.update(self.incarnation, &measured, &self.voters, self.now_ms);
 
-        let slow = self.members_with(|measurement| {
-            measurement.late_since_ms.is_some_and(|since_ms| self.now_ms - since_ms >= SLOW_AFTER_MS)
-        });
+        let is_slow = |member: u64| {
+            self.round_trips
+                .late_since_ms(member)
+                .is_some_and(|since_ms| self.now_ms - since_ms >= SLOW_AFTER_MS)
+        };
+        let slow = self.members.iter().filter(|(_, member)| is_slow(member.connection.0));
+        let slow = slow.map(|(node, _)| node.clone()).collect();
         std::mem::replace(&mut self.slow, slow) != self.slow
-    }
-
-    fn members_with(&self, test: impl Fn(&Measurement) -> bool) -> BTreeSet<NodeId> {
-        let passes = |member: u64| self.round_trips.0.get(&member).is_some_and(&test);
-        let members = self.members.iter().filter(|(_, member)| passes(member.connection.0));
-        members.map(|(node, _)| node.clone()).collect()
     }
 }
