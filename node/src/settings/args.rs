@@ -209,7 +209,8 @@ pub struct RunArgs {
     #[arg(long, env = "RUMOUR_REBALANCE_AFTER", value_name = "TIME")]
     pub rebalance_after: Option<humantime::Duration>,
     /// How long slots that lost a majority of their owners refuse quorum operations before the cluster
-    /// accepts the loss of writes, and how long tombstones wait for an unreachable member: 2m or more, or never [default: 5m]
+    /// accepts the loss of writes, how long tombstones wait for an unreachable member, and how long a start with
+    /// the preset waits for silent seeds: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = time_or_never)]
     pub accept_loss_after: Option<Duration>,
     /// How long a stop may hand over slots of which the remaining nodes would lack a majority [default: 25s]
