@@ -159,7 +159,9 @@ impl Cluster {
                 self.side(other) == self.side(node)
                     && self.engine(other).is_some_and(|engine| has_joined(&engine.check_ready()))
             });
-        let is_well = (has_joined(&ready) || is_covered)
+        // A majority of an outdated configuration may be connected, and still be unable to choose a primary.
+        let lacks_primary = needs_majority && matches!(ready, Err(NotReady::NoPrimary { .. }));
+        let is_well = (has_joined(&ready) || lacks_primary || is_covered)
             && status.slots.served == status.slots.held
             && status.membership.blocked.is_some();
         (!is_well).then(|| {

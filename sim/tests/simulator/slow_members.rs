@@ -5,11 +5,10 @@ use std::time::Duration;
 use rumour::error::NotReady;
 use rumour::internals::LocalServer;
 use rumour::status::RoutingStatus;
-use rumour::{Partition, Route, Tuning};
+use rumour::{Partition, Route};
 use rumour_sim::Simulation;
-use rumour_sim::cluster::{Cluster, Writers, node_name};
+use rumour_sim::cluster::{Cluster, node_name};
 use rumour_sim::net::LinkFaults;
-use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep};
 
 use crate::output_of;
@@ -166,9 +165,10 @@ fn followers_stay_ready_through_a_handover_and_a_failover() {
 
 #[test]
 fn cluster_forms_if_each_start_waits_for_readiness() {
-    output_of(run(Settings::new(1), |world| async move {
-        let cluster = Cluster::new(world, NODES, Tuning::default(), Writers::Anyone);
-        cluster.configure(|_, node| node.route(Route::All).partition(Partition::Majority));
+    output_of(preset().run(|cluster| async move {
+        // The simulation has started all nodes at once.
+        (0..NODES).for_each(|node| cluster.crash(node));
+        sleep(10 * SECOND).await;
         for node in 0..NODES {
             let started = if node == 0 { cluster.start_alone(node).await } else { cluster.start(node).await };
             started.unwrap();
@@ -179,6 +179,5 @@ fn cluster_forms_if_each_start_waits_for_readiness() {
             }
             assert_eq!(call(&cluster, node, "INCR ~count").await, format!(":{}\r\n", node + 1));
         }
-        cluster.end().await;
     }));
 }
