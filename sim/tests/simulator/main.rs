@@ -13,6 +13,7 @@ mod determinism;
 mod evicted;
 mod explain;
 mod first_lock;
+mod incumbency;
 mod inspection;
 mod key_stream;
 mod lagging_owners;

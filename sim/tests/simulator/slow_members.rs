@@ -16,12 +16,17 @@ use crate::output_of;
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 3;
 
-fn preset() -> Simulation {
+pub(crate) fn preset() -> Simulation {
     Simulation::new(1).nodes(NODES).configure(|_, node| node.route(Route::All).partition(Partition::Majority))
 }
 
 fn routing_at(cluster: &Cluster, node: usize) -> RoutingStatus {
     cluster.engine(node).unwrap().status().routing.unwrap()
+}
+
+pub(crate) fn primaries(cluster: &Cluster) -> Vec<usize> {
+    let leads = |node: &usize| cluster.engine(*node).unwrap().status().routing.is_some_and(|it| it.slots > 0);
+    cluster.running().into_iter().filter(leads).collect()
 }
 
 /// Waits for the cluster to settle, and returns its primary and its followers.
@@ -31,22 +36,22 @@ async fn roles(cluster: &Cluster) -> [usize; NODES] {
     [primary, (primary + 1) % NODES, (primary + 2) % NODES]
 }
 
-fn set_round_trip(cluster: &Cluster, node: usize, round_trip_ms: u64) {
+pub(crate) fn set_round_trip(cluster: &Cluster, node: usize, round_trip_ms: u64) {
     let faults = LinkFaults { latency_ms: round_trip_ms / 2, ..LinkFaults::NONE };
-    for other in (0..NODES).filter(|other| *other != node) {
+    for other in (0..cluster.len()).filter(|other| *other != node) {
         cluster.slow_down(node, other, Some(faults));
         cluster.slow_down(other, node, Some(faults));
     }
 }
 
-async fn call(cluster: &Cluster, node: usize, command: &str) -> String {
+pub(crate) async fn call(cluster: &Cluster, node: usize, command: &str) -> String {
     let server = LocalServer::new(cluster.engine(node).unwrap());
     let reply = server.connect().exchange(format!("{command}\r\n").as_bytes()).await;
     String::from_utf8_lossy(&reply).into_owned()
 }
 
 /// Returns how long a command with a numeric reply has taken.
-async fn time(cluster: &Cluster, node: usize, command: &str) -> Duration {
+pub(crate) async fn time(cluster: &Cluster, node: usize, command: &str) -> Duration {
     let began = Instant::now();
     let reply = call(cluster, node, command).await;
     assert!(reply.starts_with(':'), "{command}: {reply:?}");
@@ -178,6 +183,73 @@ fn cluster_forms_if_each_start_waits_for_readiness() {
                 sleep(SECOND / 10).await;
             }
             assert_eq!(call(&cluster, node, "INCR ~count").await, format!(":{}\r\n", node + 1));
+        }
+    }));
+}
+
+/// Delays the links of the `slow` nodes. The others must answer quickly after 10 s, and through any reconnections.
+fn check_quick_majority(nodes: usize, slow: &'static [usize], round_trip_ms: u64) {
+    output_of(preset().nodes(nodes).run(move |cluster| async move {
+        sleep(40 * SECOND).await;
+        assert_eq!(primaries(&cluster), [0]);
+        time(&cluster, 0, "INCR ~count").await;
+        slow.iter().for_each(|node| set_round_trip(&cluster, *node, round_trip_ms));
+        sleep(10 * SECOND).await;
+
+        let quick = (0..nodes).filter(|node| !slow.contains(node));
+        for (count, node) in (2..40).zip(quick.cycle()) {
+            let case = format!("write {count} with {slow:?} at {round_trip_ms} ms");
+            let began = Instant::now();
+            assert_eq!(call(&cluster, node, "INCR ~count").await, format!(":{count}\r\n"), "{case}");
+            assert!(began.elapsed() < SECOND * 3 / 5, "{case} took {:?}", began.elapsed());
+            sleep(SECOND / 2).await;
+        }
+        assert!(!slow.contains(&primaries(&cluster)[0]));
+    }));
+}
+
+#[test]
+fn slow_primary_is_replaced() {
+    for round_trip_ms in [400, 1_200, 1_600, 1_900, 2_100, 2_400, 3_000, 6_000] {
+        check_quick_majority(3, &[0], round_trip_ms);
+    }
+}
+
+#[test]
+fn slow_next_candidate_delays_nothing() {
+    for round_trip_ms in [600, 1_900, 2_400] {
+        check_quick_majority(3, &[1], round_trip_ms);
+        check_quick_majority(5, &[0, 1], round_trip_ms);
+    }
+}
+
+#[test]
+fn failover_skips_a_slow_candidate() {
+    output_of(preset().nodes(5).run(|cluster| async move {
+        sleep(40 * SECOND).await;
+        set_round_trip(&cluster, 1, 1_800);
+        sleep(10 * SECOND).await;
+        cluster.crash(0);
+        assert!(time(&cluster, 3, "INCR ~count").await < 4 * SECOND);
+        assert_eq!(primaries(&cluster), [2]);
+    }));
+}
+
+#[test]
+fn cluster_with_only_slow_links_answers_and_fails_over() {
+    output_of(preset().run(|cluster| async move {
+        let [primary, followers @ ..] = roles(&cluster).await;
+        (0..NODES).for_each(|node| set_round_trip(&cluster, node, 1_500));
+        for count in 1..=6 {
+            assert_eq!(call(&cluster, count % NODES, "INCR ~count").await, format!(":{count}\r\n"));
+        }
+        assert_eq!(primaries(&cluster), [primary]);
+        assert_eq!(routing_at(&cluster, primary).interruptions, 0);
+
+        cluster.crash(primary);
+        sleep(40 * SECOND).await;
+        for (count, node) in (7..).zip(followers) {
+            assert_eq!(call(&cluster, node, "INCR ~count").await, format!(":{count}\r\n"));
         }
     }));
 }
