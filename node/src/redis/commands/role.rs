@@ -35,6 +35,15 @@ fn remembers_role(session: &Session) -> bool {
     session.client.update(|details| details.library.starts_with("SE.Redis"))
 }
 
+/// Returns whether `INFO` should wait while the master is gone. ioredis leaves a stand-in that reports a replica,
+/// and doubles its pause each time, so it would return long after the failover.
+pub(crate) fn should_await_successor(session: &Session) -> bool {
+    !session.is_sentinel
+        && !session.in_transaction
+        && session.client.update(|details| details.library.starts_with("ioredis"))
+        && matches!(Role::of(session, true), Role::Replica { is_linked: true, .. })
+}
+
 /// Handles `ROLE`. There are no replication offsets, so all are 0.
 pub(crate) fn role(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if session.is_sentinel {

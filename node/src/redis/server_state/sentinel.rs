@@ -23,6 +23,8 @@ use crate::services::pubsub::{Audience, PublishedMessage, Subscribers};
 const STEP_LIMIT: Duration = Duration::from_millis(50);
 /// How long a joining node waits to learn of the primary before it names another member.
 const JOIN_PATIENCE: Duration = Duration::from_secs(4);
+/// How long a failover takes at most, unless links are slow.
+const FAILOVER_LIMIT: Duration = Duration::from_secs(4);
 /// The interval at which the members are read.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -157,6 +159,17 @@ impl Sentinel {
         match me.and_then(|me| choose(me, &members, Some(&named.node))) {
             Some(member) => Master { member: Some(member.clone()), is_up: true },
             None => Master { is_up: false, ..master },
+        }
+    }
+
+    /// Waits for the end of the failover, if another member stands in for the master.
+    pub(crate) async fn await_successor(&self, engine: &Engine) {
+        let Some(former) = self.master(engine).member else { return };
+        let is_other = |named: &Option<Member>| named.as_ref().is_some_and(|named| named.node != former.node);
+        let living = self.living_master(engine).await;
+        if is_other(&living.member) {
+            let mut changes = self.named.subscribe();
+            let _ = timeout(FAILOVER_LIMIT, changes.wait_for(is_other)).await;
         }
     }
 

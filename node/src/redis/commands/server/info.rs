@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 use tokio::time::Instant;
 
 use crate::base::process::{ProcessorTime, memory_limit_bytes};
-use crate::redis::commands::role::Role;
+use crate::redis::commands::role::{Role, should_await_successor};
 use crate::redis::commands::sentinel::{address_of, run_id};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
@@ -79,18 +79,30 @@ const SENTINEL_SECTIONS: [(&str, Section); 2] = [("Server", server), ("Sentinel"
 const COMMANDS: &str = "Commandstats";
 
 pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let asked = |title: &str| {
-        let by_default = title != COMMANDS;
-        let names = |wanted: &[u8]| {
-            let is = |name: &str| wanted.eq_ignore_ascii_case(name.as_bytes());
-            is(title) || is("all") || is("everything") || by_default && is("default")
-        };
-        args.len() == 1 && by_default || args.from(1).any(names)
-    };
+    if args.len() == 1 && should_await_successor(session) {
+        session.defer(|session, reply| {
+            Box::pin(async move {
+                let elected = session.server.sentinel.await_successor(&session.server.engine);
+                session.client.closed.run_until_cancelled(elected).await;
+                write_sections(session, &[], reply);
+                Ok(())
+            })
+        });
+    } else {
+        write_sections(session, &Vec::from_iter(args.from(1)), reply);
+    }
+    Ok(())
+}
+
+fn write_sections(session: &Session, wanted: &[&[u8]], reply: &mut Reply<'_>) {
+    let names = |name: &str| wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_all = names("all") || names("everything");
+    let wants_default = wanted.is_empty() || names("default");
+    let asked = |title: &str| wants_all || names(title) || (wants_default && title != COMMANDS);
     // Earlier requests of the same batch may have changed what is counted for this client.
     session.publish(Instant::now());
     let status = session.engine.status();
-    let names_replication = args.from(1).any(|name| name.eq_ignore_ascii_case(b"replication"));
+    let names_replication = names("replication");
     let facts = Facts { totals: session.server.totals(&status), session, status, names_replication };
     let mut text = Text(String::new());
     let sections: &[(&str, Section)] = if facts.session.is_sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
@@ -101,7 +113,6 @@ pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         }
     }
     reply.verbatim(&text.0);
-    Ok(())
 }
 
 fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
