@@ -1,0 +1,33 @@
+//! Empties the logs of a node that rolls back.
+
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Entry};
+use rumour_transport::NodeId;
+
+use super::Fanout;
+
+impl Fanout {
+    /// Returns the values and deletes that the log of `peer` has in full. `me` is this node.
+    pub(crate) fn logged_values(&self, peer: &NodeId, me: ActorId) -> Vec<(Bytes, Entry)> {
+        let Some(queue) = self.queues.read().by_node.get(peer).cloned() else { return Vec::new() };
+        let outbox = queue.outbox.lock();
+        let mut values = Vec::new();
+        for record in outbox.records().filter(|record| !record.is_attachment()) {
+            if let Ok(entry) = record.to_entry(me)
+                && entry.contents().is_none()
+                && !entry.is_patch()
+                && entry.stamp() == entry.newest()
+            {
+                values.push((Bytes::copy_from_slice(record.key), entry));
+            }
+        }
+        values
+    }
+
+    /// Drops all records, and leaves the keys to sync. Foreign keys are logged again by name.
+    pub(crate) fn roll_back(&self, is_foreign: &dyn Fn(&[u8]) -> bool) {
+        for queue in self.queues.read().of_owners() {
+            queue.change(|outbox| outbox.roll_back(is_foreign));
+        }
+    }
+}

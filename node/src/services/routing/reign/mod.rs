@@ -1,0 +1,240 @@
+//! Reigns keep the unanswered writes of a replaced primary from taking effect later.
+//!
+//! Each lease of a primary is a *reign*, and nodes exchange data only within one. A successor begins its reign together
+//! with the members that it reaches (`succession`). They disconnect all other nodes, which must return to the state of
+//! the new reign before they are admitted again (`rollback`). Connections are thus the fence, and no message with
+//! entries names a reign.
+
+mod rollback;
+mod state;
+#[cfg(test)]
+mod state_tests;
+mod succession;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{RoutingService, poll_until};
+use crate::base::partition::Partition;
+use crate::base::route::Route;
+use crate::cluster::membership::MemberState;
+use crate::peers::{Jobs, PeerError, Rpc, Serve, VERSION_5};
+use crate::replica::Replica;
+use crate::services::libraries::LibraryService;
+pub(crate) use rollback::{ReignDigests, ReignEntries, ReignVersions};
+use state::{Admission, ReignState, ReignStatus};
+pub(crate) use succession::{EnterReign, Seal};
+
+/// How long a request may make no progress, and how long a node waits for its own running commands.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct Reigns {
+    /// Whether this node's settings make it begin a reign under each lease.
+    begins_reigns: bool,
+    /// Whether this node or a peer has those settings.
+    is_enabled: AtomicBool,
+    /// Rises whenever this node gains or loses its lease. It is never zero.
+    lease: AtomicU64,
+    /// The value of `lease` under which a majority has entered this node's reign, or zero.
+    reigning_lease: AtomicU64,
+    /// Only the fences may be locked under this lock.
+    circle: Mutex<Circle>,
+    /// Held during a rollback, a succession of this node, and the decision about a peer.
+    turn: tokio::sync::Mutex<()>,
+    successions: Jobs<()>,
+    libraries: Arc<LibraryService>,
+}
+
+/// This node's reign, and the connections over which it exchanges data. Peers of wire version 4 are not listed.
+#[derive(Default)]
+struct Circle {
+    state: ReignState,
+    admitted: Vec<Admitted>,
+}
+
+struct Admitted {
+    peer: Peer,
+    has_data: bool,
+    /// See [`Admission::AdmitStranger`].
+    is_stranger: bool,
+}
+
+/// Asks a peer that has connected for its reign.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReignQuery;
+
+impl Rpc for ReignQuery {
+    const KIND: u8 = 200;
+    const SINCE: u16 = VERSION_5;
+    const MEMBERS_ONLY: bool = false;
+    type Reply = ReignStatus;
+}
+
+impl Reigns {
+    pub(super) fn new(replica: &Replica, libraries: Arc<LibraryService>) -> Self {
+        let begins_reigns = replica.partition == Partition::Majority && replica.route == Route::All;
+        if begins_reigns {
+            replica.clock.origins.enable();
+        }
+        Self {
+            begins_reigns,
+            is_enabled: AtomicBool::new(begins_reigns),
+            lease: AtomicU64::new(1),
+            reigning_lease: AtomicU64::new(0),
+            circle: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+            successions: Jobs::default(),
+            libraries,
+        }
+    }
+
+    /// Records that this node has gained or lost its lease.
+    pub(super) fn handle_lease_change(&self) {
+        self.lease.fetch_add(1, SeqCst);
+    }
+
+    /// Returns whether this node, if it is a primary that needs a majority, must begin a reign before any command.
+    #[inline]
+    pub(super) fn is_due(&self) -> bool {
+        self.begins_reigns && self.reigning_lease.load(SeqCst) != self.lease.load(SeqCst)
+    }
+}
+
+impl Circle {
+    fn has_admitted(&self, peer: &Peer) -> bool {
+        // Two nodes have only one open connection.
+        peer.is_open() && self.admitted.iter().any(|it| it.peer.node() == peer.node() && it.peer.is_open())
+    }
+
+    fn has_source(&self) -> bool {
+        self.admitted.iter().any(|it| it.has_data && it.peer.is_open())
+    }
+}
+
+fn incarnations_of(peers: &[Peer]) -> Vec<u64> {
+    peers.iter().map(|peer| peer.info().incarnation).collect()
+}
+
+impl RoutingService {
+    /// Waits until this node may exchange data with a peer, and rolls back first if the peer is in a later reign.
+    /// Standings must wait for this, because they open a connection to all other requests.
+    pub(crate) async fn admit(&self, peer: &Peer) -> Result<(), PeerError> {
+        if !self.reigns.is_enabled.load(SeqCst) || !ReignQuery::is_supported_by(peer) {
+            return Ok(());
+        }
+        while !self.has_admitted(peer) {
+            let theirs = ReignQuery.send(peer, STEP_TIMEOUT).await?;
+            let turn = self.reigns.turn.lock().await;
+            let mut admission = self.try_admit(peer, theirs.clone())?;
+            if let Admission::RollBack(reign) = admission {
+                let outcome = Box::pin(self.roll_back(peer, reign)).await;
+                outcome.inspect_err(|error| tracing::warn!(peer = %peer.node(), %error, "a rollback has failed, and will be repeated"))?;
+                admission = self.try_admit(peer, theirs)?;
+            }
+            drop(turn);
+            if admission == Admission::Wait {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_admitted(&self, peer: &Peer) -> bool {
+        self.reigns.circle.lock().has_admitted(peer)
+    }
+
+    /// Decides about a peer. Before a rollback, it disconnects all admitted ones.
+    fn try_admit(&self, peer: &Peer, theirs: ReignStatus) -> Result<Admission, PeerError> {
+        let connected = incarnations_of(&self.peers.connected());
+        let mut circle = self.circle();
+        if !peer.is_open() {
+            return Err(PeerError::Disconnected);
+        }
+        if circle.has_admitted(peer) {
+            return Ok(Admission::Admit);
+        }
+        let has_data = theirs.has_data;
+        let admission = circle.state.judge(theirs, circle.has_source());
+        match &admission {
+            Admission::Wait => return Ok(admission),
+            Admission::RollBack(_) => {
+                self.narrow_circle(&mut circle, &[]);
+                return Ok(admission);
+            }
+            Admission::Adopt(reign) => {
+                if circle.state.reign.replace(reign.clone()).is_some() {
+                    self.narrow_circle(&mut circle, &[]);
+                }
+            }
+            Admission::Admit | Admission::AdmitStranger => {}
+        }
+        self.peers.fences.lower(peer.info().incarnation, &connected);
+        let is_stranger = admission == Admission::AdmitStranger;
+        circle.admitted.push(Admitted { peer: peer.clone(), has_data, is_stranger });
+        Ok(admission)
+    }
+
+    /// Brings the circle up to date, and locks it.
+    fn circle(&self) -> MutexGuard<'_, Circle> {
+        let has_data = self.has_all_data();
+        let mut circle = self.reigns.circle.lock();
+        circle.admitted.retain(|it| it.peer.is_open());
+        let has_source = circle.has_source();
+        if has_data && circle.state.handle_data(has_source) {
+            self.narrow_circle(&mut circle, &[]);
+        }
+        circle
+    }
+
+    fn has_all_data(&self) -> bool {
+        let replica = &self.peers.replica;
+        !replica.is_lite()
+            && replica.phase.state() != MemberState::Joining
+            && replica.store.serves_all()
+            && replica.cluster.lock().configuration().is_some()
+    }
+
+    fn reign_status(&self) -> ReignStatus {
+        let has_data = self.has_all_data();
+        let reign = self.circle().state.reign.clone();
+        ReignStatus { reign, has_data }
+    }
+
+    /// Disconnects all admitted peers except these, and stops executing routed commands.
+    fn narrow_circle(&self, circle: &mut Circle, kept: &[u64]) {
+        self.reigns.reigning_lease.store(0, SeqCst);
+        self.peers.fences.raise_except(kept);
+        for outsider in circle.admitted.extract_if(.., |it| !kept.contains(&it.peer.info().incarnation)) {
+            outsider.peer.close("the primary has changed");
+        }
+    }
+
+    /// Waits until neither a routed command nor a disconnected peer can change this node's data.
+    async fn await_quiet(&self) -> Result<(), PeerError> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        let replica = &self.peers.replica;
+        poll_until(deadline, || self.peers.fences.is_quiet()).await;
+        let is_quiet = self.peers.fences.is_quiet()
+            && self.end_term(deadline).await
+            && timeout_at(deadline, replica.await_logged()).await.is_ok();
+        if !is_quiet {
+            return Err(PeerError::Protocol("a command or a merge is still running"));
+        }
+        replica.sweep_flushed_databases();
+        Ok(())
+    }
+}
+
+impl Serve<ReignQuery> for RoutingService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: ReignQuery) -> Result<ReignStatus, RequestRefused> {
+        self.reigns.is_enabled.store(true, SeqCst);
+        Ok(self.reign_status())
+    }
+}

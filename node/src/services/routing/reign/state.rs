@@ -1,0 +1,152 @@
+//! Decides which peers a node may exchange data with, and which reigns it enters. This is plain state.
+
+use std::cmp::Ordering;
+
+use rumour_crdt::{Dot, Hlc, Stamp};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::placement::Lineage;
+use crate::replica::clock::has_routed_mark;
+use crate::store::WriteOrigins;
+
+/// The number of primaries whose routed writes are recognised. Those of earlier ones count as unrouted.
+const PRIMARIES_LIMIT: usize = 64;
+
+/// Leases never overlap, and members advance their clocks past one before they grant the next. A later reign
+/// therefore has a greater ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct ReignId {
+    pub(super) began: Hlc,
+    pub(super) primary: u64,
+}
+
+/// The period of one lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Reign {
+    pub(super) id: ReignId,
+    lineage: Lineage,
+    /// The first of the reigns that have inherited each other's data.
+    first: ReignId,
+    /// The primaries of those reigns, the latest first.
+    primaries: Vec<u64>,
+}
+
+/// A node's part in the reigns, as it reports it to a peer.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReignStatus {
+    pub(super) reign: Option<Reign>,
+    /// Whether the node has all slots, so that others can roll back to its state.
+    pub(super) has_data: bool,
+}
+
+/// The next step with a peer that has connected.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Admit,
+    /// The peer's data has another history, so both are kept. The primary must begin a reign that includes it.
+    AdmitStranger,
+    /// This node is still joining, and takes the peer's reign.
+    Adopt(Reign),
+    RollBack(Reign),
+    Wait,
+}
+
+#[derive(Default)]
+pub(super) struct ReignState {
+    pub(super) reign: Option<Reign>,
+    /// The reign that is being prepared. No peer is admitted meanwhile.
+    pub(super) sealed_for: Option<Reign>,
+    has_had_data: bool,
+}
+
+impl Reign {
+    fn is_related_to(&self, other: &Self) -> bool {
+        self.lineage == other.lineage && self.first == other.first
+    }
+}
+
+impl ReignState {
+    /// `has_source` says whether this node is connected to an admitted peer that has data.
+    pub(super) fn judge(&self, theirs: ReignStatus, has_source: bool) -> Admission {
+        if self.sealed_for.is_some() {
+            return Admission::Wait;
+        }
+        let Some(their_reign) = theirs.reign else {
+            return if theirs.has_data { Admission::AdmitStranger } else { Admission::Admit };
+        };
+        let needs_source = !self.has_had_data && !has_source && theirs.has_data;
+        let related = self.reign.as_ref().filter(|own| own.is_related_to(&their_reign));
+        match related.map(|own| own.id.cmp(&their_reign.id)) {
+            Some(Ordering::Equal) => Admission::Admit,
+            Some(Ordering::Less) if theirs.has_data => Admission::RollBack(their_reign),
+            _ if needs_source || self.reign.is_none() && !self.has_had_data => Admission::Adopt(their_reign),
+            Some(_) => Admission::Wait,
+            None => Admission::AdmitStranger,
+        }
+    }
+
+    /// Records that this node serves all slots. Returns whether it has left its reign, because it has lost its sources
+    /// while it joined. It may then lack answered writes, which nobody must roll back.
+    pub(super) fn handle_data(&mut self, has_source: bool) -> bool {
+        let is_first_time = !std::mem::replace(&mut self.has_had_data, true);
+        is_first_time && !has_source && self.reign.take().is_some()
+    }
+
+    /// Returns the latest reign that other nodes may have entered, as far as this one knows.
+    pub(super) fn latest(&self) -> Option<&Reign> {
+        self.sealed_for.as_ref().or(self.reign.as_ref())
+    }
+
+    /// Returns the reign that this node begins under a new lease.
+    pub(super) fn propose(&self, me: u64, lineage: Lineage, now: Hlc) -> Reign {
+        let former = self.latest().filter(|former| former.lineage == lineage);
+        let earliest = self.latest().map_or(0, |latest| latest.id.began.bits().saturating_add(1));
+        let id = ReignId { began: now.max(Hlc::from_bits(earliest)), primary: me };
+        let mut primaries = former.map(|former| former.primaries.clone()).unwrap_or_default();
+        primaries.retain(|primary| *primary != me);
+        primaries.insert(0, me);
+        primaries.truncate(PRIMARIES_LIMIT);
+        Reign { id, lineage, first: former.map_or(id, |former| former.first), primaries }
+    }
+
+    /// Starts to prepare a reign, unless a later one is known. Returns whether it has.
+    pub(super) fn seal(&mut self, reign: &Reign) -> bool {
+        let is_outdated =
+            self.latest().is_some_and(|known| known.lineage == reign.lineage && known.id > reign.id);
+        if !is_outdated {
+            self.sealed_for = Some(reign.clone());
+        }
+        !is_outdated
+    }
+
+    pub(super) fn is_sealed_for(&self, id: ReignId) -> bool {
+        self.sealed_for.as_ref().is_some_and(|reign| reign.id == id)
+    }
+
+    /// Enters the reign that is being prepared, if it has this ID. Returns whether it has.
+    pub(super) fn enter(&mut self, id: ReignId) -> bool {
+        let is_prepared = self.is_sealed_for(id);
+        if is_prepared {
+            self.reign = self.sealed_for.take();
+        }
+        is_prepared
+    }
+
+    /// Returns the primaries whose writes a rollback to `target` may take back.
+    pub(super) fn primaries_until(&self, target: &Reign) -> PastPrimaries {
+        let reigns = self.reign.iter().chain([target]);
+        PastPrimaries(reigns.flat_map(|reign| &reign.primaries).copied().collect())
+    }
+}
+
+pub(super) struct PastPrimaries(Vec<u64>);
+
+impl WriteOrigins for PastPrimaries {
+    fn is_routed(&self, write: Stamp) -> bool {
+        has_routed_mark(write) && self.0.contains(&write.writer().get())
+    }
+
+    fn may_be_routed(&self, dot: Dot) -> bool {
+        self.0.contains(&dot.actor.get())
+    }
+}

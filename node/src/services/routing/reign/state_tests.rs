@@ -1,0 +1,71 @@
+use rumour_crdt::Hlc;
+
+use super::state::{Admission, Reign, ReignState, ReignStatus};
+use crate::cluster::placement::Lineage;
+
+const LINEAGE: Lineage = Lineage { founded_ms: 1, founder: 1, alone: false };
+
+fn joiner(reign: &Reign) -> ReignState {
+    let mut state = ReignState::default();
+    assert!(state.seal(reign) && state.enter(reign.id));
+    state
+}
+
+fn member(reign: &Reign) -> ReignState {
+    let mut state = joiner(reign);
+    assert!(!state.handle_data(true));
+    state
+}
+
+fn status(reign: &Reign, has_data: bool) -> ReignStatus {
+    ReignStatus { reign: Some(reign.clone()), has_data }
+}
+
+/// The second primary's clock is behind.
+fn two_reigns() -> (Reign, Reign) {
+    let first = ReignState::default().propose(2, LINEAGE, Hlc::from_bits(10));
+    let second = member(&first).propose(1, LINEAGE, Hlc::from_bits(5));
+    (first, second)
+}
+
+#[test]
+fn earlier_reign_rolls_back_only_to_a_peer_with_data() {
+    let (first, second) = two_reigns();
+    assert_eq!(member(&first).judge(status(&first, true), false), Admission::Admit);
+    assert_eq!(member(&second).judge(status(&first, true), false), Admission::Wait);
+    assert_eq!(member(&first).judge(status(&second, false), false), Admission::Wait);
+    assert_eq!(member(&first).judge(status(&second, true), false), Admission::RollBack(second));
+}
+
+#[test]
+fn reign_that_has_not_inherited_the_data_causes_no_rollback() {
+    let (first, _) = two_reigns();
+    let mut unfilled = joiner(&first);
+    assert!(unfilled.handle_data(false));
+    let after_loss = unfilled.propose(3, LINEAGE, Hlc::from_bits(20));
+    let foreign = member(&first).propose(3, Lineage { founder: 3, ..LINEAGE }, Hlc::from_bits(20));
+    for reign in [after_loss, foreign] {
+        assert_eq!(member(&first).judge(status(&reign, true), true), Admission::AdmitStranger);
+    }
+}
+
+#[test]
+fn joiner_returns_to_an_earlier_reign_only_without_a_source() {
+    let (first, second) = two_reigns();
+    assert_eq!(ReignState::default().judge(status(&second, false), false), Admission::Adopt(second.clone()));
+    assert_eq!(joiner(&second).judge(status(&first, true), true), Admission::Wait);
+    assert_eq!(joiner(&second).judge(status(&first, true), false), Admission::Adopt(first));
+}
+
+#[test]
+fn sealed_node_admits_nobody_and_yields_only_to_a_later_reign() {
+    let (first, second) = two_reigns();
+    let third = member(&first).propose(3, LINEAGE, Hlc::from_bits(30));
+    let mut state = member(&first);
+    assert!(state.seal(&second));
+    assert_eq!(state.judge(status(&first, true), true), Admission::Wait);
+    assert!(state.seal(&third));
+    assert!(!state.seal(&second) && !state.enter(second.id));
+    assert!(state.enter(third.id));
+    assert!(!state.seal(&second));
+}

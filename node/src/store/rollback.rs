@@ -1,0 +1,164 @@
+//! Takes back the routed writes that a successor lacks. Only here does a key or the flush watermark move backwards.
+
+use std::cell::Cell;
+
+use rumour_crdt::{Dot, Entry, Stamp};
+
+use super::{SHARDS, SLOTS_PER_SHARD, Store, apply_flush};
+use crate::progress::ANY_WRITER;
+
+/// Recognises the writes that a primary has executed for routed commands.
+pub(crate) trait WriteOrigins {
+    fn is_routed(&self, write: Stamp) -> bool;
+    /// Returns whether the writer of `dot` has been a primary.
+    fn may_be_routed(&self, dot: Dot) -> bool;
+}
+
+impl Store {
+    /// Lowers the flush watermark. The flushed keys must then be [restored](Self::restore).
+    pub(crate) fn undo_flush(&self, watermark: Stamp) {
+        *self.flushed.lock() = watermark;
+        for index in 0..SHARDS {
+            self.lock(index).undo_flush(watermark);
+        }
+        if let Some(observer) = &self.observer {
+            observer.flush_undone(&self.node, watermark);
+        }
+    }
+
+    /// Replaces a key by the successor's entry, and keeps the unrouted writes which that entry lacks.
+    pub(crate) fn restore(
+        &self,
+        key: &[u8],
+        mut theirs: Option<Entry>,
+        origins: &dyn WriteOrigins,
+        now_ms: u64,
+    ) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if let Some(entry) = &mut theirs {
+            entry.expire(now_ms);
+            self.hide_incoming(key, entry, true);
+        }
+        theirs.take_if(|entry| !apply_flush(key, entry, shard.flushed()));
+
+        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+        slot.change = Some((ANY_WRITER, self.floor_time()));
+        slot.modify(hash, key, now_ms, |present| {
+            let before = present.take();
+            *present = match &before {
+                Some(ours) => {
+                    // Later increments must not continue a share whose latest versions are taken back.
+                    self.note_contributions(ours);
+                    restored(ours, theirs, origins, now_ms)
+                }
+                None => theirs,
+            };
+            if let Some(contents) = present.as_mut().and_then(Entry::contents_mut) {
+                contents.set_unbroken_since(self.contributed_until());
+            }
+            if let Some(observer) = &self.observer {
+                observer.restored(&self.node, key, before.as_ref(), present.as_ref());
+            }
+        });
+        self.compared.renew_baseline(hash);
+    }
+}
+
+/// Returns the state of a key after a rollback to the successor's entry `theirs`.
+fn restored(ours: &Entry, theirs: Option<Entry>, origins: &dyn WriteOrigins, now_ms: u64) -> Option<Entry> {
+    let their_epoch = theirs.as_ref().map_or(Stamp::ZERO, Entry::stamp);
+    let is_epoch_undone =
+        ours.stamp() > their_epoch && !ours.stamp().is_derived() && origins.is_routed(ours.stamp());
+    // Unrouted changes cannot be separated from the write that began their epoch.
+    let would_show = ours.contents().is_none() || theirs.as_ref().is_some_and(|entry| !entry.is_dead(now_ms));
+    if is_epoch_undone && would_show || !has_unrouted_news(ours, theirs.as_ref(), origins) {
+        return theirs;
+    }
+    let without_routed = ours.without_removed(theirs.as_ref(), now_ms, |write| origins.is_routed(write));
+    let mut kept = without_routed.unwrap_or_else(|| ours.clone());
+    if let Some(theirs) = &theirs {
+        let _ = kept.receive(theirs, now_ms);
+    }
+    Some(kept)
+}
+
+/// Returns whether `ours` shows an unrouted write that `theirs` has neither seen nor replaced.
+fn has_unrouted_news(ours: &Entry, theirs: Option<&Entry>, origins: &dyn WriteOrigins) -> bool {
+    let their_epoch = theirs.map_or(Stamp::ZERO, Entry::stamp);
+    let their_dots = Vec::from_iter(theirs.into_iter().flat_map(Entry::dots));
+    let is_unseen = |dot: Dot| !their_dots.iter().any(|seen| seen.actor == dot.actor && seen.seq >= dot.seq);
+    let is_news = |write: Stamp| {
+        write > their_epoch && !write.is_derived() && !origins.is_routed(write) && is_unseen(write.dot())
+    };
+    if is_news(ours.stamp()) || is_news(ours.newest()) {
+        return true;
+    }
+
+    // An increment that continues a share leaves only a dot.
+    let mut contributed = ours.dots().skip(ours.header_dots().count());
+    if ours.stamp() == their_epoch && contributed.any(|dot| !origins.may_be_routed(dot) && is_unseen(dot)) {
+        return true;
+    }
+
+    // This removes nothing. It is the one way to visit the stamps of every type of contribution.
+    let has_news = Cell::new(false);
+    let _ = ours.without_removed(theirs, 0, |write| {
+        has_news.set(has_news.get() || is_news(write));
+        false
+    });
+    has_news.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::{ActorId, Hlc};
+
+    use super::*;
+    use crate::engine::testing::{JUST_SENT, engine_at};
+
+    const PRIMARY: u64 = 1;
+    const FOLLOWER: u64 = 2;
+
+    /// Takes all writes of the primary for routed.
+    struct ByWriter;
+
+    impl WriteOrigins for ByWriter {
+        fn is_routed(&self, write: Stamp) -> bool {
+            self.may_be_routed(write.dot())
+        }
+
+        fn may_be_routed(&self, dot: Dot) -> bool {
+            dot.actor.get() == PRIMARY
+        }
+    }
+
+    fn value(writer: u64, ms: u64) -> Entry {
+        let stamp = Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(writer), seq: ms };
+        Entry::value("v".into(), None, stamp, None)
+    }
+
+    #[test]
+    fn only_an_unrouted_value_can_win_over_that_of_the_successor() {
+        let time_after = |writer, their_ms: Option<u64>| {
+            let theirs = their_ms.map(|ms| value(3, ms));
+            restored(&value(writer, 20), theirs, &ByWriter, 0).map(|entry| entry.stamp().time.millis())
+        };
+        let their_times = [None, Some(10), Some(30)];
+        assert_eq!(their_times.map(|ms| time_after(PRIMARY, ms)), their_times);
+        assert_eq!(their_times.map(|ms| time_after(FOLLOWER, ms)), [Some(20), Some(20), Some(30)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn set_loses_its_routed_members_and_keeps_the_unrouted_ones() {
+        let [primary, follower] = [PRIMARY, FOLLOWER].map(|actor| engine_at(actor, 1_000_000));
+        primary.engine().add_members(b"set", 0..2);
+        let answered = primary.store.peek(b"set", 0, Entry::clone);
+        follower.engine().add_members(b"set", 2..5);
+        primary.apply(b"set", follower.store.peek(b"set", 0, Entry::clone).unwrap(), JUST_SENT);
+        primary.engine().add_members(b"set", 5..9);
+
+        primary.store.restore(b"set", answered, &ByWriter, 0);
+        assert_eq!(primary.engine().member_count(b"set"), Some(5));
+    }
+}
