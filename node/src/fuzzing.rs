@@ -73,6 +73,12 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::routing::RoutedRequest>(),
     rpc::<forwarding::PayloadPart>(),
     rpc::<crate::services::routing::PassReceipts>(),
+    rpc::<crate::services::routing::ReignQuery>(),
+    rpc::<crate::services::routing::Seal>(),
+    rpc::<crate::services::routing::EnterReign>(),
+    rpc::<crate::services::routing::ReignDigests>(),
+    rpc::<crate::services::routing::ReignVersions>(),
+    rpc::<crate::services::routing::ReignEntries>(),
     rpc::<crate::services::scripts::ScriptRequest>(),
     rpc::<crate::services::libraries::LibraryExchange>(),
     #[cfg(feature = "scripts")]

@@ -108,6 +108,10 @@ pub trait Observer: Send + Sync + 'static {
     fn discarded(&self, _node: &NodeId, _key: &[u8], _entry: &Entry) {}
     /// The flush watermark advanced; entries stamped at or before it are deleted.
     fn flushed(&self, node: &NodeId, watermark: rumour_crdt::Stamp);
+    /// A rollback has replaced a key by its state at the new primary, apart from unrouted writes.
+    fn restored(&self, _node: &NodeId, _key: &[u8], _before: Option<&Entry>, _after: Option<&Entry>) {}
+    /// A rollback has lowered the flush watermark.
+    fn flush_undone(&self, _node: &NodeId, _watermark: rumour_crdt::Stamp) {}
     /// A record was removed, and the node no longer stores anything for its key.
     fn removed(&self, node: &NodeId, key: &[u8], entry: &Entry, why: Removal);
     /// The node has reported that these slots may have lost writes which a quorum acknowledged.

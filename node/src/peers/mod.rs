@@ -1,5 +1,6 @@
 //! The way to other nodes: who is connected, [typed requests](rpc), and tasks that end with the node.
 
+mod fence;
 mod jobs;
 mod lite;
 mod rpc;
@@ -42,6 +43,7 @@ pub(crate) struct Peers {
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) started: Instant,
     pub(crate) stop: CancellationToken,
+    pub(crate) fences: fence::Fences,
     process: Process,
     /// Probes of the lite incarnations that have missed one. Each job ends with the first timely answer.
     silent: Jobs<u64>,
@@ -70,7 +72,8 @@ impl Peers {
         let process = Process::current();
         let silent = Jobs::default();
         let banned = Mutex::default();
-        Self { me, replica, transport, view, rng, observer, started, stop, process, silent, banned }
+        let fences = fence::Fences::default();
+        Self { me, replica, transport, view, rng, observer, started, stop, fences, process, silent, banned }
     }
 
     /// Returns all connected peers, including those that have not reported their cluster yet.

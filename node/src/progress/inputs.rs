@@ -66,6 +66,11 @@ impl Progress {
         self.owners.lock().confirmations.note_adopted(oldest, clock);
     }
 
+    /// Like [`forget_merged`](Self::forget_merged), for every slot.
+    pub(crate) fn forget_all_merged(&self) {
+        self.merged.retain(&SlotSet::none());
+    }
+
     /// Stops taking the absent keys of a slot for removed.
     pub(crate) fn forget_merged(&self, slot: u16) {
         self.merged.retain(&!&SlotSet::from_iter([slot]));

@@ -46,8 +46,9 @@ use crate::services::reads::{
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
-    Announcement, AvailabilityQuery, AwaitHolders, CompressedAnnouncement, Heartbeat, Job, JobKind,
-    JobResult, PassReceipts, RoutedReply, RoutedRequest,
+    Announcement, AvailabilityQuery, AwaitHolders, CompressedAnnouncement, EnterReign, Heartbeat, Job,
+    JobKind, JobResult, PassReceipts, ReignDigests, ReignEntries, ReignQuery, ReignVersions, RoutedReply,
+    RoutedRequest, Seal,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{
@@ -64,6 +65,11 @@ impl Runtime {
             kind,
             ReadRequest::KIND | PositionsRequest::KIND | Execute::KIND | Forward::KIND | ForwardUpdates::KIND
         )
+    }
+
+    /// Returns whether a request of this kind may merge its sender's entries after a wait.
+    pub(super) fn merges_entries(kind: u8) -> bool {
+        matches!(kind, SyncRequest::KIND | PullDifference::KIND | PullRequest::KIND)
     }
 
     /// Two requests with the same kind make a pattern unreachable, which fails the lints.
@@ -179,6 +185,12 @@ impl Runtime {
             Kill::KIND => request.serve::<Kill>(&self.services.long_scripts).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
+            ReignQuery::KIND => request.serve::<ReignQuery>(routing).await,
+            Seal::KIND => request.serve::<Seal>(routing).await,
+            EnterReign::KIND => request.serve::<EnterReign>(routing).await,
+            ReignDigests::KIND => request.serve::<ReignDigests>(routing).await,
+            ReignVersions::KIND => request.serve::<ReignVersions>(routing).await,
+            ReignEntries::KIND => request.serve::<ReignEntries>(routing).await,
             PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,
             UploadPart::KIND => request.serve::<UploadPart>(&self.services.forwarding).await,
             KeepPayload::KIND => request.serve::<KeepPayload>(&self.services.forwarding).await,

@@ -1,7 +1,7 @@
 //! Dispatches the transport's connections, requests and channels to the parts of the node that handle them.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::Runtime;
 use crate::base::lite::is_lite;
 use crate::base::worker;
-use crate::peers::{Probe, Rpc, malformed};
+use crate::peers::{Probe, Rpc, malformed, unavailable};
 use crate::services::replication;
 
 /// How long the incarnation that holds a contested name has to answer a probe.
@@ -105,13 +105,17 @@ impl Handler for Inbox {
             let mut answer = pin!(runtime.dispatch(&from, kind, body));
             // The transport drops its requests only some time after the node has stopped. They get no reply,
             // because a refusal would claim that they had no effect.
-            poll_fn(|context| {
+            let mut answer = poll_fn(|context| {
                 if runtime.peers.stop.is_cancelled() {
                     return Poll::Pending;
                 }
                 answer.as_mut().poll(context)
-            })
-            .await
+            });
+            if !Runtime::merges_entries(kind) {
+                return answer.await;
+            }
+            let answer = runtime.peers.fences.guard(from.incarnation, Pin::new(&mut answer)).await;
+            answer.unwrap_or_else(|| Err(unavailable("the primary has changed")))
         }))
     }
 
@@ -124,8 +128,10 @@ impl Handler for Inbox {
             let replica = runtime.replica.clone();
             let lock = runtime.services.execution_lock.clone();
             let arrivals = self.arrivals.clone();
+            let peers = runtime.peers.clone();
             runtime.peers.spawn(async move {
-                replication::receive(&replica, &lock, &arrivals, &from, tx, rx).await;
+                let receive = pin!(replication::receive(&replica, &lock, &arrivals, &from, tx, rx));
+                peers.fences.guard(from.incarnation, receive).await;
             });
         }
     }

@@ -104,15 +104,21 @@ impl Services {
         ));
         let forwarding = ForwardingService::new(&peers, invalidation.clone(), reads.clone());
         let progress = Arc::new(ProgressService::new(&peers, invalidation.clone()));
-        let routing =
-            Arc::new(RoutingService::new(&peers, sync.clone(), forwarding.clone(), invalidation.clone()));
+        let libraries = Arc::new(LibraryService::new(&peers));
+        let routing = Arc::new(RoutingService::new(
+            &peers,
+            sync.clone(),
+            forwarding.clone(),
+            invalidation.clone(),
+            libraries.clone(),
+        ));
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             dropped_pops: DroppedPops::default(),
             update_turns: Arc::default(),
             scripts: Arc::new(ScriptService::new(&peers)),
-            libraries: Arc::new(LibraryService::new(&peers)),
+            libraries,
             #[cfg(feature = "scripts")]
             long_scripts: Arc::new(LongScriptService::new(&peers)),
             clients: Arc::new(ClientService::new(&peers)),

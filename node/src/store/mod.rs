@@ -23,6 +23,7 @@ mod large_keys;
 mod layout;
 mod recent_edits;
 mod removal;
+mod rollback;
 mod scan;
 mod status;
 mod tag_index;
@@ -83,6 +84,7 @@ use recent_edits::RecentEdits;
 pub(crate) use removal::fence::{Evictable, ReplacedDots};
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::tombstone_collection::{Collected, CollectionRule, Pressure};
+pub(crate) use rollback::WriteOrigins;
 pub(crate) use scan::{
     CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, cursor_at, slot_at, slots_of,
 };

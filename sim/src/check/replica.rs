@@ -176,6 +176,24 @@ impl Replica {
         Ok(())
     }
 
+    /// Records a rollback, which is the only way for a key to return to an earlier state.
+    pub(crate) fn restore(
+        &mut self,
+        key: &[u8],
+        before: Option<&Entry>,
+        after: Option<&Entry>,
+        now_ms: u64,
+    ) -> Checked {
+        self.check_before(key, before, now_ms)?;
+        self.entries.remove(key);
+        after.map_or(Ok(()), |after| self.store(key, after))
+    }
+
+    /// Lowers the flush watermark, and returns the former one.
+    pub(crate) fn undo_flush(&mut self, watermark: Stamp) -> Stamp {
+        std::mem::replace(&mut self.flushed, watermark)
+    }
+
     /// Records the removal of a record.
     pub(crate) fn remove(&mut self, key: &[u8], entry: &Entry, why: Removal) -> Checked {
         self.removals.count(why);

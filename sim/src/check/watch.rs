@@ -1,6 +1,6 @@
 //! The observer of one node incarnation. It feeds the models and the trace, and reports violations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -358,6 +358,27 @@ impl Observer for Watch {
         self.world.trace().merge_into(node.as_str(), "flush", &[], watermark.time.bits(), &watermark);
         self.ledger.lock().flush(watermark);
         self.change("a flush", |replica, _| replica.flush(watermark));
+    }
+
+    fn restored(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: Option<&Entry>) {
+        let version = after.map_or(0, Entry::version);
+        let state = after.map_or_else(|| "absent".to_owned(), |entry| State(entry).to_string());
+        self.world.trace().merge_into(node.as_str(), "rollback", key, version, &state);
+        if let Some(before) = before {
+            // The ledger does not know which writes were answered. The scenario's history judges that.
+            let lost = BTreeMap::from([(Bytes::copy_from_slice(key), before.clone())]);
+            self.ledger.lock().crash(&self.label, &lost, Stamp::ZERO);
+        }
+        if let Some(after) = after {
+            self.report(self.ledger.lock().recognise(key, after));
+        }
+        self.change("a rollback", |replica, now_ms| replica.restore(key, before, after, now_ms));
+    }
+
+    fn flush_undone(&self, node: &NodeId, watermark: Stamp) {
+        self.world.trace().note(format_args!("{node} lowers its flush watermark to {watermark}"));
+        let undone = self.seen.lock().replica.undo_flush(watermark);
+        self.ledger.lock().crash(&self.label, &BTreeMap::new(), undone);
     }
 
     fn removed(&self, node: &NodeId, key: &[u8], entry: &Entry, why: Removal) {

@@ -8,6 +8,7 @@ use super::{Call, Reply, TurnStep, Update};
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Intent, PinGuard};
 use crate::error::{CacheError, Failure};
+use crate::replica::clock::RoutedWrites;
 use crate::services::routing::JobId;
 
 /// The reason why this node executes a call.
@@ -79,6 +80,7 @@ pub(super) async fn execute(
             return Ok(None);
         }
         let pins = pins?;
+        let _routed = term.is_some().then(RoutedWrites::begin);
         let result = match call {
             Call::Query(query) => pins.check(key).and_then(|()| query.apply(engine, key)),
             Call::Update(update) => update.apply(engine, key),

@@ -18,6 +18,7 @@ use crate::caching::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, End, Engine, Levels, PinGuard};
 use crate::error::{CacheError, Failure};
+use crate::replica::clock::RoutedWrites;
 use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -240,6 +241,7 @@ impl Engine {
             let mut guard = if id.is_some() { lock.exclusive() } else { lock.shared() };
             // The primary may have changed during the fetch.
             let Some(term) = self.lead(&operation.key) else { return Ok(None) };
+            let _routed = term.is_some().then(RoutedWrites::begin);
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),

@@ -10,6 +10,7 @@
 //! A client can write at one node and delete at another within a millisecond, before replication has connected the
 //! two. The counter of a stamp therefore starts from the microseconds that have passed in its millisecond.
 
+mod origin;
 mod skew;
 
 use std::cell::Cell;
@@ -29,6 +30,8 @@ use crate::base::standstill::Standstill;
 use crate::base::timeouts::Timeouts;
 use crate::consensus::client::Moment;
 use crate::error::CacheError;
+use origin::OriginMarks;
+pub(crate) use origin::{RoutedWrites, has_routed_mark};
 pub(crate) use skew::SkewSample;
 use skew::{Judgement, Skew};
 
@@ -43,6 +46,7 @@ pub(crate) struct NodeClock {
     /// The stamp minter. It is padded because every write modifies it, while all tasks read the neighbouring
     /// fields.
     minter: CachePadded<Mutex<Minter>>,
+    pub(crate) origins: OriginMarks,
     max_skew_ms: u64,
     pub(crate) timeouts: Timeouts,
     skew: Mutex<Skew>,
@@ -114,6 +118,7 @@ impl NodeClock {
             wall,
             began,
             minter: CachePadded::new(Mutex::new(Minter::new(actor))),
+            origins: OriginMarks::default(),
             max_skew_ms,
             timeouts: Timeouts::new(Duration::from_millis(max_skew_ms)),
             skew: Mutex::new(Skew::new(max_skew_ms, offset_ms)),
@@ -186,7 +191,13 @@ impl NodeClock {
             cmp::Ordering::Greater if reading.counter() > 0 => 1_000 * STAMPS_PER_US,
             _ => 0,
         };
-        self.minter.lock().mint_from(Hlc::from_parts(now_ms, counter), above)
+        let wall = Hlc::from_parts(now_ms, counter);
+        let mut minter = self.minter.lock();
+        if self.origins.is_enabled() {
+            self.origins.mint(&mut minter, wall, above)
+        } else {
+            minter.mint_from(wall, above)
+        }
     }
 
     /// Stops stamps and expiry at the steady time at which a primary's lease ends. A command that resumes after a

@@ -228,7 +228,10 @@ impl Replica {
         let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
         let (configured, accept_loss_after) = {
             let cluster = self.cluster.lock();
-            (cluster.other_members(), cluster.accept_loss_after())
+            // A rollback restores the keys that this node lacks, so a minority must keep its tombstones.
+            let is_reached = |voter| voter == self.incarnation || is_connected(&ActorId::new(voter));
+            let may_roll_back = self.clock.origins.is_enabled() && !cluster.voters().is_majority(is_reached);
+            (cluster.other_members(), cluster.accept_loss_after().filter(|_| !may_roll_back))
         };
 
         let alive =

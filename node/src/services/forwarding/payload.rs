@@ -49,6 +49,8 @@ pub(crate) struct PayloadPart(u64);
 impl Rpc for PayloadPart {
     const KIND: u8 = 41;
     const SINCE: u16 = VERSION_4;
+    // A node rolls back before it reports its cluster.
+    const MEMBERS_ONLY: bool = false;
     type Reply = (Bytes, bool);
 }
 
@@ -73,6 +75,7 @@ pub(crate) struct KeepPayload(PayloadId);
 impl Rpc for KeepPayload {
     const KIND: u8 = 151;
     const SINCE: u16 = VERSION_5;
+    const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }
 

@@ -204,6 +204,11 @@ impl Catalog {
         is_new
     }
 
+    pub(super) fn undo(&mut self, is_undone: &dyn Fn(Stamp) -> bool) {
+        self.flushed.take_if(|stamp| is_undone(*stamp));
+        self.records.retain(|_, (stamp, _)| !is_undone(*stamp));
+    }
+
     pub(crate) fn summary(&self) -> Summary {
         let stamps = self.records.iter().map(|(name, (stamp, _))| (name.clone(), *stamp)).collect();
         Summary { flushed: self.flushed, stamps }

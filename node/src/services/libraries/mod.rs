@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::RwLock;
+use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,13 @@ impl LibraryService {
             }
             Ok(())
         })
+    }
+
+    /// Forgets the changes whose stamp `is_undone`. The next comparison brings the members' versions of those libraries.
+    pub(crate) fn undo(&self, is_undone: &dyn Fn(Stamp) -> bool) {
+        let mut state = self.state.write();
+        state.catalog.undo(is_undone);
+        state.index();
     }
 
     fn change(&self, change: impl FnOnce(&mut State) -> Result<(), Refusal>) -> Result<(), LibraryError> {

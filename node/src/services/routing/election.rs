@@ -155,6 +155,10 @@ impl RoutingService {
             // A clock that is even further ahead is faulty, and its node refuses writes.
             let _ = replica.clock.observe(Hlc::from_parts(end_ms.saturating_add(1), u16::MAX));
         }
+        replica.clock.origins.set_needs_majority(primaries.needs_majority());
+        if had_lease != primaries.tenure.has_lease() {
+            self.reigns.handle_lease_change();
+        }
         if has_changed || had_lease != primaries.tenure.has_lease() {
             self.wake.notify_one();
             self.changed.notify_waiters();

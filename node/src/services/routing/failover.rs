@@ -117,6 +117,7 @@ impl RoutingService {
                 self.disruptions.handle_need(Instant::now());
                 self.refresh();
                 self.start_release();
+                self.start_reign();
                 self.start_probes();
                 self.start_heartbeats();
                 self.publish_view();

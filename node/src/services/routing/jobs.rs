@@ -182,6 +182,7 @@ impl RoutingService {
         self.need_primary();
         let state = self.state.read();
         match state.primaries.choose_for(slot, needed) {
+            Choice::Here if state.primaries.needs_majority() && self.reigns.is_due() => Primary::Undecided,
             Choice::Here => {
                 let tenure = &state.primaries.tenure;
                 let mandate = state.primaries.tenure.mandate();

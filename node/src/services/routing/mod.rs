@@ -14,6 +14,7 @@ mod jobs;
 mod lag;
 mod primaries;
 mod receipts;
+mod reign;
 mod report;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep};
 
 use super::forwarding::{ForwardingService, SILENCE_LIMIT};
 use super::invalidation::InvalidationService;
+use super::libraries::LibraryService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use availability::AvailabilityQuery;
@@ -43,6 +45,7 @@ pub(crate) use primaries::MoveError;
 use primaries::Primaries;
 pub(crate) use primaries::{Heartbeat, Mandate};
 pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
+pub(crate) use reign::{EnterReign, ReignDigests, ReignEntries, ReignQuery, ReignVersions, Seal};
 
 /// A guard for commands that execute under one choice of primaries. A handover waits until it is dropped.
 #[derive(Debug)]
@@ -87,6 +90,7 @@ pub(crate) struct RoutingService {
     disruptions: abandoned::Disruptions,
     links: jobs::Links,
     receipts: receipts::Receipts,
+    reigns: reign::Reigns,
 }
 
 struct State {
@@ -104,6 +108,7 @@ impl RoutingService {
         sync: Arc<SyncService>,
         forwarding: Arc<ForwardingService>,
         invalidation: Arc<InvalidationService>,
+        libraries: Arc<LibraryService>,
     ) -> Self {
         let me = &peers.me;
         let replica = &peers.replica;
@@ -144,6 +149,7 @@ impl RoutingService {
             disruptions: abandoned::Disruptions::default(),
             links: jobs::Links::default(),
             receipts: receipts::Receipts::new(&peers.replica),
+            reigns: reign::Reigns::new(replica, libraries),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -160,7 +161,9 @@ impl SyncService {
             .ok_or(PeerError::Protocol("another session is running"))?;
         let _permit = self.permits.acquire().await.map_err(|_| PeerError::Stopping)?;
         let link = self.peers.by_name(peer).ok_or(PeerError::Disconnected)?;
-        let ended = self.session(&link, care).await;
+        let session = pin!(self.session(&link, care));
+        let ended = self.peers.fences.guard(link.info().incarnation, session).await;
+        let ended = ended.unwrap_or(Err(PeerError::Disconnected));
         if self.count_session(peer, &ended) {
             self.syncing.lock().last = Some(Instant::now());
         }

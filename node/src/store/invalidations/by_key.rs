@@ -72,6 +72,12 @@ impl ByKey {
         Some(noted)
     }
 
+    pub(super) fn remove_prefixes(&mut self, goes: &dyn Fn(Stamp) -> bool) -> Vec<Noted> {
+        let going = self.prefixes.iter().filter(|(_, noted)| goes(noted.stamp));
+        let going = Vec::from_iter(going.map(|(prefix, _)| prefix.clone()));
+        going.iter().filter_map(|prefix| self.remove_prefix(prefix)).collect()
+    }
+
     /// Records a prefix or pattern invalidation, keeping the highest stamp.
     pub(super) fn raise(&mut self, scope: Scope, noted: Noted) {
         let highest = |before: Option<&Noted>| Noted {

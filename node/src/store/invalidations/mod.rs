@@ -358,6 +358,17 @@ impl Invalidations {
         }
     }
 
+    /// Forgets the prefix invalidations whose stamp `is_undone`. These are flushes of databases.
+    pub(crate) fn undo_prefixes(&self, is_undone: &dyn Fn(Stamp) -> bool, now: Hlc) {
+        let mut table = self.table.write();
+        for noted in table.keys.remove_prefixes(is_undone) {
+            table.in_order.remove(&noted.number);
+        }
+        table.floors.remove_prefixes(is_undone);
+        table.owed[1].retain(|one| !is_undone(one.stamp));
+        self.look(&mut table, now);
+    }
+
     /// Drops the floors of the invalidations that were retired before `until`.
     pub(crate) fn forget_floors(&self, until: Hlc, now: Hlc) {
         if self.floors.load(SeqCst) {

@@ -16,6 +16,7 @@ use crate::redis::execution::plan::Tried;
 use crate::redis::execution::shown_request::for_display;
 use crate::redis::protocol::{Args, CommandError, ProtocolError};
 use crate::redis::server_state::RedisStats;
+use crate::replica::clock::RoutedWrites;
 
 /// How often the keys of one request are fetched. A purge drops even a pinned key, which must then be recalled again.
 const FETCHES_LIMIT: u8 = 3;
@@ -123,6 +124,7 @@ impl Pipeline {
         };
         let fetched = || self.fetched.check(args, &self.executor.transaction).err().map(explained);
         let refused = refused.or_else(fetched);
+        let _routed = self.executor.session.is_routed.then(RoutedWrites::begin);
         let is_refused = refused.is_some();
         if let Some(error) = refused {
             self.refuse(args, error, output);

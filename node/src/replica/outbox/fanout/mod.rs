@@ -3,6 +3,7 @@
 mod append;
 mod backlog;
 mod marks;
+mod rollback;
 mod units;
 mod unstored;
 

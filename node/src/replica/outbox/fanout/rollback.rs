@@ -12,7 +12,7 @@ impl Fanout {
         let Some(queue) = self.queues.read().by_node.get(peer).cloned() else { return Vec::new() };
         let outbox = queue.outbox.lock();
         let mut values = Vec::new();
-        for record in outbox.records().filter(|record| !record.is_attachment()) {
+        for record in outbox.records() {
             if let Ok(entry) = record.to_entry(me)
                 && entry.contents().is_none()
                 && !entry.is_patch()

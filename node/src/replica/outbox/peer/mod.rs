@@ -359,13 +359,25 @@ impl Outbox {
         }
     }
 
+    /// Like [`clear`](Self::clear), after this node has rolled back. The peer may lack any of its remaining writes.
+    pub(super) fn roll_back(&mut self, is_foreign: &dyn Fn(&[u8]) -> bool) {
+        self.clear(is_foreign);
+        self.units = OutboxUnits::default();
+        self.leave_to_sync();
+    }
+
+    /// Returns the changes that the peer has not acknowledged.
+    pub(super) fn records(&self) -> impl Iterator<Item = LogRecord<'_>> {
+        self.log.records_from(self.log.acknowledged()).map(|(_, record)| record)
+    }
+
     fn confirm_delivered(&mut self) {
         self.progress.handle_delivered(self.delivered());
     }
 
     /// Returns the keys of all records, and the refused ones. A key may appear more than once.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        let logged = self.log.records_from(self.log.acknowledged()).map(|(_, record)| record.key);
+        let logged = self.records().map(|record| record.key);
         logged.chain(self.refused.keys().map(|key| &key[..]))
     }
 

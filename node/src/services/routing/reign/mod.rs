@@ -203,8 +203,7 @@ impl RoutingService {
 
     fn reign_status(&self) -> ReignStatus {
         let has_data = self.has_all_data();
-        let reign = self.circle().state.reign.clone();
-        ReignStatus { reign, has_data }
+        self.circle().state.status(has_data)
     }
 
     /// Disconnects all admitted peers except these, and stops executing routed commands.

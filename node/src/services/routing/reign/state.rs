@@ -66,6 +66,12 @@ impl Reign {
 }
 
 impl ReignState {
+    pub(super) fn status(&self, has_data: bool) -> ReignStatus {
+        // Such a node adopts no reign, so the primary must take it for a stranger even while it gains slots.
+        let is_stranger = self.reign.is_none() && self.has_had_data;
+        ReignStatus { reign: self.reign.clone(), has_data: has_data || is_stranger }
+    }
+
     /// `has_source` says whether this node is connected to an admitted peer that has data.
     pub(super) fn judge(&self, theirs: ReignStatus, has_source: bool) -> Admission {
         if self.sealed_for.is_some() {

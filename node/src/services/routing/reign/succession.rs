@@ -60,6 +60,14 @@ impl Rpc for EnterReign {
     type Reply = ();
 }
 
+/// One step with each of some peers. `None` is a failure.
+type Steps<'a, T> = FuturesUnordered<BoxFuture<'a, (Peer, Option<T>)>>;
+
+fn steps<'a, T: 'a>(peers: &[Peer], step: impl Fn(Peer) -> BoxFuture<'a, Option<T>>) -> Steps<'a, T> {
+    let start = |peer: Peer| step(peer.clone()).map(move |result| (peer, result)).boxed();
+    peers.iter().cloned().map(start).collect()
+}
+
 impl RoutingService {
     /// Begins a reign if one is due. Must be called regularly.
     pub(in crate::services::routing) fn start_reign(self: &Arc<Self>) {
@@ -110,7 +118,7 @@ impl RoutingService {
         }
 
         let enter = |peer: Peer| async move { EnterReign(id).send(&peer, STEP_TIMEOUT).await.ok() }.boxed();
-        let entered = self.gather(&participants, enter).await;
+        let entered = self.gather(&participants, steps(&participants, enter)).await;
         let entered = Vec::from_iter(entered.into_iter().map(|(peer, ())| peer));
         let has_majority = self.form_majority(&entered);
         let mut circle = self.circle();
@@ -145,7 +153,7 @@ impl RoutingService {
             self.seal(request, None).ok()?;
             let own = self.sealed_data().await.ok()?;
             let seal = |peer: Peer| async move { request.send(&peer, STEP_TIMEOUT).await.ok() }.boxed();
-            let mut sealed = self.gather(&peers, seal).await;
+            let mut sealed = self.gather(&peers, steps(&peers, seal)).await;
 
             // Nodes without all slots are not synced, so they must have nothing that the others lack.
             let has_former = former.is_none_or(|former| request.participants.contains(&former));
@@ -189,7 +197,7 @@ impl RoutingService {
                 let is_owner = owners.contains(&peer.info().incarnation);
                 async move { (!is_owner || self.sync_sealed(&peer).await).then_some(()) }.boxed()
             };
-            let synced = self.gather(&peers, sync).await;
+            let synced = self.gather(&peers, steps(&peers, sync)).await;
             peers = synced.into_iter().map(|(peer, ())| peer).collect();
         }
         peers
@@ -212,19 +220,9 @@ impl RoutingService {
         peer.is_open()
     }
 
-    /// Takes a step with each peer. Returns the results of those that succeed, unless they are much slower than a majority.
-    async fn gather<'a, T: Send + 'a>(
-        &self,
-        peers: &[Peer],
-        step: impl Fn(Peer) -> BoxFuture<'a, Option<T>>,
-    ) -> Vec<(Peer, T)> {
+    /// Returns the results of the steps that succeed, unless they are much slower than those of a majority.
+    async fn gather<T>(&self, peers: &[Peer], mut running: Steps<'_, T>) -> Vec<(Peer, T)> {
         let began = Instant::now();
-        let mut running = FuturesUnordered::new();
-        for peer in peers {
-            let peer = peer.clone();
-            let result = step(peer.clone());
-            running.push(async move { (peer, result.await) }.boxed());
-        }
         let mut awaited = incarnations_of(peers);
         let mut succeeded = Vec::new();
         let mut results = Vec::new();

@@ -157,6 +157,10 @@ impl Shard {
         self.flushed
     }
 
+    pub(in crate::store) fn undo_flush(&mut self, watermark: Stamp) {
+        self.flushed = watermark;
+    }
+
     /// Opens a slot for changes.
     pub(in crate::store) fn slot_mut<'a>(
         &'a mut self,
