@@ -131,7 +131,9 @@ impl Handler for Inbox {
             let peers = runtime.peers.clone();
             runtime.peers.spawn(async move {
                 let receive = pin!(replication::receive(&replica, &lock, &arrivals, &from, tx, rx));
-                peers.fences.guard(from.incarnation, receive).await;
+                if peers.fences.guard(from.incarnation, receive).await.is_none() {
+                    replica.units.forget(ActorId::new(from.incarnation));
+                }
             });
         }
     }

@@ -213,7 +213,9 @@ impl Watch {
         let (is_owner, is_alone) = (self.is_owner(key), self.is_alone());
         let site = Site { node: &self.label, is_owner, is_alone, now_ms: self.now_ms() };
         let checked = event(self.ledger.lock().history_mut(key), site);
-        self.report(checked.map_err(|broken| broken.of_key(key)));
+        if checked.is_err() && !self.ledger.lock().history_mut(key).is_rolled_back {
+            self.report(checked.map_err(|broken| broken.of_key(key)));
+        }
     }
 
     /// Checks a state that the node has just stored against its evictions.
@@ -364,8 +366,11 @@ impl Observer for Watch {
         let version = after.map_or(0, Entry::version);
         let state = after.map_or_else(|| "absent".to_owned(), |entry| State(entry).to_string());
         self.world.trace().merge_into(node.as_str(), "rollback", key, version, &state);
-        if let Some(before) = before {
-            // The ledger does not know which writes were answered. The scenario's history judges that.
+        let keeps_all = before
+            .zip(after)
+            .is_some_and(|(before, after)| !Entry::merge(&mut after.clone(), before).changed);
+        self.ledger.lock().history_mut(key).is_rolled_back |= !keeps_all;
+        if let Some(before) = before.filter(|_| !keeps_all) {
             let lost = BTreeMap::from([(Bytes::copy_from_slice(key), before.clone())]);
             self.ledger.lock().crash(&self.label, &lost, Stamp::ZERO);
         }

@@ -9,6 +9,7 @@ mod clocks;
 mod command_costs;
 mod contract;
 mod crdt_values;
+mod deposed;
 mod determinism;
 mod evicted;
 mod explain;

@@ -51,6 +51,9 @@ pub(crate) struct History {
     lives: BTreeMap<Stamp, Hlc>,
     /// Whether a node removed a dead record without waiting for every member.
     was_forced: bool,
+    /// Whether a rollback may have taken back a write. The model does not know which writes were answered, so only the
+    /// scenario can judge the key from then on.
+    pub(crate) is_rolled_back: bool,
 }
 
 /// A value, a put or an increment.
@@ -96,6 +99,7 @@ impl Default for History {
             expired_ms: None,
             lives: BTreeMap::new(),
             was_forced: false,
+            is_rolled_back: false,
         }
     }
 }
