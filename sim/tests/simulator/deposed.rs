@@ -99,7 +99,7 @@ fn simulate<F: Future<Output = ()> + 'static>(
     let simulation = Simulation::new(1).nodes(servers + workers).configure(move |node, builder| {
         let builder = builder
             .bootstrap_expect(NonZeroUsize::new(servers).unwrap())
-            .accept_loss_after(Some(60 * SECOND))
+            .accept_loss_after(Some(120 * SECOND))
             .lease_limit(10 * SECOND);
         if node < servers {
             builder.route(Route::All).partition(Partition::Majority)
@@ -187,7 +187,7 @@ fn removed_member_undoes_them_and_keeps_its_unrouted_delete() {
         call(&cluster, nodes[0], "SET session 1").await;
         let answered = diverge(&cluster, &nodes, 1).await;
         call(&cluster, nodes[0], "RUMOUR.ROUTE local; DEL session").await;
-        sleep(120 * SECOND).await;
+        sleep(160 * SECOND).await;
         assert_eq!(cluster.engine(nodes[1]).unwrap().configuration().unwrap().members().len(), 4);
         heal(&cluster).await;
         assert_undone(&cluster, &nodes, &answered).await;
