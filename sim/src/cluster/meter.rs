@@ -27,6 +27,8 @@ const BYTES_PER_SECOND: u64 = 2_600;
 const HEARTBEAT: u8 = 2;
 const HEARTBEAT_BYTES: u64 = 300;
 const HEARTBEATS_PER_MINUTE: u64 = 150;
+/// The request with which each follower then checks its primary once a second.
+const AVAILABILITY_QUERY: u8 = 214;
 
 /// A counter of the network, or the sum of one counter over the running nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,6 +163,7 @@ impl Work<'_> {
         let (nodes, sessions) = (self.end.nodes.len() as u64, self.get(Count::Sessions));
         let links = nodes * (nodes - 1);
         let heartbeats = u64::from(has_routed) * links * (HEARTBEATS_PER_MINUTE * (seconds + 1)).div_ceil(60);
+        let queries = u64::from(has_routed) * (nodes - 1) * (seconds + 1);
         for &kind in self.end.requests.keys() {
             let rate =
                 REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
@@ -169,6 +172,7 @@ impl Work<'_> {
                 Count::MERGED_REQUESTS => sessions + links,
                 Count::INVALIDATION_REQUESTS => invalidations,
                 Count::Requests(HEARTBEAT) => heartbeats,
+                Count::Requests(AVAILABILITY_QUERY) => queries,
                 _ => links * (rate * seconds).div_ceil(60),
             };
             self.require(QUIET, Count::Requests(kind), 0..=allowed)?;
@@ -176,7 +180,7 @@ impl Work<'_> {
         self.require(
             QUIET,
             Count::Bytes,
-            0..=links * seconds * BYTES_PER_SECOND + heartbeats * HEARTBEAT_BYTES,
+            0..=links * seconds * BYTES_PER_SECOND + (heartbeats + queries) * HEARTBEAT_BYTES,
         )
     }
 

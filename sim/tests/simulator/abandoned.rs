@@ -12,6 +12,7 @@ use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::output_of;
+use crate::slow_members::{preset, primaries, set_round_trip};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Each of these writes the key `~late`.
@@ -41,6 +42,17 @@ async fn connect(cluster: &Cluster, node: usize, route: &str) -> LocalConnection
 /// Sends routed commands as a client that stays.
 async fn ask(cluster: &Cluster, node: usize, commands: &str) -> Bytes {
     connect(cluster, node, "all").await.exchange_until(commands.as_bytes(), pending).await.unwrap()
+}
+
+/// Sends routed commands as a client that closes its connection at `leaves_at`.
+async fn abandon(cluster: &Cluster, node: usize, commands: String, leaves_at: Instant) {
+    let mut connection = connect(cluster, node, "all").await;
+    let has_left = || async move {
+        if Instant::now() < leaves_at {
+            sleep_until(leaves_at).await;
+        }
+    };
+    connection.exchange_until(commands.as_bytes(), has_left).await;
 }
 
 /// Returns the primary, once its election is long past.
@@ -92,16 +104,9 @@ fn command_held_through_a_failover_runs_only_if_its_client_has_stayed() {
 
         // A write that was sent to the crashed primary would be in doubt. These wait behind a read instead.
         let held = |write: &str| format!("EXISTS ~first\r\nPING\r\n{write}");
-        let abandon = |node: usize, commands: String| async move {
-            let mut connection = connect(cluster, node, "all").await;
-            let has_left = || async move {
-                if Instant::now() < leaves_at {
-                    sleep_until(leaves_at).await;
-                }
-            };
-            connection.exchange_until(commands.as_bytes(), has_left).await
-        };
-        let abandoned = followers.into_iter().flat_map(|node| WRITES.map(|write| abandon(node, held(write))));
+        let abandoned = followers
+            .into_iter()
+            .flat_map(|node| WRITES.map(|write| abandon(cluster, node, held(write), leaves_at)));
         let awaited = held("SET ~awaited v\r\n");
         let (_, replies) = join(join_all(abandoned), ask(cluster, followers[1], &awaited)).await;
 
@@ -119,5 +124,50 @@ fn client_that_sends_and_closes_is_served_during_and_after_the_first_election() 
             assert_eq!(replies.unwrap(), "+OK\r\n+PONG\r\n+OK\r\n", "{node}");
             sleep(5 * SECOND).await;
         }
+    });
+}
+
+#[test]
+fn command_held_through_a_graceful_handover_runs_only_if_its_client_has_stayed() {
+    output_of(preset().run(|cluster| async move {
+        let cluster = &cluster;
+        // The handover takes several round trips, and the clients leave after one.
+        (0..3).for_each(|node| set_round_trip(cluster, node, 100));
+        sleep(20 * SECOND).await;
+        let primary = elect(cluster).await;
+        cluster.engine(primary).unwrap().move_primary().await.unwrap();
+        let began = Instant::now();
+        let leaves_at = began + SECOND / 10;
+
+        let abandoned =
+            (0..3).flat_map(|node| WRITES.map(|write| abandon(cluster, node, write.to_owned(), leaves_at)));
+        let awaited = (0..3).map(|node| ask(cluster, node, "INCR ~count\r\n"));
+        let (_, mut replies) = join(join_all(abandoned), join_all(awaited)).await;
+        assert!(began.elapsed() < 3 * SECOND, "{:?}", began.elapsed());
+
+        replies.sort();
+        assert_eq!(replies, [":1\r\n", ":2\r\n", ":3\r\n"]);
+        assert_eq!(primaries(cluster), [(primary + 1) % 3]);
+        assert_eq!(ask(cluster, primary, "EXISTS ~late ~other\r\n").await, ":0\r\n");
+    }));
+}
+
+#[test]
+fn client_that_sends_and_closes_is_served_while_a_member_connects() {
+    with_three_nodes(|cluster| async move {
+        let cluster = &cluster;
+        assert_eq!(elect(cluster).await, 0);
+        cluster.crash(2);
+        set_round_trip(cluster, 2, 40);
+        sleep(10 * SECOND).await;
+
+        let send_and_close = |turn: u8| async move {
+            sleep(SECOND / 100 * u32::from(turn)).await;
+            let mut connection = connect(cluster, usize::from(turn % 2), "all").await;
+            let reply = connection.exchange_until(b"SET ~a v\r\n", || ready(())).await;
+            assert_eq!(reply.unwrap(), "+OK\r\n", "{turn}");
+        };
+        let (started, _) = join(cluster.start(2), join_all((0..200).map(send_and_close))).await;
+        started.unwrap();
     });
 }

@@ -86,6 +86,21 @@ fn slow_follower_delays_no_write() {
 }
 
 #[test]
+fn distant_follower_is_awaited_unless_a_majority_is_required() {
+    let simulation = Simulation::new(1).nodes(NODES).configure(|_, node| node.route(Route::All));
+    output_of(simulation.run(|cluster| async move {
+        let [primary, _, far] = roles(&cluster).await;
+        set_round_trip(&cluster, far, 400);
+        sleep(20 * SECOND).await;
+        for count in 1..=3 {
+            time(&cluster, primary, "INCR ~count").await;
+            assert!(holds_count(&cluster, far, count).await);
+        }
+        assert!(routing_at(&cluster, primary).lagging.is_empty());
+    }));
+}
+
+#[test]
 fn clients_of_a_slow_follower_get_current_answers() {
     output_of(preset().run(|cluster| async move {
         let [primary, _, far] = roles(&cluster).await;

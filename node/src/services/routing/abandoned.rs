@@ -115,16 +115,18 @@ impl RoutingService {
         resumed_ms > 0 && age > Duration::from_millis(running_ms)
     }
 
-    /// Returns whether the cluster has only just begun to route, so that commands wait although it is healthy.
-    pub(crate) fn is_first_election(&self) -> bool {
+    /// Returns whether a slot's commands wait although the cluster is healthy: it has only just begun to route, or a
+    /// member has connected to their primary.
+    pub(crate) fn is_routine_wait(&self, slot: u16) -> bool {
         self.disruptions.first_election.get().is_none_or(|began| began.elapsed() < FIRST_ELECTION_LIMIT)
+            || self.state.read().primaries.has_just_reclaimed(slot)
     }
 
     /// Holds a job that this node cannot execute yet, and returns whether to try it again. After a handover the job
     /// goes back to its sender instead, because only that node can see whether the client is still waiting.
     pub(crate) async fn hold_job(self: &Arc<Self>, slot: u16, deadline: Instant) -> bool {
         while self.await_claim(slot, deadline).await {
-            if self.is_first_election() {
+            if self.is_routine_wait(slot) {
                 return true;
             }
             if matches!(self.primary(slot), Primary::Here(_)) {

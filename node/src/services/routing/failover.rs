@@ -97,7 +97,7 @@ impl RoutingService {
         Duration::from_micros(self.majority_round_trip_us.load(Relaxed))
     }
 
-    /// Uses the transport's estimates, which exist in every mode and rise with the load.
+    /// Uses the transport's estimates, which rise with the load.
     pub(super) fn update_majority_round_trip(&self, connected: &[Peer], voters: &Voters) {
         let members = connected.iter().filter(|peer| voters.members.contains(&peer.info().incarnation));
         let mut round_trips = Vec::from_iter(members.map(Peer::rtt));

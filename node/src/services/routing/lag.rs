@@ -18,7 +18,8 @@ use crate::services::forwarding::LAG_LIMIT;
 const TRIAL_INTERVAL: Duration = Duration::from_millis(100);
 /// By how much a trial must beat the limit, so that a member near it does not alternate between both states.
 const TRIAL_MARGIN: Duration = Duration::from_millis(50);
-/// A member that lags again this soon after its recovery must pass trials for twice as long as before.
+/// A member that lags again this soon after its recovery must pass trials for twice as long as before, provided that
+/// a majority keeps the writes safe meanwhile.
 const RELAPSE_WINDOW: Duration = Duration::from_secs(10);
 const PROBATION_LIMIT: Duration = Duration::from_secs(15);
 /// How long the lag of a disconnected member is remembered. A very slow member keeps losing its connection.
@@ -37,12 +38,12 @@ struct Lag {
 
 impl Lags {
     /// Records a missed deadline. Returns whether the member was awaited until now, so that trials must start.
-    fn handle_miss(&mut self, member: u64, now: Instant) -> bool {
+    fn handle_miss(&mut self, member: u64, needs_majority: bool, now: Instant) -> bool {
         self.0.retain(|_, lag| lag.recovered_at.is_none_or(|at| now < at + RELAPSE_WINDOW));
         let probation = match self.0.get(&member) {
             Some(lag) if lag.recovered_at.is_none() => return false,
-            Some(lag) => (lag.probation * 2).clamp(TRIAL_INTERVAL, PROBATION_LIMIT),
-            None => Duration::ZERO,
+            Some(lag) if needs_majority => (lag.probation * 2).clamp(TRIAL_INTERVAL, PROBATION_LIMIT),
+            _ => Duration::ZERO,
         };
         self.0.insert(member, Lag { probation, passing_since: None, recovered_at: None });
         true
@@ -73,12 +74,17 @@ impl Lags {
 impl RoutingService {
     /// Returns how long a member may take to acknowledge before it lags.
     pub(crate) fn lag_limit(&self, peer: &Peer) -> Duration {
-        let mut round_trip = self.majority_round_trip();
+        let primaries = &self.state.read().primaries;
         // Routed reads see only what the primary has, however far away it is.
-        let is_primary = self.state.read().primaries.primary_of_all() == Some(peer.node());
-        if is_primary {
-            round_trip = round_trip.max(peer.rtt());
-        }
+        let is_primary = primaries.primary_of_all() == Some(peer.node());
+        let round_trip = if !primaries.needs_majority() {
+            // Only this wait gives an answered write a second copy, so distance alone must not end it.
+            peer.rtt()
+        } else if is_primary {
+            self.majority_round_trip().max(peer.rtt())
+        } else {
+            self.majority_round_trip()
+        };
         LAG_LIMIT + 3 * round_trip
     }
 
@@ -94,7 +100,8 @@ impl RoutingService {
     /// Stops waiting for a member that has missed a deadline.
     pub(crate) fn note_lag(self: &Arc<Self>, peer: &Peer) {
         let member = peer.info().incarnation;
-        let is_new = self.barrier.lags.lock().handle_miss(member, Instant::now());
+        let needs_majority = self.needs_majority();
+        let is_new = self.barrier.lags.lock().handle_miss(member, needs_majority, Instant::now());
         if is_new {
             tracing::warn!(peer = %peer.node(), "a member lags: routed commands do not wait for it until it keeps up");
             self.peers.spawn(self.clone().run_trials(member));
@@ -155,8 +162,8 @@ mod tests {
     fn member_lags_until_it_passes_a_trial() {
         let mut lags = Lags::default();
         let now = Instant::now();
-        assert!(lags.handle_miss(1, now));
-        assert!(!lags.handle_miss(1, now));
+        assert!(lags.handle_miss(1, true, now));
+        assert!(!lags.handle_miss(1, true, now));
         assert!(!lags.handle_trial(1, false, now));
         assert!(lags.is_lagging(1) && !lags.is_lagging(2));
 
@@ -172,12 +179,15 @@ mod tests {
         let probations_ms = [0, 1, 1, 1, 10].map(|healthy_s| {
             now += Duration::from_secs(healthy_s);
             let missed_at = now;
-            assert!(lags.handle_miss(1, now));
+            assert!(lags.handle_miss(1, true, now));
             while !lags.handle_trial(1, true, now) {
                 now += TRIAL_INTERVAL;
             }
             (now - missed_at).as_millis()
         });
         assert_eq!(probations_ms, [0, 100, 200, 400, 0]);
+
+        assert!(lags.handle_miss(1, false, now));
+        assert!(lags.handle_trial(1, true, now), "only a cluster that needs a majority has probations");
     }
 }

@@ -29,8 +29,8 @@ impl Pipeline {
     }
 
     /// Records that the held requests have had to wait for a primary.
-    pub(super) fn note_handover(&mut self) {
-        self.delays.has_awaited_handover |= !self.executor.session.engine.routing().is_first_election();
+    pub(super) fn note_handover(&mut self, slot: u16) {
+        self.delays.has_awaited_handover |= !self.executor.session.engine.routing().is_routine_wait(slot);
     }
 
     /// Ends the connection before its next request if the client has left during a handover.

@@ -283,7 +283,7 @@ impl Pipeline {
             Primary::Undecided => false,
         };
         if !has_progressed {
-            self.note_handover();
+            self.note_handover(slot);
             routing.await_change().await;
             self.time_out_held_attempt(output);
         }
@@ -323,7 +323,7 @@ impl Pipeline {
             (Ok(result), _) => result,
             (Err(_), None) => return false,
             (Err(_), Some(sent)) => {
-                self.note_handover();
+                self.note_handover(slot);
                 Box::pin(self.recover(&sent, slot, count)).await
             }
         };

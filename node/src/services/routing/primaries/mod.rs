@@ -50,6 +50,9 @@ pub(crate) use tenure::Mandate;
 pub(super) use tenure::PAUSE_MS;
 use tenure::Tenure;
 
+/// How long a primary may take to claim its own slots again before that counts as a handover.
+const RECLAIM_LIMIT_MS: u64 = 1_000;
+
 /// An incarnation, and the time at which its connection was established.
 pub(super) type Connection = (u64, Instant);
 
@@ -129,6 +132,9 @@ pub(super) struct Primaries {
     first: SlotSet,
     claiming: SlotSet,
     leads: SlotSet,
+    /// The slots that this node led when a member connected, and for which it has been first ever since.
+    reclaimed: SlotSet,
+    reclaimed_at_ms: u64,
     releasing: SlotSet,
     /// The slots that this node must not lead before it has caught up.
     behind: SlotSet,
@@ -189,6 +195,8 @@ impl Primaries {
             first: SlotSet::none(),
             claiming: SlotSet::none(),
             leads: SlotSet::none(),
+            reclaimed: SlotSet::none(),
+            reclaimed_at_ms: 0,
             releasing: SlotSet::none(),
             behind: SlotSet::none(),
             catch_up: None,
@@ -296,7 +304,10 @@ impl Primaries {
             }
             if !self.excludes_rivals() {
                 // The member may have led the same slots meanwhile, so they must be claimed again.
-                self.leads = SlotSet::none();
+                if !self.leads.is_empty() {
+                    self.reclaimed = std::mem::replace(&mut self.leads, SlotSet::none());
+                    self.reclaimed_at_ms = self.now_ms;
+                }
                 self.claiming = SlotSet::none();
             }
             has_changed = true;
@@ -326,6 +337,7 @@ impl Primaries {
                 self.releasing = &self.releasing | &without(self.first.clone(), &first);
             }
             self.leads = &self.leads & &first;
+            self.reclaimed = &self.reclaimed & &first;
             self.claiming = &self.claiming & &first;
             self.idle_since_catch_up = &self.idle_since_catch_up & &first;
             self.first = first;
@@ -417,6 +429,11 @@ impl Primaries {
 
     pub(super) fn leads(&self) -> &SlotSet {
         &self.leads
+    }
+
+    /// Returns whether this node has just had to claim its own slot again, because a member has connected.
+    pub(super) fn has_just_reclaimed(&self, slot: u16) -> bool {
+        self.reclaimed.contains(slot) && self.now_ms < self.reclaimed_at_ms + RECLAIM_LIMIT_MS
     }
 
     /// Returns how long ago the cluster ceased to have one primary for all keys.

@@ -10,11 +10,12 @@ use rumour_transport::NodeId;
 use super::Primaries;
 use crate::base::lite::is_lite;
 use crate::cluster::configuration::Voters;
+use crate::services::forwarding::LAG_LIMIT;
 
 /// The quickest reply in this period counts, because a busy machine delays only some of them.
 pub(super) const WINDOW_MS: u64 = 2_000;
 /// How long a member may take, besides three round trips of the majority.
-const MARGIN_MS: u64 = 250;
+const MARGIN_MS: u64 = LAG_LIMIT.as_millis() as u64;
 /// How long a member is late before it is slow. A change of all links shows in every measurement within this time.
 pub(super) const SLOW_AFTER_MS: u64 = 2_000;
 
