@@ -251,6 +251,20 @@ fn failover_skips_a_slow_candidate() {
 }
 
 #[test]
+fn slow_follower_delays_no_handover() {
+    output_of(preset().run(|cluster| async move {
+        let [primary, near, far] = roles(&cluster).await;
+        set_round_trip(&cluster, far, 700);
+        sleep(10 * SECOND).await;
+        cluster.engine(primary).unwrap().move_primary().await.unwrap();
+        assert!(time(&cluster, near, "INCR ~count").await < SECOND);
+        assert_eq!(primaries(&cluster), [near]);
+        sleep(30 * SECOND).await;
+        assert_eq!(call(&cluster, far, "INCR ~count").await, ":2\r\n");
+    }));
+}
+
+#[test]
 fn cluster_with_only_slow_links_answers_and_fails_over() {
     output_of(preset().run(|cluster| async move {
         let [primary, followers @ ..] = roles(&cluster).await;

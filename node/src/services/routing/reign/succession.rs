@@ -90,6 +90,17 @@ impl RoutingService {
         peers
     }
 
+    /// Returns the peers with which a reign should begin. A slow member would delay each step, so it rolls back
+    /// afterwards instead. Strangers cannot do that, and no member can before the first reign.
+    fn invited_peers(&self) -> Vec<Peer> {
+        let peers = self.met_peers(false);
+        let slow = self.slow_members();
+        let quick = Vec::from_iter(peers.iter().filter(|peer| !slow.contains(peer.node())).cloned());
+        let has_reign = self.circle().state.reign.is_some();
+        let may_skip = has_reign && self.met_peers(true).is_empty() && self.form_majority(&quick);
+        if may_skip { quick } else { peers }
+    }
+
     /// Returns the number of this node's lease, if it is valid and the node has caught up under it.
     fn lease_for_reign(&self) -> Option<u64> {
         let state = self.state.read();
@@ -145,7 +156,7 @@ impl RoutingService {
     /// `None` if they are too few.
     async fn prepare_reign(&self, reign: Reign, former: Option<u64>) -> Option<Vec<Peer>> {
         let me = self.peers.me.incarnation;
-        let mut peers = self.met_peers(false);
+        let mut peers = self.invited_peers();
         while self.form_majority(&peers) {
             let mut participants = incarnations_of(&peers);
             participants.push(me);
