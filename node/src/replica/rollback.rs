@@ -42,9 +42,9 @@ impl Replica {
         }
         self.invalidate_all_loads();
 
-        // Only the log still has an unrouted value that a routed write has replaced.
-        for (key, entry) in self.fanout.logged_values(source, self.store.actor()) {
-            if !origins.is_routed(entry.stamp()) {
+        // Only the log still has an unrouted write that a routed one has replaced.
+        for (key, entry) in self.fanout.logged_writes(source, self.store.actor()) {
+            if self.store.may_replay(&key, &entry, origins) {
                 self.apply_observed(&key, entry, due_ms, Delivery::FromLog);
             }
         }

@@ -63,6 +63,20 @@ impl Store {
         });
         self.compared.renew_baseline(hash);
     }
+
+    /// Returns whether a logged write is unrouted, and does not build on a value or an expiry that was rolled back.
+    pub(crate) fn may_replay(&self, key: &[u8], write: &Entry, origins: &dyn WriteOrigins) -> bool {
+        let header_of = |entry: &Entry| [entry.stamp(), entry.expiry().stamp];
+        let held = self.peek(key, 0, header_of).unwrap_or([Stamp::ZERO; 2]);
+        let mut stamps = header_of(write).into_iter().zip(held);
+        let is_base_undone =
+            stamps.any(|(stamp, held)| stamp > held && (stamp.is_derived() || origins.is_routed(stamp)));
+        if is_base_undone || origins.is_routed(write.newest()) {
+            return false;
+        }
+        // A whole key also has the earlier writes.
+        write.is_delta() || write.without_removed(None, 0, |stamp| origins.is_routed(stamp)).is_none()
+    }
 }
 
 /// Returns the state of a key after a rollback to the successor's entry `theirs`.

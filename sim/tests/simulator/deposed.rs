@@ -1,6 +1,6 @@
 //! Tests that the writes which a replaced primary left unanswered do not take effect when it returns.
 
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU16, NonZeroUsize};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -298,4 +298,100 @@ fn repeated_failovers_keep_exactly_the_answered_writes_and_the_locks() {
             guard.release().await.unwrap();
         }
     });
+}
+
+#[test]
+fn unrouted_changes_survive_an_unanswered_delete_or_flush() {
+    simulate(3, 0, |cluster, _| async move {
+        for removal in ["DEL set count new", "FLUSHALL"] {
+            let nodes = by_role(&cluster);
+            call(&cluster, nodes[0], "DEL set count new; SADD set a b; INCR count").await;
+            cluster.cut(Cut::BothWays, &nodes[..1], &nodes[1..]);
+            call(&cluster, nodes[0], "RUMOUR.ROUTE local; SADD set c; SREM set a; INCR count; HSET new a 1")
+                .await;
+            leave_unanswered(&cluster, nodes[0], &format!("SREM set b; INCR count; {removal}")).await;
+            sleep(FAILOVER).await;
+            call(&cluster, nodes[1], "SADD set d").await;
+
+            heal(&cluster).await;
+            assert_everywhere(&cluster, "SMISMEMBER set a b c d", "*4 :0 :1 :1 :1").await;
+            assert_everywhere(&cluster, "GET count; HLEN new", "$1 2 :1").await;
+        }
+    });
+}
+
+fn preset() -> Simulation {
+    Simulation::new(1).configure(|_, node| {
+        node.route(Route::All)
+            .partition(Partition::Majority)
+            .bootstrap_expect(NonZeroUsize::new(3).unwrap())
+            .lease_limit(60 * SECOND)
+    })
+}
+
+#[test]
+fn lock_stays_held_through_a_rollback() {
+    output_of(preset().run(|cluster| async move {
+        sleep(15 * SECOND).await;
+        let nodes = by_role(&cluster);
+        let lock_at = |node: usize| cluster.cache(node).unwrap().lock("lock").lease(60 * SECOND);
+        let guard = lock_at(nodes[0]).wait(120 * SECOND).await.unwrap();
+        let answered = diverge(&cluster, &nodes, 1).await;
+        assert_undone(&cluster, &nodes, &answered).await;
+
+        // The renewals now need the vote of the node that has rolled back.
+        cluster.crash(nodes[2]);
+        assert!(lock_at(nodes[1]).wait(70 * SECOND).await.is_err());
+        assert!(guard.is_held());
+        let token = guard.fence();
+        guard.release().await.unwrap();
+        let next = lock_at(nodes[1]).await.unwrap();
+        assert!(next.fence() > token);
+    }));
+}
+
+#[test]
+fn survivor_does_not_roll_back_to_forgotten_members() {
+    simulate(3, 0, |cluster, nodes| async move {
+        cluster.cut(Cut::BothWays, &nodes[..1], &nodes[1..]);
+        cluster.cut(Cut::BothWays, &nodes[1..2], &nodes[2..]);
+        sleep(2 * HEALING).await;
+        for node in &nodes[1..] {
+            cluster.engine(nodes[0]).unwrap().forget(&node_name(*node).parse().unwrap()).unwrap();
+        }
+        sleep(HEALING).await;
+        call(&cluster, nodes[0], "SET answered 1").await;
+
+        // The forgotten members find each other, and begin the later reign.
+        cluster.heal();
+        cluster.cut(Cut::BothWays, &nodes[..1], &nodes[1..]);
+        sleep(2 * HEALING).await;
+        call(&cluster, nodes[1], "SET other 1").await;
+        heal(&cluster).await;
+        assert_eq!(read(&cluster, nodes[0], "GET answered").await, "$1 1");
+    });
+}
+
+#[test]
+fn former_primary_rejoins_a_cluster_that_has_outgrown_one_primary() {
+    output_of(preset().nodes(5).replicas(NonZeroU16::new(3).unwrap()).run(|cluster| async move {
+        for node in 3..5 {
+            sleep(HEALING).await;
+            cluster.leave(node).await.unwrap();
+        }
+        sleep(HEALING).await;
+        let nodes = by_role(&cluster);
+        cluster.cut(Cut::BothWays, &nodes[..1], &[nodes[1], nodes[2], 3, 4]);
+        call(&cluster, nodes[0], "RUMOUR.ROUTE local; SET unrouted 1").await;
+        sleep(FAILOVER).await;
+        call(&cluster, nodes[1], "SET successor 1").await;
+        for node in 3..5 {
+            cluster.start(node).await.unwrap();
+        }
+        sleep(4 * HEALING).await;
+
+        heal(&cluster).await;
+        sleep(HEALING).await;
+        assert_everywhere(&cluster, "EXISTS unrouted successor", ":2").await;
+    }));
 }

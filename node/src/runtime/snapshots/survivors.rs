@@ -126,6 +126,7 @@ impl Runtime {
             number = id.number,
             "the running nodes lack the data of a snapshot: loading it before joining them"
         );
+        self.services.routing.leave_reign().await;
         let loaded = self.load_files(manifest, readings, true).await;
         snapshots.status.lock().progress = None;
         loaded?;

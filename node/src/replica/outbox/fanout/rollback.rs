@@ -7,21 +7,20 @@ use rumour_transport::NodeId;
 use super::Fanout;
 
 impl Fanout {
-    /// Returns the values and deletes that the log of `peer` has in full. `me` is this node.
-    pub(crate) fn logged_values(&self, peer: &NodeId, me: ActorId) -> Vec<(Bytes, Entry)> {
+    /// Returns the writes of this node that the log of `peer` has in full. `me` is this node.
+    pub(crate) fn logged_writes(&self, peer: &NodeId, me: ActorId) -> Vec<(Bytes, Entry)> {
         let Some(queue) = self.queues.read().by_node.get(peer).cloned() else { return Vec::new() };
         let outbox = queue.outbox.lock();
-        let mut values = Vec::new();
+        let mut writes = Vec::new();
         for record in outbox.records() {
             if let Ok(entry) = record.to_entry(me)
-                && entry.contents().is_none()
                 && !entry.is_patch()
-                && entry.stamp() == entry.newest()
+                && entry.newest().writer() == me
             {
-                values.push((Bytes::copy_from_slice(record.key), entry));
+                writes.push((Bytes::copy_from_slice(record.key), entry));
             }
         }
-        values
+        writes
     }
 
     /// Drops all records, and leaves the keys to sync. Foreign keys are logged again by name.

@@ -146,6 +146,12 @@ impl RoutingService {
         Ok(())
     }
 
+    /// Must be called before this node loads data that the running cluster lacks, which a rollback would discard.
+    pub(crate) async fn leave_reign(&self) {
+        let _turn = self.reigns.turn.lock().await;
+        self.circle().state.become_stranger();
+    }
+
     fn has_admitted(&self, peer: &Peer) -> bool {
         self.reigns.circle.lock().has_admitted(peer)
     }
@@ -184,13 +190,23 @@ impl RoutingService {
     /// Brings the circle up to date, and locks it.
     fn circle(&self) -> MutexGuard<'_, Circle> {
         let has_data = self.has_all_data();
+        let has_separate_primaries = self.has_separate_primaries();
         let mut circle = self.reigns.circle.lock();
+        if has_separate_primaries {
+            // No node keeps all slots, so a peer of an earlier reign would wait for a source for ever.
+            circle.state.reign = None;
+        }
         circle.admitted.retain(|it| it.peer.is_open());
         let has_source = circle.has_source();
         if has_data && circle.state.handle_data(has_source) {
             self.narrow_circle(&mut circle, &[]);
         }
         circle
+    }
+
+    fn has_separate_primaries(&self) -> bool {
+        let cluster = self.peers.replica.cluster.lock();
+        cluster.configuration().is_some_and(|it| it.owners_per_slot() < it.members().len())
     }
 
     fn has_all_data(&self) -> bool {

@@ -25,10 +25,21 @@ pub(super) struct ReignId {
 pub(super) struct Reign {
     pub(super) id: ReignId,
     lineage: Lineage,
+    /// The number of recoveries from a lost majority.
+    generation: u64,
     /// The first of the reigns that have inherited each other's data.
     first: ReignId,
     /// The primaries of those reigns, the latest first.
     primaries: Vec<u64>,
+}
+
+/// The cluster in which a reign begins.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Electorate {
+    pub(super) lineage: Lineage,
+    pub(super) generation: u64,
+    /// Whether a member of wire version 4 is connected. It passes writes between reigns.
+    pub(super) has_old_member: bool,
 }
 
 /// A node's part in the reigns, as it reports it to a peer.
@@ -98,21 +109,31 @@ impl ReignState {
         is_first_time && !has_source && self.reign.take().is_some()
     }
 
+    /// Records that this node gets data which its reign lacks. It neither adopts a reign nor rolls back until a
+    /// primary has included it.
+    pub(super) fn become_stranger(&mut self) {
+        self.reign = None;
+        self.has_had_data = true;
+    }
+
     /// Returns the latest reign that other nodes may have entered, as far as this one knows.
     pub(super) fn latest(&self) -> Option<&Reign> {
         self.sealed_for.as_ref().or(self.reign.as_ref())
     }
 
     /// Returns the reign that this node begins under a new lease.
-    pub(super) fn propose(&self, me: u64, lineage: Lineage, now: Hlc) -> Reign {
-        let former = self.latest().filter(|former| former.lineage == lineage);
+    pub(super) fn propose(&self, me: u64, electorate: Electorate, now: Hlc) -> Reign {
+        let Electorate { lineage, generation, has_old_member } = electorate;
+        // A recovery needs no majority, so the nodes on each side of it may have answered writes that the others lack.
+        let is_inherited = |former: &Reign| former.lineage == lineage && former.generation == generation;
+        let former = self.latest().filter(|former| is_inherited(former) && !has_old_member);
         let earliest = self.latest().map_or(0, |latest| latest.id.began.bits().saturating_add(1));
         let id = ReignId { began: now.max(Hlc::from_bits(earliest)), primary: me };
         let mut primaries = former.map(|former| former.primaries.clone()).unwrap_or_default();
         primaries.retain(|primary| *primary != me);
         primaries.insert(0, me);
         primaries.truncate(PRIMARIES_LIMIT);
-        Reign { id, lineage, first: former.map_or(id, |former| former.first), primaries }
+        Reign { id, lineage, generation, first: former.map_or(id, |former| former.first), primaries }
     }
 
     /// Starts to prepare a reign, unless a later one is known. Returns whether it has.

@@ -1,9 +1,10 @@
 use rumour_crdt::Hlc;
 
-use super::state::{Admission, Reign, ReignState, ReignStatus};
+use super::state::{Admission, Electorate, Reign, ReignState, ReignStatus};
 use crate::cluster::placement::Lineage;
 
 const LINEAGE: Lineage = Lineage { founded_ms: 1, founder: 1, alone: false };
+const ELECTORATE: Electorate = Electorate { lineage: LINEAGE, generation: 0, has_old_member: false };
 
 fn joiner(reign: &Reign) -> ReignState {
     let mut state = ReignState::default();
@@ -23,8 +24,8 @@ fn status(reign: &Reign, has_data: bool) -> ReignStatus {
 
 /// The second primary's clock is behind.
 fn two_reigns() -> (Reign, Reign) {
-    let first = ReignState::default().propose(2, LINEAGE, Hlc::from_bits(10));
-    let second = member(&first).propose(1, LINEAGE, Hlc::from_bits(5));
+    let first = ReignState::default().propose(2, ELECTORATE, Hlc::from_bits(10));
+    let second = member(&first).propose(1, ELECTORATE, Hlc::from_bits(5));
     (first, second)
 }
 
@@ -42,9 +43,12 @@ fn reign_that_has_not_inherited_the_data_causes_no_rollback() {
     let (first, _) = two_reigns();
     let mut unfilled = joiner(&first);
     assert!(unfilled.handle_data(false));
-    let after_loss = unfilled.propose(3, LINEAGE, Hlc::from_bits(20));
-    let foreign = member(&first).propose(3, Lineage { founder: 3, ..LINEAGE }, Hlc::from_bits(20));
-    for reign in [after_loss, foreign] {
+    let after_loss = unfilled.propose(3, ELECTORATE, Hlc::from_bits(20));
+    let propose = |electorate| member(&first).propose(3, electorate, Hlc::from_bits(20));
+    let foreign = propose(Electorate { lineage: Lineage { founder: 3, ..LINEAGE }, ..ELECTORATE });
+    let recovered = propose(Electorate { generation: 1, ..ELECTORATE });
+    let mixed = propose(Electorate { has_old_member: true, ..ELECTORATE });
+    for reign in [after_loss, foreign, recovered, mixed] {
         assert_eq!(member(&first).judge(status(&reign, true), true), Admission::AdmitStranger);
     }
 }
@@ -60,7 +64,7 @@ fn joiner_returns_to_an_earlier_reign_only_without_a_source() {
 #[test]
 fn sealed_node_admits_nobody_and_yields_only_to_a_later_reign() {
     let (first, second) = two_reigns();
-    let third = member(&first).propose(3, LINEAGE, Hlc::from_bits(30));
+    let third = member(&first).propose(3, ELECTORATE, Hlc::from_bits(30));
     let mut state = member(&first);
     assert!(state.seal(&second));
     assert_eq!(state.judge(status(&first, true), true), Admission::Wait);
@@ -68,4 +72,14 @@ fn sealed_node_admits_nobody_and_yields_only_to_a_later_reign() {
     assert!(!state.seal(&second) && !state.enter(second.id));
     assert!(state.enter(third.id));
     assert!(!state.seal(&second));
+}
+
+#[test]
+fn joiner_with_a_snapshot_does_not_roll_back_to_a_survivor() {
+    let (first, second) = two_reigns();
+    let mut state = joiner(&first);
+    state.become_stranger();
+    for reign in [first, second] {
+        assert_eq!(state.judge(status(&reign, true), false), Admission::AdmitStranger);
+    }
 }

@@ -15,7 +15,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::state::{Reign, ReignId};
+use super::state::{Electorate, Reign, ReignId};
 use super::{RETRY_PAUSE, RoutingService, STEP_TIMEOUT, incarnations_of};
 use crate::base::lite::is_lite;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
@@ -24,6 +24,8 @@ use crate::services::sync::Thoroughness;
 /// How long a step waits for the remaining members, beyond twice the time that a majority has taken.
 const MEMBER_PATIENCE: Duration = Duration::from_millis(750);
 const LITE_PATIENCE: Duration = Duration::from_millis(250);
+/// How long a stranger is connected before a reign begins for its sake. The probes show by then whether it is late.
+const STRANGER_DELAY: Duration = Duration::from_secs(1);
 
 /// Makes a node disconnect all peers but the participants, and admit none until it enters the reign.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,7 +76,12 @@ impl RoutingService {
         if !self.reigns.is_enabled.load(SeqCst) {
             return;
         }
-        let strangers = self.met_peers(true);
+        let mut strangers = self.met_peers(true);
+        // A late stranger would be left out, connect again, and interrupt the commands each time.
+        strangers.retain(|peer| {
+            peer.since().elapsed() >= STRANGER_DELAY
+                && !self.state.read().primaries.is_late(peer.info().incarnation)
+        });
         if (self.reigns.is_due() || !strangers.is_empty()) && self.lease_for_reign().is_some() {
             self.reigns.successions.spawn(&self.peers, (), self.clone().begin_reign());
         }
@@ -145,11 +152,16 @@ impl RoutingService {
     /// Returns a new reign of this node, and the primary of the one before.
     fn propose_reign(&self) -> Option<(Reign, Option<u64>)> {
         let replica = &self.peers.replica;
-        let lineage = replica.cluster.lock().configuration()?.lineage();
+        let has_old_member = self.peers.met().iter().any(|peer| !Seal::is_supported_by(peer));
+        let electorate = replica.cluster.lock().configuration().map(|configuration| Electorate {
+            lineage: configuration.lineage(),
+            generation: configuration.epoch().generation,
+            has_old_member,
+        })?;
         let now = replica.clock.send_time();
         let circle = self.circle();
         let former = circle.state.latest().map(|former| former.id.primary);
-        Some((circle.state.propose(replica.incarnation, lineage, now), former))
+        Some((circle.state.propose(replica.incarnation, electorate, now), former))
     }
 
     /// Seals and syncs the connected peers, and starts again without those that fail. Returns the remaining ones, or
