@@ -153,12 +153,13 @@ impl Cluster {
         let has_joined = |ready: &Result<(), NotReady>| {
             ready.is_ok() || lacks_majority && matches!(ready, Err(NotReady::NoMajority))
         };
-        // A new name waits for the missing members, as long as another node on its side has joined.
+        // A new name waits for the missing members as long as another node on its side has joined, and also
+        // if nobody on its side owns a slot.
+        let has_joined_peer = self
+            .running_beside(node)
+            .any(|other| self.engine(other).is_some_and(|engine| has_joined(&engine.check_ready())));
         let is_covered = matches!(ready, Err(NotReady::MembersDown { .. }))
-            && self.running().into_iter().any(|other| {
-                self.side(other) == self.side(node)
-                    && self.engine(other).is_some_and(|engine| has_joined(&engine.check_ready()))
-            });
+            && (has_joined_peer || !self.reaches_any_member(node));
         // A majority of an outdated configuration may be connected, and still be unable to choose a primary.
         let lacks_primary = needs_majority && matches!(ready, Err(NotReady::NoPrimary { .. }));
         let is_well = (has_joined(&ready) || lacks_primary || is_covered)
@@ -173,6 +174,17 @@ impl Cluster {
                 status.membership
             )
         })
+    }
+
+    /// Returns the running nodes on a node's side of the partition, including that node.
+    fn running_beside(&self, node: usize) -> impl Iterator<Item = usize> {
+        self.running().into_iter().filter(move |other| self.side(*other) == self.side(node))
+    }
+
+    fn reaches_any_member(&self, node: usize) -> bool {
+        let Some(known) = self.configuration_at(node) else { return false };
+        self.running_beside(node)
+            .any(|other| known.members().iter().any(|member| member.node.as_str() == node_name(other)))
     }
 
     fn suspension_among(&self, group: &[usize]) -> Option<String> {
