@@ -26,6 +26,7 @@ impl Replica {
         if own_flush > flushed && origins.is_routed(own_flush) {
             *self.units.flush.lock() = None;
             self.store.undo_flush(flushed);
+            self.fanout.undo_flush();
         }
         self.follow_flush(flushed);
         self.store.invalidations().undo_prefixes(&|stamp| origins.is_routed(stamp), self.clock.send_time());
@@ -42,8 +43,10 @@ impl Replica {
         }
         self.invalidate_all_loads();
 
-        // Only the log still has an unrouted write that a routed one has replaced.
-        for (key, entry) in self.fanout.logged_writes(source, self.store.actor()) {
+        let configured = self.cluster.lock().configuration().map(|it| it.members().to_vec());
+        let members = Vec::from_iter(configured.into_iter().flatten().map(|member| member.node));
+        // Only the logs still have an unrouted write that a routed one has replaced.
+        for (key, entry) in self.fanout.logged_writes(source, &members, self.store.actor()) {
             if self.store.may_replay(&key, &entry, origins) {
                 self.apply_observed(&key, entry, due_ms, Delivery::FromLog);
             }

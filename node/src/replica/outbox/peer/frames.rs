@@ -279,6 +279,15 @@ impl Outbox {
         }
     }
 
+    /// Forgets the flush watermarks that were sent, because each frame repeats the latest of them.
+    pub(in crate::replica::outbox) fn undo_flush(&mut self) {
+        self.units.sent_flush = Stamp::ZERO;
+        self.units.delivered_flush = Stamp::ZERO;
+        for frame in &mut self.frames {
+            frame.flushed = Stamp::ZERO;
+        }
+    }
+
     /// Ends the latest frame. Returns `None` if it must not be sent.
     pub(crate) fn finish_frame(&mut self, link: u64) -> Option<FrameEnd> {
         let Flight { start, end, .. } = *self.latest_frame(link)?;
