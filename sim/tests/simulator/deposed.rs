@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rumour::internals::LocalServer;
+use rumour::placement::Replicas;
 use rumour::{Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut, node_name};
@@ -374,24 +375,36 @@ fn survivor_does_not_roll_back_to_forgotten_members() {
 
 #[test]
 fn former_primary_rejoins_a_cluster_that_has_outgrown_one_primary() {
-    output_of(preset().nodes(5).replicas(NonZeroU16::new(3).unwrap()).run(|cluster| async move {
-        for node in 3..5 {
-            sleep(HEALING).await;
-            cluster.leave(node).await.unwrap();
-        }
-        sleep(HEALING).await;
-        let nodes = by_role(&cluster);
-        cluster.cut(Cut::BothWays, &nodes[..1], &[nodes[1], nodes[2], 3, 4]);
-        call(&cluster, nodes[0], "RUMOUR.ROUTE local; SET unrouted 1").await;
+    let simulation = Simulation::new(1).nodes(5).replicas(NonZeroU16::new(3).unwrap());
+    let simulation = simulation.configure(|node, builder| match node {
+        0 => builder,
+        _ => builder.route(Route::All).partition(Partition::Majority).replicas(Replicas::All),
+    });
+    output_of(simulation.run(|cluster| async move {
+        sleep(10 * SECOND).await;
+        cluster.leave(4).await.unwrap();
+        sleep(5 * SECOND).await;
+
+        // While a member is unreachable, the cluster keeps the three replicas of its founder.
+        cluster.cut(Cut::BothWays, &[3], &[0, 1, 2, 4]);
+        sleep(5 * SECOND).await;
+        cluster.leave(0).await.unwrap();
+        sleep(5 * SECOND).await;
+        call(&cluster, 1, "SET first 1").await;
+
+        cluster.heal();
+        cluster.cut(Cut::BothWays, &[1], &[0, 2, 3, 4]);
+        call(&cluster, 1, "RUMOUR.ROUTE local; SET unrouted 1").await;
         sleep(FAILOVER).await;
-        call(&cluster, nodes[1], "SET successor 1").await;
-        for node in 3..5 {
+        call(&cluster, 2, "SET successor 1").await;
+        for node in [4, 0] {
             cluster.start(node).await.unwrap();
         }
-        sleep(4 * HEALING).await;
+        sleep(HEALING).await;
+        let grown = cluster.engine(2).unwrap().configuration().unwrap();
+        assert!(grown.owners_per_slot() < grown.members().len());
 
         heal(&cluster).await;
-        sleep(HEALING).await;
         assert_everywhere(&cluster, "EXISTS unrouted successor", ":2").await;
     }));
 }
