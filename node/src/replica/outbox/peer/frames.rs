@@ -281,11 +281,9 @@ impl Outbox {
 
     /// Forgets the flush watermarks that were sent, because each frame repeats the latest of them.
     pub(in crate::replica::outbox) fn undo_flush(&mut self) {
-        self.units.sent_flush = Stamp::ZERO;
         self.units.delivered_flush = Stamp::ZERO;
-        for frame in &mut self.frames {
-            frame.flushed = Stamp::ZERO;
-        }
+        // A resumable frame has the watermark in its encoding.
+        self.rewind();
     }
 
     /// Ends the latest frame. Returns `None` if it must not be sent.
