@@ -49,6 +49,7 @@ mod sets;
 mod shared;
 mod sort;
 mod sorted_sets;
+mod stalls;
 mod streams;
 mod strong;
 mod support;

@@ -284,6 +284,13 @@ impl NodeClock {
         steady_ms(&*self.wall, self.began)
     }
 
+    /// Returns a function that reads the steady time, and does not keep the node alive.
+    pub(crate) fn steady_reader(&self) -> impl Fn() -> u64 + Send + use<> {
+        let wall = self.wall.clone();
+        let began = self.began;
+        move || steady_ms(&*wall, began)
+    }
+
     /// Reads the clocks by which the holder of a lock counts its lease.
     pub(crate) fn moment(&self) -> Moment {
         match self.wall.steady_ms() {

@@ -5,15 +5,18 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::primaries::PAUSE_MS;
 use super::{Primary, RoutingService};
+use crate::base::partition::Partition;
 
 /// The interval at which a running node records the time.
 const PULSE_MS: u64 = 100;
@@ -72,6 +75,7 @@ impl RoutingService {
     pub(crate) async fn detect_pauses(self: Arc<Self>) {
         let replica = &self.peers.replica;
         let _guard = PulseGuard(&self.disruptions);
+        let _thread = self.start_pulse_thread();
         loop {
             self.disruptions.handle_time(replica.clock.steady_ms());
             let has_others = replica.fanout.has_peers()
@@ -79,6 +83,30 @@ impl RoutingService {
             self.disruptions.is_replaceable.store(has_others, SeqCst);
             sleep(Duration::from_millis(PULSE_MS)).await;
         }
+    }
+
+    /// Keeps the pulse while every worker is busy, because closing all connections would only add to an overload. The
+    /// thread ends when the result is dropped.
+    fn start_pulse_thread(&self) -> Option<SyncSender<()>> {
+        let replica = &self.peers.replica;
+        // A lease lapses during such a stall, as in a pause. A runtime with one thread may run in virtual time.
+        if replica.partition == Partition::Majority
+            || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread
+        {
+            return None;
+        }
+        let (stop, stopped) = sync_channel(0);
+        let disruptions = self.disruptions.clone();
+        let steady_ms = replica.clock.steady_reader();
+        let pulse = move || {
+            while stopped.recv_timeout(Duration::from_millis(PULSE_MS)) == Err(RecvTimeoutError::Timeout) {
+                disruptions.handle_time(steady_ms());
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("rumour-pulse".into()).spawn(pulse) {
+            tracing::warn!(%error, "cannot start a thread: an overload may close the clients' connections");
+        }
+        Some(stop)
     }
 
     /// Returns the steady time at which the latest pause ended, or 0. Pauses of a single node do not count.
