@@ -156,7 +156,8 @@ fn unanswered_writes_of_every_type_are_undone() {
 }
 
 #[test]
-fn follower_in_the_minority_undoes_them_too() {
+#[ignore = "can take over 20 s"]
+fn release_only_follower_in_the_minority_undoes_them_too() {
     simulate(5, 0, |cluster, nodes| async move {
         let answered = diverge(&cluster, &nodes, 2).await;
         assert_undone(&cluster, &nodes, &answered).await;
@@ -183,7 +184,8 @@ fn paused_primary_undoes_them() {
 }
 
 #[test]
-fn removed_member_undoes_them_and_keeps_its_unrouted_delete() {
+#[ignore = "can take over 20 s"]
+fn release_only_removed_member_undoes_them_and_keeps_its_unrouted_delete() {
     simulate(5, 0, |cluster, nodes| async move {
         call(&cluster, nodes[0], "SET session 1").await;
         let answered = diverge(&cluster, &nodes, 1).await;
@@ -211,7 +213,8 @@ fn unanswered_flush_is_undone_also_at_a_worker() {
 }
 
 #[test]
-fn answered_unrouted_writes_of_the_minority_survive() {
+#[ignore = "can take over 20 s"]
+fn release_only_answered_unrouted_writes_of_the_minority_survive() {
     simulate(5, 0, |cluster, nodes| async move {
         call(&cluster, nodes[0], "SADD set a; SET page:1 1; RUMOUR.SET tagged 1 TAGS 1 tag").await;
         cluster.cut(Cut::BothWays, &nodes[..2], &nodes[2..]);
@@ -279,7 +282,8 @@ fn write_that_the_successor_has_stays() {
 }
 
 #[test]
-fn repeated_failovers_keep_exactly_the_answered_writes_and_the_locks() {
+#[ignore = "can take over 20 s"]
+fn release_only_repeated_failovers_keep_exactly_the_answered_writes_and_the_locks() {
     simulate(3, 0, |cluster, _| async move {
         let mut last_token = 0;
         for round in 1..=4 {
@@ -331,7 +335,8 @@ fn preset() -> Simulation {
 }
 
 #[test]
-fn lock_stays_held_through_a_rollback() {
+#[ignore = "can take over 20 s"]
+fn release_only_lock_stays_held_through_a_rollback() {
     output_of(preset().run(|cluster| async move {
         sleep(15 * SECOND).await;
         let nodes = by_role(&cluster);
@@ -374,7 +379,8 @@ fn survivor_does_not_roll_back_to_forgotten_members() {
 }
 
 #[test]
-fn former_primary_rejoins_a_cluster_that_has_outgrown_one_primary() {
+#[ignore = "can take over 20 s"]
+fn release_only_former_primary_rejoins_a_cluster_that_has_outgrown_one_primary() {
     let simulation = Simulation::new(1).nodes(5).replicas(NonZeroU16::new(3).unwrap());
     let simulation = simulation.configure(|node, builder| match node {
         0 => builder,

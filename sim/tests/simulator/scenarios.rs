@@ -60,12 +60,14 @@ fn one_redis_partitions() {
 }
 
 #[test]
-fn one_redis_delays() {
+#[ignore = "can take over 20 s"]
+fn release_only_one_redis_delays() {
     assert_passes("one-redis-delays", 3);
 }
 
 #[test]
-fn one_redis_overlaps() {
+#[ignore = "can take over 20 s"]
+fn release_only_one_redis_overlaps() {
     assert_passes("one-redis-overlaps", 3);
 }
 

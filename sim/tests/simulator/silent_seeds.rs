@@ -213,7 +213,8 @@ fn snapshot_that_the_survivor_has_missed_is_loaded() {
 }
 
 #[test]
-fn older_snapshot_brings_no_deleted_key_back() {
+#[ignore = "can take over 20 s"]
+fn release_only_older_snapshot_brings_no_deleted_key_back() {
     for misses_snapshot in [false, true] {
         output_of(with_locations(3).run(move |cluster| async move {
             fill(&cluster).await;

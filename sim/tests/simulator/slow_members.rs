@@ -231,7 +231,8 @@ fn slow_primary_is_replaced() {
 }
 
 #[test]
-fn slow_next_candidate_delays_nothing() {
+#[ignore = "can take over 20 s"]
+fn release_only_slow_next_candidate_delays_nothing() {
     for round_trip_ms in [600, 1_900, 2_400] {
         check_quick_majority(3, &[1], round_trip_ms);
         check_quick_majority(5, &[0, 1], round_trip_ms);

@@ -91,7 +91,8 @@ fn release_only_newcomers_stay_unready_until_killed_members_are_forgotten() {
 }
 
 #[test]
-fn three_of_six_stop_together_and_quorums_continue() {
+#[ignore = "can take over 20 s"]
+fn release_only_three_of_six_stop_together_and_quorums_continue() {
     let mut blue = start(&service(6, 6, |spec| spec));
     let green = blue.split_off(3);
     let mut model = Model::fill(&blue[0]);
