@@ -4,7 +4,8 @@ use std::sync::{Arc, Barrier};
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::support::{Nodes, line};
+use crate::support::cluster::Nodes;
+use crate::support::line;
 
 #[test]
 fn connections_stay_open_while_all_workers_are_busy() {
