@@ -153,3 +153,16 @@ fn each_port_accepts_only_its_own_password() {
     dir.write("sentinel.password", "rotated");
     Client::connect(addr).wait_reply("AUTH rotated", &Reply::ok());
 }
+
+#[test]
+#[ignore = "needs a failover within 4 s, and thus a quiet machine"]
+fn release_only_stand_in_reports_a_master_to_a_host_that_has_listed_replicas() {
+    let mut cluster = Cluster::start();
+    assert_eq!(cluster.nodes[1].say("SET k v"), Reply::ok());
+    cluster.ask(1, "SENTINEL REPLICAS mymaster");
+    assert_eq!(cluster.nodes[1].say("ROLE").items()[0], Reply::bulk("slave"));
+
+    cluster.nodes[0].kill();
+    eventually("b stands in", || cluster.named_by(1) == Some(1));
+    assert_eq!(cluster.nodes[1].say("ROLE").items()[0], Reply::bulk("master"));
+}

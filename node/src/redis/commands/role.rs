@@ -35,13 +35,29 @@ fn remembers_role(session: &Session) -> bool {
     session.client.update(|details| details.library.starts_with("SE.Redis"))
 }
 
-/// Returns whether `INFO` should wait while the master is gone. ioredis leaves a stand-in that reports a replica,
-/// and doubles its pause each time, so it would return long after the failover.
-pub(crate) fn should_await_successor(session: &Session) -> bool {
-    !session.is_sentinel
-        && !session.in_transaction
-        && session.client.update(|details| details.library.starts_with("ioredis"))
-        && matches!(Role::of(session, true), Role::Replica { is_linked: true, .. })
+/// Returns whether the client checks the role in a plain `INFO`.
+pub(crate) fn checks_role_by_info(session: &Session) -> bool {
+    !session.is_sentinel && session.client.update(|details| details.library.starts_with("ioredis"))
+}
+
+/// Writes a reply that shows the role, but waits for the successor while the master is gone. The Sentinel port then
+/// names a stand-in, and clients fail or back off if that node reports a replica.
+pub(crate) fn reply_once_decided(
+    session: &mut Session,
+    reply: &mut Reply<'_>,
+    write: fn(&Session, &mut Reply<'_>),
+) {
+    if session.in_transaction || !matches!(Role::of(session, true), Role::Replica { is_linked: true, .. }) {
+        return write(session, reply);
+    }
+    session.defer(move |session, reply| {
+        Box::pin(async move {
+            let elected = session.server.sentinel.await_successor(&session.server.engine);
+            session.client.closed.run_until_cancelled(elected).await;
+            write(session, reply);
+            Ok(())
+        })
+    });
 }
 
 /// Handles `ROLE`. There are no replication offsets, so all are 0.
@@ -51,10 +67,16 @@ pub(crate) fn role(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
         reply.bulk("sentinel");
         reply.array(1);
         reply.bulk(session.server.sentinel.name.as_str());
-        return Ok(());
+    } else if session.engine.clients().expects_replica(session.client.peer.ip()) {
+        reply_once_decided(session, reply, |session, reply| write_role(Role::of(session, true), reply));
+    } else {
+        write_role(Role::of(session, false), reply);
     }
-    let expects_replica = session.engine.clients().expects_replica(session.client.peer.ip());
-    match Role::of(session, expects_replica) {
+    Ok(())
+}
+
+fn write_role(role: Role, reply: &mut Reply<'_>) {
+    match role {
         Role::Master { replicas } => {
             reply.array(3);
             reply.bulk("master");
@@ -73,5 +95,4 @@ pub(crate) fn role(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
             reply.integer(0);
         }
     }
-    Ok(())
 }

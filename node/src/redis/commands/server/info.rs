@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 use tokio::time::Instant;
 
 use crate::base::process::{ProcessorTime, memory_limit_bytes};
-use crate::redis::commands::role::{Role, should_await_successor};
+use crate::redis::commands::role::{Role, checks_role_by_info, reply_once_decided};
 use crate::redis::commands::sentinel::{address_of, run_id};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
@@ -79,15 +79,8 @@ const SENTINEL_SECTIONS: [(&str, Section); 2] = [("Server", server), ("Sentinel"
 const COMMANDS: &str = "Commandstats";
 
 pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    if args.len() == 1 && should_await_successor(session) {
-        session.defer(|session, reply| {
-            Box::pin(async move {
-                let elected = session.server.sentinel.await_successor(&session.server.engine);
-                session.client.closed.run_until_cancelled(elected).await;
-                write_sections(session, &[], reply);
-                Ok(())
-            })
-        });
+    if args.len() == 1 && checks_role_by_info(session) {
+        reply_once_decided(session, reply, |session, reply| write_sections(session, &[], reply));
     } else {
         write_sections(session, &Vec::from_iter(args.from(1)), reply);
     }
