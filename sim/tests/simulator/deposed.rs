@@ -1,6 +1,6 @@
 //! Tests that the writes which a replaced primary left unanswered do not take effect when it returns.
 
-use std::num::{NonZeroU16, NonZeroUsize};
+use std::num::{NonZeroU16, NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -413,4 +413,30 @@ fn release_only_former_primary_rejoins_a_cluster_that_has_outgrown_one_primary()
         heal(&cluster).await;
         assert_everywhere(&cluster, "EXISTS unrouted successor", ":2").await;
     }));
+}
+
+#[test]
+fn failover_beside_an_unfilled_joiner_keeps_the_answered_writes() {
+    simulate(3, 0, |cluster, nodes| async move {
+        for key in 0..60 {
+            call(&cluster, nodes[0], &format!("SETRANGE {key} 10000 end")).await;
+        }
+        cluster.crash(nodes[2]);
+        let joiner = cluster.address(nodes[2]);
+        let bandwidth = NonZeroU64::new(100_000);
+        for source in &nodes[..2] {
+            cluster.world().network().set_bandwidth(cluster.address(*source), joiner, bandwidth);
+        }
+        cluster.start(nodes[2]).await.unwrap();
+        sleep(2 * SECOND).await;
+        call(&cluster, nodes[0], "INCR count").await;
+        assert!(!cluster.engine(nodes[2]).unwrap().is_serving());
+
+        cluster.crash(nodes[0]);
+        cluster.start(nodes[0]).await.unwrap();
+        sleep(2 * FAILOVER).await;
+        assert_eq!(call(&cluster, nodes[1], "INCR count").await, ":2\r\n");
+        sleep(SECOND).await;
+        assert_everywhere(&cluster, "DBSIZE; GET count", ":61 $1 2").await;
+    });
 }
