@@ -416,7 +416,8 @@ fn release_only_former_primary_rejoins_a_cluster_that_has_outgrown_one_primary()
 }
 
 #[test]
-fn failover_beside_an_unfilled_joiner_keeps_the_answered_writes() {
+#[ignore = "can take over 20 s"]
+fn release_only_failover_beside_an_unfilled_joiner_keeps_the_answered_writes() {
     simulate(3, 0, |cluster, nodes| async move {
         for key in 0..60 {
             call(&cluster, nodes[0], &format!("SETRANGE {key} 10000 end")).await;

@@ -22,31 +22,35 @@ use crate::runner::World;
 use crate::scenario::common::start_settled;
 use crate::scenario::{Figures, Scenario};
 
+/// The drift that nodes allow for while links are too slow for reading each other's clocks. A node with more drift
+/// soon finds its clock faulty, and gives up the primary's role.
+const UNREAD_CLOCK_RATE_ERROR: f64 = 0.000_5;
+
 pub(in crate::scenario) const PAUSES: Scenario = Scenario {
     name: "one-redis-pauses",
     summary: "a node that resumes runs no command whose client has left, and its successor stays",
-    script: |world, nodes| Box::pin(run(world, nodes, outages::check_pauses)),
+    script: |world, nodes| Box::pin(run(world, nodes, CLOCK_RATE_ERROR, outages::check_pauses)),
     ..ROUTING
 };
 
 pub(in crate::scenario) const PARTITIONS: Scenario = Scenario {
     name: "one-redis-partitions",
     summary: "the unanswered writes of a replaced primary have no effect when a partition heals",
-    script: |world, nodes| Box::pin(run(world, nodes, outages::check_partitions)),
+    script: |world, nodes| Box::pin(run(world, nodes, CLOCK_RATE_ERROR, outages::check_partitions)),
     ..ROUTING
 };
 
 pub(in crate::scenario) const DELAYS: Scenario = Scenario {
     name: "one-redis-delays",
     summary: "a fast majority answers quickly beside a slow node, and a slow cluster stays linearizable",
-    script: |world, nodes| Box::pin(run(world, nodes, delays::check)),
+    script: |world, nodes| Box::pin(run(world, nodes, UNREAD_CLOCK_RATE_ERROR, delays::check)),
     ..ROUTING
 };
 
 pub(in crate::scenario) const OVERLAPS: Scenario = Scenario {
     name: "one-redis-overlaps",
     summary: "commands stay linearizable through two failures at once, crashes and moves of the primary",
-    script: |world, nodes| Box::pin(run(world, nodes, overlaps::check)),
+    script: |world, nodes| Box::pin(run(world, nodes, CLOCK_RATE_ERROR, overlaps::check)),
     ..ROUTING
 };
 
@@ -57,7 +61,7 @@ struct Stage {
     links: LinkFaults,
 }
 
-async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Stage)) -> Figures {
+async fn run(world: World, nodes: usize, clock_rate_error: f64, check: impl AsyncFnOnce(&Stage)) -> Figures {
     if world.ownership().replicas.is_some() {
         world.violation("every member owns every key", "run this scenario without --replicas");
         return Figures::default();
@@ -69,7 +73,7 @@ async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Stage)) -> Fig
     let cluster = Cluster::new(world, nodes, Tuning::default(), Writers::Anyone);
     cluster.configure(|_, builder| builder.partition(Partition::Majority).route(Route::All));
     for node in 0..nodes {
-        let error = if rng.random() { CLOCK_RATE_ERROR } else { -CLOCK_RATE_ERROR };
+        let error = if rng.random() { clock_rate_error } else { -clock_rate_error };
         cluster.clock(node).set_steady_rate(1.0 + error);
     }
     let links = draw_conditions(&cluster, &mut rng);
