@@ -5,6 +5,7 @@
 mod crash;
 mod full_cache;
 mod locks_and_queues;
+mod preset;
 mod quorum_writes;
 mod removals;
 mod removed_increments;
