@@ -13,6 +13,8 @@ use crate::cluster::slot_set::SlotSet;
 const SYNC_PATIENCE_MS: u64 = 3_000;
 /// How long a node tries to reach a member after a pause.
 pub(super) const ISOLATION_MS: u64 = 5_000;
+/// How long after a pause a node expects the members to connect again. Those of its own zone do so first.
+const RECONNECTION_MS: u64 = 1_500;
 /// How long a successor waits for the members that it could do without.
 const CATCH_UP_PATIENCE_MS: u64 = 5_000;
 /// Like `CATCH_UP_PATIENCE_MS`, in a cache that evicts. Its sessions are slow, and may miss any key anyway.
@@ -49,13 +51,15 @@ impl Primaries {
     }
 
     /// Returns whether the due sessions can wait, because other nodes offer all slots meanwhile. After a pause,
-    /// that is assumed until the members have announced their offers.
+    /// that is assumed until the members have reconnected and announced their offers.
     pub(crate) fn may_defer_sync(&self) -> bool {
+        let Some(since_ms) = self.syncs_since_ms else { return false };
+        let expects_members = !self.absent.is_empty() && self.now_ms - since_ms < RECONNECTION_MS;
         // Commands that an older candidate cannot execute wait for this node.
         let are_capable = self.other_offers().all(|(node, _)| self.capability_of(node) >= self.capability);
         // Without a pause, a silent member could use up the time after which this node offers slots unsynced.
-        let may_be_covered = self.was_paused && !self.knows_all() || self.is_covered();
-        self.syncs_since_ms.is_some() && self.catch_up.is_none() && are_capable && may_be_covered
+        let may_be_covered = self.was_paused && (expects_members || !self.knows_all()) || self.is_covered();
+        self.catch_up.is_none() && are_capable && may_be_covered
     }
 
     /// Returns whether the due sessions need only fetch the members' writes.
