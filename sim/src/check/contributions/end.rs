@@ -21,6 +21,8 @@ pub(super) struct End {
     pub(super) is_renewed: bool,
     /// Whether a witness removed its record because every member had it.
     pub(super) is_collected: bool,
+    /// Whether a write has removed the contribution after seeing it, unlike a concurrent write.
+    pub(super) is_observed: bool,
 }
 
 impl End {
@@ -32,6 +34,7 @@ impl End {
             latest_expiry: expiry,
             is_renewed: false,
             is_collected: false,
+            is_observed: false,
         }
     }
 
@@ -62,6 +65,11 @@ impl End {
             |known: Stamp| self.forced_by.contains(site.node) && expiry != known && expiry != state.stamp();
         self.is_collected
             || site.is_owner && self.known_expiry(site.node).is_some_and(|known| !is_renewal(known))
+    }
+
+    /// Returns whether the contribution has lost to a concurrent write only at nodes that no longer own the key.
+    pub(super) fn is_unknown_to_owners(&self) -> bool {
+        !self.is_observed && !self.is_collected && self.witnesses.values().all(Option::is_none)
     }
 
     /// Returns the expiry under which a node dropped the contribution, if it must still know of the removal.

@@ -117,6 +117,11 @@ impl History {
         if let Some(before) = before {
             let observed = self.see(before, site.now_ms)?;
             self.bury(site, observed.difference(&held), before);
+            self.update(observed.difference(&held), |one| {
+                if let Some(end) = &mut one.end {
+                    end.is_observed = true;
+                }
+            });
         }
         let expiry = after.expiry().stamp;
         if expiry == after.newest() {

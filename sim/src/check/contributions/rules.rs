@@ -70,7 +70,7 @@ impl History {
     /// before the two could meet.
     pub(crate) fn has_outlived_record(&self, state: &Entry) -> bool {
         let may_show = |one: &Contribution| match &one.end {
-            Some(end) => self.is_renewed(one, end),
+            Some(end) => self.may_be_undone(one, end),
             None => self.may_have_missed_record(one),
         };
         self.held(state).is_ok_and(|held| held.iter().all(|dot| may_show(&self.made[dot])))
@@ -158,7 +158,12 @@ impl History {
 
     /// Returns the removal of a contribution, unless it may be undone.
     fn lasting_end<'a>(&self, one: &'a Contribution) -> Option<&'a End> {
-        one.end.as_ref().filter(|end| !self.is_renewed(one, end))
+        one.end.as_ref().filter(|end| !self.may_be_undone(one, end))
+    }
+
+    /// An owner that forces a record out cannot know that a former owner saw it beat an absent member's write.
+    fn may_be_undone(&self, one: &Contribution, end: &End) -> bool {
+        self.is_renewed(one, end) || self.was_forced && self.is_beaten(one) && end.is_unknown_to_owners()
     }
 
     /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key. So does

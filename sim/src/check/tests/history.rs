@@ -88,6 +88,24 @@ fn deleted_data_returns_only_if_every_witness_crashed() {
 }
 
 #[test]
+fn a_concurrent_write_outlives_a_forced_tombstone_only_if_no_owner_saw_it_lose() {
+    let written = value("one", None, stamp(5, 2, 1));
+    let deleted = Entry::tombstone(stamp(6, 1, 1), None);
+    let mut history = history(&[&deleted]);
+    assert_eq!(history.mint(at("other"), None, &written), Ok(()));
+    assert_eq!(history.merge(at("third"), Some(&written), &deleted, &deleted), Ok(()));
+    assert_eq!(history.remove(at("writer"), &deleted, Removal::Forced), Ok(()));
+    assert_breaks(outcome(&history, Some(&written), false), STAYS_REMOVED);
+    assert_eq!(history.remove(at("third"), &deleted, Removal::Released), Ok(()));
+    assert_eq!(outcome(&history, Some(&written), false), Ok(()));
+
+    let observed = Entry::tombstone(stamp(7, 2, 2), Some(&written));
+    assert_eq!(history.mint(at("other"), Some(&written), &observed), Ok(()));
+    assert_eq!(history.remove(at("other"), &observed, Removal::Released), Ok(()));
+    assert_breaks(outcome(&history, Some(&written), false), STAYS_REMOVED);
+}
+
+#[test]
 fn a_renewal_revives_data_only_on_a_node_that_forced_it_out_without_knowing_of_the_renewal() {
     let added = set(None, b"a", stamp(5, 1, 1));
     let (mut short, mut renewed) = (added.clone(), added.clone());
