@@ -12,7 +12,7 @@ fn connections_stay_open_while_all_workers_are_busy() {
     let mut nodes = Nodes::start(2, |node| node);
     let door = nodes.take(0);
     let mut client = door.client();
-    assert_eq!(client.say("PING"), line("PONG"));
+    assert_eq!(client.say("PING"), line("+PONG"));
     // The node checks only periodically whether it has peers.
     sleep(Duration::from_millis(500));
 
@@ -26,5 +26,5 @@ fn connections_stay_open_while_all_workers_are_busy() {
         });
     }
     barrier.wait();
-    assert_eq!(client.say("PING"), line("PONG"));
+    assert_eq!(client.say("PING"), line("+PONG"));
 }
