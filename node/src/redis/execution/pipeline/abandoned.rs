@@ -1,6 +1,6 @@
 //! Keeps requests from running after their client may have given up on them and continued at another node.
 //!
-//! A closed socket alone does not show that, because a client may send its requests and close at once.
+//! A closed socket alone does not mean that its client has given up: it may send requests and close at once.
 
 use super::Pipeline;
 

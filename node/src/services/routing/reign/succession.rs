@@ -243,7 +243,7 @@ impl RoutingService {
         peer.is_open()
     }
 
-    /// Returns the results of the steps that succeed, unless they are much slower than those of a majority.
+    /// Collects the results of the peers that succeed. Stops waiting for peers that are much slower than a majority.
     async fn gather<T>(&self, peers: &[Peer], mut running: Steps<'_, T>) -> Vec<(Peer, T)> {
         let began = Instant::now();
         let mut awaited = incarnations_of(peers);
