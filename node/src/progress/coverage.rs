@@ -34,6 +34,9 @@ pub(crate) struct WriterCoverage {
     earlier_agreement: (Hlc, Hlc),
     /// For each peer, its merged writes at a time by its clock, until this node has pulled all that it had then.
     offered: BTreeMap<ActorId, (Hlc, Vec<Layer>)>,
+    /// For each slot, the latest time of an entry that sync has refused as too far in the future. The entry's older
+    /// writes were refused with it, so evidence from before that time does not count in the slot.
+    refused: BTreeMap<u16, Hlc>,
 }
 
 /// This node knew of a writer's write `seq` at the local time `at`.
@@ -58,6 +61,7 @@ impl Default for WriterCoverage {
             sighted: Default::default(),
             earlier_agreement: Default::default(),
             offered: Default::default(),
+            refused: Default::default(),
         }
     }
 }
@@ -117,7 +121,21 @@ impl WriterCoverage {
         let offers = self.offered.remove(&peer).into_iter().chain([(clock, layers)]);
         let (complete, open): (Vec<_>, Vec<_>) = offers.partition(|(clock, _)| *clock <= pulled);
         self.offered.extend(open.into_iter().next().map(|offer| (peer, offer)));
-        complete.into_iter().flat_map(|(_, layers)| layers).collect()
+        let accepted = self.accepted_slots(pulled);
+        let layers = complete.into_iter().flat_map(|(_, layers)| layers);
+        layers.map(|layer| Layer { slots: &layer.slots & &accepted, ..layer }).collect()
+    }
+
+    /// Records that sync has refused an entry whose latest write has this time.
+    pub(crate) fn note_refused(&mut self, slot: u16, time: Hlc) {
+        let latest = self.refused.entry(slot).or_default();
+        *latest = time.max(*latest);
+    }
+
+    /// Returns the slots in which sessions that reach `until` cannot have refused an entry.
+    fn accepted_slots(&self, until: Hlc) -> SlotSet {
+        let refused = self.refused.iter().filter(|(_, time)| **time > until).map(|(slot, _)| *slot);
+        !&SlotSet::from_iter(refused)
     }
 
     /// Records that a write was seen at the local time `at`.
@@ -157,6 +175,30 @@ impl WriterCoverage {
                 covered.seq < latest.seq
             });
         }
-        Layer { slots: self.holds.clone(), dots }
+        self.refused.retain(|_, time| *time > agreed);
+        Layer { slots: &self.holds & &self.accepted_slots(agreed), dots }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slot_of_a_refused_entry_is_covered_only_once_sync_has_passed_its_time() {
+        let at = Hlc::from_bits;
+        let peer = ActorId::new(1);
+        let mut coverage = WriterCoverage::default();
+        coverage.note_refused(7, at(100));
+        for (until, is_covered) in [(99, false), (100, true)] {
+            let offer = vec![run(SlotSet::all(), peer, 0, 5)];
+            let mut layers = coverage.pulled(peer, at(50), offer, at(until));
+            layers.push(coverage.agreed(at(until), at(200), |_| true));
+            assert_eq!(layers.len(), 2);
+            for layer in layers {
+                assert_eq!(layer.slots.contains(7), is_covered);
+                assert!(layer.slots.contains(8));
+            }
+        }
     }
 }

@@ -179,6 +179,11 @@ impl Replica {
         }
     }
 
+    /// Keeps the older writes of an entry from counting as merged, after sync has refused it for its latest `time`.
+    pub(crate) fn note_refused_entry(&self, slot: u16, time: Hlc) {
+        self.removals.state.lock().coverage.note_refused(slot, time);
+    }
+
     /// Returns whether this node has removed records without a member, which has not synced with it since.
     pub(crate) fn has_left_behind(&self, member: ActorId) -> bool {
         self.removals
