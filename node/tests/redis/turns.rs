@@ -85,6 +85,19 @@ fn workers_at_different_nodes_take_turns() {
 }
 
 #[test]
+fn burst_serves_more_workers_than_have_turns_in_order() {
+    const WORKERS: usize = 150;
+    let door = Door::open();
+    let mut workers = Vec::from_iter((1..=WORKERS).map(|count| block(door.addr, "BLPOP k 0", count)));
+    let jobs = Vec::from_iter((0..WORKERS).map(|job| job.to_string()));
+    door.client().say(&format!("RPUSH k {}", jobs.join(" ")));
+    for (worker, job) in workers.iter_mut().zip(&jobs) {
+        assert_eq!(last_text(&worker.reply()), job.as_str());
+        worker.send(b"BLPOP k 0\r\n");
+    }
+}
+
+#[test]
 fn a_timeout_waits_neither_for_a_stopping_node_nor_for_a_failover() {
     let mut nodes = Nodes::start(3, |node| node);
     let mut worker = nodes[1].client();

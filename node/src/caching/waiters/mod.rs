@@ -4,6 +4,7 @@
 //! attempt, and its keys are reserved until then. Nothing is executed on a waiter's behalf, so one that has left
 //! takes no element, and a failover leaves no idle waiter in doubt.
 
+mod holds;
 mod queues;
 #[cfg(test)]
 mod tests;
@@ -15,14 +16,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::holds::Hold;
 pub(crate) use self::queues::Queues;
 
 /// How long a held command waits before it checks its deadline, or returns to the node that has routed it.
 pub(crate) const HOLD_STEP: Duration = Duration::from_millis(20);
+/// The longest step, for a command in a long line. A held attempt must return before its turn counts as unused.
+pub(crate) const HOLD_STEP_MAX: Duration = Duration::from_millis(200);
 /// The number of takers of one key that have a turn at the same time. They share round trips, but attempt in order.
 pub(crate) const TURNS_LIMIT: usize = 64;
 const FILTER_CELLS: usize = 1024;
@@ -36,7 +40,7 @@ pub(crate) struct Ticket {
 }
 
 /// What a waiter does with the element that it waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Interest {
     /// It leaves the element, so all such waiters get a turn together.
     Read,
@@ -86,7 +90,6 @@ pub(crate) struct Waiters {
     queues: Mutex<Queues>,
     /// Wakes the task that delivers [calls](Queues::poll_calls).
     pub(crate) called: Notify,
-    released: watch::Sender<()>,
 }
 
 /// A guard for a command that uses keys with waiters. No other command uses these keys until it is dropped.
@@ -100,7 +103,12 @@ pub(crate) struct Visit {
 
 /// The result for a command that must let waiters go first.
 #[derive(Debug)]
-pub(crate) struct HeldCommand(watch::Receiver<()>);
+pub(crate) struct HeldCommand {
+    waiters: Arc<Waiters>,
+    hold: Hold,
+    /// Its number among the held commands. It has one only while it waits, so that it delays no other before then.
+    number: Option<u64>,
+}
 
 /// Counts the keys that have a queue by their hashes, so that commands on other keys take no lock.
 #[derive(Debug)]
@@ -125,8 +133,7 @@ impl Default for Waiters {
     fn default() -> Self {
         let queues = Queues::default();
         let filter = queues.filter.clone();
-        let released = watch::Sender::new(());
-        Self { filter, queues: Mutex::new(queues), called: Notify::new(), released }
+        Self { filter, queues: Mutex::new(queues), called: Notify::new() }
     }
 }
 
@@ -158,13 +165,15 @@ impl Waiters {
 
     /// Checks that the turns which had begun at the first call have ended. `horizon` must then be `None`.
     #[cfg(feature = "redis")]
-    pub(crate) fn follow_turns(&self, horizon: &mut Option<u64>) -> Result<(), HeldCommand> {
-        self.admit(|queues| queues.have_turns_ended(horizon).then_some(()))
+    pub(crate) fn follow_turns(self: &Arc<Self>, horizon: &mut Option<u64>) -> Result<(), HeldCommand> {
+        self.admit(|queues| queues.follow_turns(horizon))
     }
 
-    fn admit<R>(&self, decide: impl FnOnce(&mut Queues) -> Option<R>) -> Result<R, HeldCommand> {
-        // Subscribing under the lock misses no release.
-        self.update(|queues| decide(queues).ok_or_else(|| HeldCommand(self.released.subscribe())))
+    fn admit<R>(
+        self: &Arc<Self>,
+        decide: impl FnOnce(&mut Queues) -> Result<R, Hold>,
+    ) -> Result<R, HeldCommand> {
+        self.update(decide).map_err(|hold| HeldCommand { waiters: self.clone(), hold, number: None })
     }
 
     /// Changes the queues, and wakes the tasks that this concerns.
@@ -172,13 +181,13 @@ impl Waiters {
         let mut queues = self.queues.lock();
         let result = change(&mut queues);
         let has_calls = queues.has_calls();
-        let has_released = queues.poll_release();
+        let released = queues.poll_released();
         drop(queues);
         if has_calls {
             self.called.notify_one();
         }
-        if has_released {
-            self.released.send_replace(());
+        for command in released {
+            command.notify_one();
         }
         result
     }
@@ -198,8 +207,31 @@ impl Drop for Visit {
 }
 
 impl HeldCommand {
-    /// Waits until the command may be admitted, for at most [`HOLD_STEP`].
-    pub(crate) async fn wait(mut self) {
-        let _ = timeout(HOLD_STEP, self.0.changed()).await;
+    /// Waits until the command may be admitted, for at most one [step](hold_step) and at most `limit`.
+    pub(crate) async fn wait(mut self, limit: Duration) {
+        let woken = Arc::new(Notify::new());
+        let (number, line_len) = self.waiters.update(|queues| queues.holds.insert(&self.hold, woken.clone()));
+        self.number = Some(number);
+        let lifted = async {
+            while !self.waiters.update(|queues| queues.is_lifted(&self.hold)) {
+                woken.notified().await;
+            }
+        };
+        let _ = timeout(hold_step(line_len).min(limit), lifted).await;
     }
+}
+
+impl Drop for HeldCommand {
+    fn drop(&mut self) {
+        if let Some(number) = self.number {
+            self.waiters.update(|queues| queues.end_hold(&self.hold, number));
+        }
+    }
+}
+
+/// Returns the interval between the retries of each of `count` held commands. It grows with their number, or the
+/// retries would crowd out the attempts that they wait for.
+pub(crate) fn hold_step(count: usize) -> Duration {
+    let steps = u32::try_from(1 + count / TURNS_LIMIT).unwrap_or(u32::MAX);
+    HOLD_STEP.saturating_mul(steps).min(HOLD_STEP_MAX)
 }

@@ -6,8 +6,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::holds::{Hold, Holds};
 use super::{AwaitedKeyState, Interest, QueuedKeyFilter, TURNS_LIMIT, Ticket, Visitor, Wait};
 
 /// The position of a waiter in the order of arrival. One order for all keys keeps turns from waiting in a circle.
@@ -25,9 +27,9 @@ pub(crate) struct Queues {
     latest: u64,
     calls: Vec<Ticket>,
     is_paused: bool,
-    /// Whether a command is held, and whether one that was held should try again.
-    is_holding: bool,
-    has_released: bool,
+    pub(super) holds: Holds,
+    /// The held commands that must be woken.
+    released: Vec<Arc<Notify>>,
 }
 
 #[derive(Debug)]
@@ -124,7 +126,7 @@ impl Queues {
             queue.unsuccessful.remove(&place);
             queue.lines.retain(|_, line| !line.takers.remove(&place) || !line.takers.is_empty());
         }
-        keys.iter().for_each(|key| self.review(key));
+        self.settle(keys.iter());
     }
 
     /// Ends the turn of a waiter that stays queued.
@@ -154,7 +156,14 @@ impl Queues {
     /// Removes the waiters that have not used their turns within `limit`.
     pub(crate) fn expire_turns(&mut self, now: Instant, limit: Duration) {
         // A command that is still held sets this again.
-        self.keys.values_mut().for_each(|queue| queue.defers_pushes = false);
+        let mut deferring = Vec::new();
+        for (key, queue) in &mut self.keys {
+            if std::mem::take(&mut queue.defers_pushes) {
+                deferring.push(key.clone());
+            }
+        }
+        deferring.iter().for_each(|key| self.release(Some(key)));
+
         let mut late = Vec::new();
         for turn in self.turns.values_mut() {
             if *turn.since.get_or_insert(now) + limit <= now {
@@ -192,48 +201,63 @@ impl Queues {
         !self.calls.is_empty()
     }
 
-    /// Returns whether the held commands should try again.
-    pub(super) fn poll_release(&mut self) -> bool {
-        std::mem::take(&mut self.has_released)
+    /// Returns the held commands that should try again.
+    pub(super) fn poll_released(&mut self) -> Vec<Arc<Notify>> {
+        std::mem::take(&mut self.released)
     }
 
-    /// Lets a command use its keys until [`exit`](Self::exit), and returns those that have a queue. Returns `None`
-    /// if it must wait.
-    pub(super) fn enter(&mut self, keys: &[&[u8]], visitor: Visitor) -> Option<Vec<Bytes>> {
-        let own = visitor.ticket.and_then(|ticket| self.places.get(&ticket).copied());
-        // A local taker needs no round trip, so waiting for it is cheap and makes the reply exact.
-        let is_spared = |place: &Place| {
-            self.waiters.get(place).is_none_or(|waiter| {
-                visitor.spares == Some(waiter.interest)
-                    && (waiter.is_remote || waiter.interest == Interest::Read)
-            })
-        };
-        let is_free = |queue: &Queue| {
-            let earlier = queue.reserving.range(..own.unwrap_or(Place::MAX));
-            !queue.is_entered && earlier.take(TURNS_LIMIT).all(is_spared)
-        };
-        let is_push = visitor.spares.is_some_and(|spared| spared != Interest::Read);
+    /// Lets a command use its keys until [`exit`](Self::exit), and returns those that have a queue.
+    pub(super) fn enter(&mut self, keys: &[&[u8]], visitor: Visitor) -> Result<Vec<Bytes>, Hold> {
+        let Visitor { ticket, spares } = visitor;
+        let own = ticket.and_then(|ticket| self.places.get(&ticket).copied());
+        let before = own.unwrap_or(Place::MAX);
         let listed = keys.iter().filter_map(|key| self.keys.get_key_value(*key));
-        let entered: Option<Vec<_>> = listed
-            .map(|(key, queue)| (is_free(queue) && !(is_push && queue.defers_pushes)).then(|| key.clone()))
-            .collect();
-        if !is_push && visitor.ticket.is_none() {
-            for key in keys {
-                self.keys.get_mut(*key).into_iter().for_each(|queue| queue.defers_pushes = entered.is_none());
+        let listed = Vec::from_iter(listed.map(|(key, _)| key.clone()));
+        let closed = listed.iter().find(|key| !self.admits(key, spares, before)).cloned();
+        if !is_push(spares) && ticket.is_none() {
+            for key in &listed {
+                self.keys.get_mut(key).into_iter().for_each(|queue| queue.defers_pushes = closed.is_some());
             }
         }
-        let Some(entered) = entered else {
-            self.is_holding = true;
+        if closed.is_some() {
             let turn = own.and_then(|place| self.waiters.get(&place)?.turn);
             if let Some(turn) = turn.and_then(|turn| self.turns.get_mut(&turn)) {
                 turn.since = None;
             }
-            return None;
-        };
-        for key in &entered {
+            return Err(Hold { key: closed, spares, before });
+        }
+        for key in &listed {
             self.keys.get_mut(key).into_iter().for_each(|queue| queue.is_entered = true);
         }
-        Some(entered)
+        Ok(listed)
+    }
+
+    /// Returns whether a key is free for a command that follows the waiters `before` a place.
+    fn admits(&self, key: &[u8], spares: Option<Interest>, before: Place) -> bool {
+        let Some(queue) = self.keys.get(key) else { return true };
+        if queue.is_entered || queue.defers_pushes && is_push(spares) {
+            return false;
+        }
+        // A local taker needs no round trip, so waiting for it is cheap and makes the reply exact.
+        let is_spared = |place: &Place| {
+            self.waiters.get(place).is_none_or(|waiter| {
+                spares == Some(waiter.interest) && (waiter.is_remote || waiter.interest == Interest::Read)
+            })
+        };
+        queue.reserving.range(..before).take(TURNS_LIMIT).all(is_spared)
+    }
+
+    pub(super) fn is_lifted(&self, hold: &Hold) -> bool {
+        match &hold.key {
+            Some(key) => self.admits(key, hold.spares, hold.before),
+            None => self.turns.range(..hold.before).next().is_none(),
+        }
+    }
+
+    /// Removes a held command, and wakes the next one, because this one may never use the key.
+    pub(super) fn end_hold(&mut self, hold: &Hold, number: u64) {
+        self.holds.remove(hold, number);
+        self.release(hold.key.as_ref());
     }
 
     /// Ends a command's use of `keys`. If it was an `attempt`, that has the waiter and whether it was served.
@@ -253,16 +277,22 @@ impl Queues {
             queue.unsuccessful.extend(unserved.filter(is_taker));
         }
         let reserved = unserved.map(|place| self.end_turn(place)).unwrap_or_default();
-        keys.iter().chain(&reserved).for_each(|key| self.review(key));
-        self.release();
+        self.settle(keys.iter().chain(&reserved));
     }
 
     /// See [`Waiters::follow_turns`](super::Waiters::follow_turns).
     #[cfg(feature = "redis")]
-    pub(super) fn have_turns_ended(&mut self, horizon: &mut Option<u64>) -> bool {
-        let have_ended = self.turns.range(..=*horizon.get_or_insert(self.latest)).next().is_none();
-        self.is_holding |= !have_ended;
-        have_ended
+    pub(super) fn follow_turns(&self, horizon: &mut Option<u64>) -> Result<(), Hold> {
+        let hold = Hold { key: None, spares: None, before: *horizon.get_or_insert(self.latest) + 1 };
+        if self.is_lifted(&hold) { Ok(()) } else { Err(hold) }
+    }
+
+    /// Passes keys that were used or reserved to the next waiters, or else to held commands.
+    fn settle<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
+        for key in keys {
+            self.review(key);
+            self.release(Some(key));
+        }
     }
 
     /// Gives turns to the waiters for which a key may have an element, and drops a queue that is no longer needed.
@@ -307,12 +337,17 @@ impl Queues {
             for key in &keys {
                 self.keys.get_mut(key).into_iter().for_each(|queue| _ = queue.reserving.remove(&place));
             }
-            self.release();
+            self.release(None);
         }
         keys
     }
 
-    fn release(&mut self) {
-        self.has_released |= std::mem::take(&mut self.is_holding);
+    fn release(&mut self, key: Option<&Bytes>) {
+        let due = self.holds.due(key, |hold| self.is_lifted(hold));
+        self.released.extend(due);
     }
+}
+
+fn is_push(spares: Option<Interest>) -> bool {
+    spares.is_some_and(|spared| spared != Interest::Read)
 }

@@ -1,3 +1,7 @@
+use std::future::poll_fn;
+use std::pin::pin;
+
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::*;
@@ -136,4 +140,59 @@ fn each_group_has_its_own_line() {
     };
     primary.0.update(|it| it.handle_change(b"k", state));
     assert_eq!(primary.calls(), [1, 4]);
+}
+
+/// Takes an element as soon as the queues allow it. Returns how often the task ran.
+async fn count_wake_ups(primary: Arc<Primary>, number: u64) -> u64 {
+    let visitor = Visitor { ticket: Some(ticket(number)), spares: None };
+    let mut attempts = pin!(async {
+        while !primary.attempt(number, &["k"], Some(TURNS_LIMIT)) {
+            let held = primary.visit(&["k"], visitor).unwrap_err();
+            held.wait(LIMIT).await;
+        }
+    });
+    let mut wake_ups = 0;
+    poll_fn(|context| {
+        wake_ups += 1;
+        attempts.as_mut().poll(context)
+    })
+    .await;
+    wake_ups
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_wakes_each_held_attempt_once() {
+    const WORKERS: u64 = 2_000;
+    let primary = Arc::new(Primary::default());
+    let began = Instant::now();
+    (0..WORKERS).for_each(|number| primary.join(number, Interest::TakeHead, "k", None));
+    primary.change("k", TURNS_LIMIT);
+    let spawn = |number| tokio::spawn(count_wake_ups(primary.clone(), number));
+    let workers = Vec::from_iter((0..WORKERS).rev().map(spawn));
+    for worker in workers {
+        assert!(worker.await.unwrap() <= 2);
+    }
+    assert_eq!(began.elapsed(), Duration::ZERO, "a timer had to replace a wake-up");
+    assert!(primary.0.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn wake_up_passes_on_if_a_held_command_is_dropped_or_does_not_return() {
+    let primary = Primary::default();
+    primary.join(1, Interest::Take, "k", None);
+    primary.change("k", 1);
+    let hold = || Box::pin(primary.visit(&["k"], ANYONE).unwrap_err().wait(LIMIT));
+    let mut dropped = hold();
+    let mut second = hold();
+    let mut third = hold();
+    let late = hold();
+    for held in [&mut dropped, &mut second, &mut third] {
+        assert!(held.now_or_never().is_none());
+    }
+    primary.0.update(|it| it.leave(ticket(1)));
+    assert!(second.as_mut().now_or_never().is_none(), "only the first is woken");
+    drop(dropped);
+    for held in [second, third, late] {
+        assert!(held.now_or_never().is_some());
+    }
 }

@@ -214,7 +214,7 @@ impl Engine {
             let visited = self.waiters().visit(operation.keys(), visitor);
             match visited {
                 Ok(visit) => return Some(visit),
-                Err(held) => held.wait().await,
+                Err(held) => held.wait(HOLD_STEP).await,
             }
         }
         None

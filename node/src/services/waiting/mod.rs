@@ -16,6 +16,8 @@ pub(crate) use self::roster::WaiterReport;
 use self::roster::{Host, Roster};
 pub(crate) use self::waiter::Waiter;
 use super::routing::{Primary, RoutingService};
+#[cfg(feature = "redis")]
+use crate::caching::waiters::{HOLD_STEP, hold_step};
 use crate::caching::waiters::{Queues, Ticket};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Peers, Rpc, Serve, VERSION_4};
@@ -100,14 +102,23 @@ impl WaitingService {
         while let Err(held) = self.peers.replica.waiters.follow_turns(&mut horizon)
             && Instant::now() < deadline
         {
-            held.wait().await;
+            held.wait(HOLD_STEP).await;
         }
     }
 
     /// Returns whether a waiter that joins now is called within `timeout`, if there is an element.
     #[cfg(feature = "redis")]
     pub(crate) fn calls_within(&self, timeout: Duration) -> bool {
-        timeout >= crate::caching::waiters::HOLD_STEP + self.round_trips()
+        timeout >= HOLD_STEP + self.round_trips()
+    }
+
+    /// Returns the additional pause before a command returns to a primary that has held it. It is zero unless many
+    /// waiters of this node are having their turns on one of its `keys`.
+    #[cfg(feature = "redis")]
+    pub(crate) fn backoff<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Duration {
+        let state = self.state.lock();
+        let calls = keys.filter_map(|key| state.roster.recent_calls.get(key).copied()).max();
+        hold_step(calls.unwrap_or(0)).saturating_sub(HOLD_STEP)
     }
 
     fn round_trips(&self) -> Duration {
@@ -173,6 +184,7 @@ impl WaitingService {
                 let limit = PATIENCE + self.round_trips();
                 let renews = now >= next_renewal;
                 self.place_all(renews);
+                self.state.lock().roster.fade_calls();
                 waiters.update(|queues| queues.expire_turns(now, limit));
                 if renews {
                     waiters.update(|queues| queues.expire_waiters(now, LIFETIME));
@@ -198,7 +210,10 @@ impl WaitingService {
             state.roster.announce_turn(node, number);
         }
         // The task outlasts the pauses between the requests of a worker.
-        state.is_running = state.is_in_use() || state.paused_until.is_some() || !waiters.is_empty();
+        state.is_running = state.is_in_use()
+            || !state.roster.recent_calls.is_empty()
+            || state.paused_until.is_some()
+            || !waiters.is_empty();
         state.is_running.then(|| state.paused_until.map_or(next_tick, |until| until.min(next_tick)))
     }
 

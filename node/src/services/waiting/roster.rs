@@ -57,6 +57,8 @@ pub(super) struct Member {
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     pub(super) members: BTreeMap<u64, Member>,
+    /// The number of calls for the waiters of each key, which [fades](Self::fade_calls) with time.
+    pub(super) recent_calls: BTreeMap<Bytes, usize>,
     latest: u64,
     /// The unsent report for each node.
     reports: BTreeMap<u64, WaiterReport>,
@@ -67,6 +69,12 @@ pub(super) struct Roster {
 impl Member {
     pub(super) fn has_joined(&self) -> bool {
         !self.hosts.is_empty()
+    }
+
+    /// Returns whether the hosts of all its keys have accepted it.
+    pub(super) fn is_queued(&self) -> bool {
+        self.hosts.iter().all(|host| matches!(host, Host::Node(_)))
+            && self.standings.values().all(|standing| *standing == Standing::Queued)
     }
 
     /// Returns whether a host has yet to answer.
@@ -166,12 +174,23 @@ impl Roster {
     pub(super) fn handle_call(&mut self, node: u64, number: u64) {
         match self.members.get_mut(&number).filter(|member| member.standings.contains_key(&node)) {
             Some(member) => {
+                for (key, _) in &member.wait.sources {
+                    *self.recent_calls.entry(key.clone()).or_default() += 1;
+                }
                 member.callers.insert(node);
                 member.is_called = true;
                 member.woken.notify_one();
             }
             None => self.leave(number, node),
         }
+    }
+
+    /// Halves the counts of recent calls.
+    pub(super) fn fade_calls(&mut self) {
+        self.recent_calls.retain(|_, calls| {
+            *calls /= 2;
+            *calls > 0
+        });
     }
 
     /// Ends the turns of a waiter that has found nothing, where its attempt has not. A stream reader sends all its keys to

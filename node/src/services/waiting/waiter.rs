@@ -145,12 +145,16 @@ impl Waiter {
     fn next_check(&mut self, now: Instant, lacks: impl Fn(&[u8]) -> bool) -> Option<Instant> {
         let replica = &self.service.peers.replica;
         let mut state = self.service.state.lock();
-        let member = state.roster.members.get_mut(&self.number)?;
+        let roster = &mut state.roster;
+        let member = roster.members.get_mut(&self.number)?;
+        let is_in_line = member.wait.interest != Interest::Read && member.is_queued();
         let interval = if member.must_poll() { POLL_INTERVAL } else { CHECK_INTERVAL };
         let may_have_element = |(key, seen): &(Bytes, u64)| {
             let shown = replica.key_state(key, member.wait.group.as_deref());
             let is_new = member.wait.interest != Interest::Read || shown.version != *seen;
-            replica.store.serves(key) && (shown.elements > 0 && is_new || lacks(key))
+            // While the line moves, its elements belong to older waiters, and an attempt would only be held.
+            let awaits_turn = is_in_line && roster.recent_calls.contains_key(key);
+            replica.store.serves(key) && (shown.elements > 0 && is_new && !awaits_turn || lacks(key))
         };
         let mut is_due = std::mem::take(&mut member.is_called) || !member.has_joined();
         if is_due || now >= self.checked_at + interval {

@@ -2,6 +2,7 @@
 //! that [calls](crate::services::waiting) it.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Pipeline;
-use crate::caching::waiters::Interest;
+use crate::caching::waiters::{HOLD_STEP, HOLD_STEP_MAX, Interest};
 use crate::cluster::slot::slot_of;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::owned;
@@ -195,6 +196,15 @@ impl Pipeline {
         self.blocked.is_some()
     }
 
+    /// Returns how long the next request may be held before it must check its deadline, or return to its own node.
+    pub(super) fn hold_limit(&self) -> Duration {
+        match self.blocked.as_ref().and_then(|blocked| blocked.deadline) {
+            Some(deadline) => deadline.saturating_duration_since(Instant::now()).max(HOLD_STEP),
+            None if self.has_client() => HOLD_STEP_MAX,
+            None => HOLD_STEP,
+        }
+    }
+
     /// Ends a blocked request whose timeout has passed while its attempt was held.
     pub(super) fn time_out_held_attempt(&mut self, output: &mut BytesMut) {
         if self.blocked.as_ref().and_then(|blocked| blocked.deadline).is_some_and(|at| at <= Instant::now()) {
@@ -217,7 +227,7 @@ impl Pipeline {
         if blocked.rounds == 0
             && let Some(rewrite) = blocked.command.before_blocking
         {
-            let (request, _pins) = fetch_last_ids(&session.engine, blocked.request.args()).await;
+            let (request, _pins) = Box::pin(fetch_last_ids(&session.engine, blocked.request.args())).await;
             blocked.request = rewrite(session, request.args());
         }
         if std::mem::take(&mut blocked.joins_first) {
@@ -229,9 +239,12 @@ impl Pipeline {
         if (is_paused || blocked.rounds > 0) && blocked.attempts.is_empty() {
             // A client counts as blocked only once it has its place.
             blocked.waiter.await_joined(blocked.deadline).await;
-            let element = session.engine.await_element(&mut blocked.waiter, blocked.deadline);
-            let unblocked = session.client.block();
-            let ended = match select(std::pin::pin!(unblocked), std::pin::pin!(element)).await {
+            let ended = match select(
+                pin!(session.client.block()),
+                pin!(session.engine.await_element(&mut blocked.waiter, blocked.deadline)),
+            )
+            .await
+            {
                 Either::Left((how, _)) => Some(how),
                 Either::Right((may_succeed, _)) => (!may_succeed).then_some(Unblock::Timeout),
             };

@@ -1,6 +1,7 @@
 //! Requests that wait for a primary: holding them, routing them, and relaying their replies.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rumour_transport::Peer;
@@ -285,6 +286,8 @@ impl Pipeline {
         if !has_progressed {
             self.note_handover(slot);
             routing.await_change().await;
+            let waited = self.routing.held_since.map_or(Duration::ZERO, |since| since.elapsed());
+            self.yield_to_turns(command, waited).await;
             self.time_out_held_attempt(output);
         }
     }

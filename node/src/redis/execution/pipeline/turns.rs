@@ -1,6 +1,8 @@
 //! Holds a request while the [waiters](crate::caching::waiters) of its keys have their turns.
 
-use tokio::time::Instant;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use super::Pipeline;
 use super::window::Stepped;
@@ -42,10 +44,10 @@ impl WaiterTurns {
         self.held_since.is_some_and(|since| since.elapsed() >= HOLD_STEP)
     }
 
-    /// Waits until the held request may be admitted, or for a moment.
-    pub(super) async fn await_release(&mut self) {
+    /// Waits until the held request may be admitted, for at most `limit`.
+    pub(super) async fn await_release(&mut self, limit: Duration) {
         if let Some(held) = self.held.take() {
-            held.wait().await;
+            held.wait(limit).await;
         }
     }
 }
@@ -122,6 +124,17 @@ impl Pipeline {
                 turns.held_since.get_or_insert_with(Instant::now);
                 false
             }
+        }
+    }
+
+    /// Delays a request that its primary has returned during a burst of turns, by at most the time that it has `waited`.
+    /// The attempts of those turns would otherwise queue behind the retries of all workers that were served before.
+    pub(super) async fn yield_to_turns(&mut self, command: &'static Command, waited: Duration) {
+        let waiting = self.executor.session.engine.waiting();
+        let Some(request) = self.routing.held.front().filter(|_| !self.has_waited()) else { return };
+        let pause = waiting.backoff(command.key_args(request.args())).min(waited).min(self.hold_limit());
+        if !pause.is_zero() {
+            sleep(pause).await;
         }
     }
 

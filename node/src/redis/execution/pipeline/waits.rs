@@ -1,5 +1,6 @@
 //! The wait between two batches, which all kinds of connection share.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,13 +40,13 @@ impl Pipeline {
         output: &mut BytesMut,
         has_left: impl Fn() -> F,
     ) -> Waited {
-        // The rare futures are boxed, or they would enlarge the task of every connection.
+        // The futures are boxed, or they would enlarge the task of every connection.
         match batch {
             Batch::Drained | Batch::Full | Batch::Closing => {}
-            Batch::LacksKeys => self.fetch().await,
-            Batch::Forwarded if self.routing.held.is_empty() => self.forward().await,
+            Batch::LacksKeys => Box::pin(self.fetch()).await,
+            Batch::Forwarded if self.routing.held.is_empty() => Box::pin(self.forward()).await,
             Batch::Forwarded => Box::pin(self.forward_held(output)).await,
-            Batch::Unconfirmed => self.confirm(output).await,
+            Batch::Unconfirmed => Box::pin(self.confirm(output)).await,
             Batch::Routed | Batch::Reserved => {
                 let is_gone = || has_left().now_or_never().is_some();
                 match batch {
@@ -60,7 +61,7 @@ impl Pipeline {
             }
             Batch::Blocked => return Box::pin(self.wait_blocked(output, has_left)).await,
             // A client may have closed its sending side and still read replies.
-            Batch::Deferred if !self.may_block() => self.finish_deferred(output).await,
+            Batch::Deferred if !self.may_block() => Box::pin(self.finish_deferred(output)).await,
             Batch::Deferred => {
                 let client = Arc::clone(&self.executor.session.client);
                 return Box::pin(while_connected(&client, self.finish_deferred(output), has_left())).await;
@@ -82,7 +83,9 @@ impl Pipeline {
                 () = client.inbox.news() => {}
             }
         };
-        match while_connected(&client, woken, has_left()).await {
+        // A future that is passed by value would be stored twice.
+        let waited = while_connected(&client, pin!(woken), pin!(has_left())).await;
+        match waited {
             // An element that is popped for a client that has left would be lost.
             Waited::Ready if self.has_waited() && has_left().now_or_never().is_some() => Waited::ClientLeft,
             waited => waited,
@@ -97,7 +100,8 @@ impl Pipeline {
             }
             return;
         }
-        self.turns.await_release().await;
+        let limit = self.hold_limit();
+        self.turns.await_release(limit).await;
         if self.turns.is_overdue() {
             self.time_out_held_attempt(output);
         }
