@@ -9,12 +9,19 @@ use rumour_transport::NodeId;
 
 use crate::error::{ForgetError, MaintenanceError};
 use crate::report::status::{Figures, Status};
-use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
+use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus};
 
 /// The running node, as the ports see it.
 pub(crate) trait NodeControl: Send + Sync {
     /// Adds what only the node's tasks know to a status.
     fn fill_status(&self, status: &mut Status);
+
+    /// Returns `None` if no snapshots are configured.
+    #[cfg_attr(
+        not(feature = "redis"),
+        allow(dead_code, reason = "only the Redis port needs this part alone")
+    )]
+    fn snapshot_status(&self) -> Option<SnapshotStatus>;
 
     /// Describes why seeds and members are not connected, if attempts have failed.
     #[cfg(feature = "admin")]

@@ -24,6 +24,8 @@ mod slots;
 mod snapshots;
 mod spans;
 #[cfg(feature = "redis")]
+mod status_parts;
+#[cfg(feature = "redis")]
 mod strong;
 #[cfg(test)]
 pub(crate) mod testing;

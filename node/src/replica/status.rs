@@ -17,7 +17,7 @@ use crate::store::disk::DiskTier;
 /// What the ports contribute to the status.
 pub(crate) struct StatusSource {
     parts: Mutex<Vec<ReadStatus>>,
-    cluster: String,
+    pub(crate) cluster: String,
     redis: Mutex<Option<RedisAddresses>>,
     /// The listen address of the Sentinel port.
     sentinel: Mutex<Option<SocketAddr>>,

@@ -14,13 +14,17 @@ use crate::engine::NodeControl;
 use crate::error::{ForgetError, MaintenanceError};
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
 use crate::report::status::{Figures, Status};
-use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
+use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus};
 
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeControl for Runtime {
     fn fill_status(&self, status: &mut Status) {
         self.report_status(status);
+    }
+
+    fn snapshot_status(&self) -> Option<SnapshotStatus> {
+        self.snapshots.as_ref().map(super::snapshots::Snapshots::status)
     }
 
     #[cfg(feature = "admin")]

@@ -76,6 +76,42 @@ fn idle_client_releases_its_request_buffer() {
     }
     assert_eq!(clients[0].say("DEL large").number(), Some(1));
     let stats = before.change();
-    let kept = stats.bytes_allocated - stats.bytes_deallocated;
+    let kept = stats.bytes_allocated.saturating_sub(stats.bytes_deallocated);
     assert!(kept < 8 * MIB, "{kept} bytes are kept");
+}
+
+#[test]
+fn idle_subscribed_and_blocked_clients_free_their_buffers() {
+    const CLIENTS: usize = 150;
+    let _alone = ALONE.lock();
+    let door = Door::open();
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|_| door.client()));
+    let large = "x".repeat(50_000);
+    let before = Region::new(ALLOCATOR);
+    for (client, last) in
+        clients.iter_mut().zip(["PING\r\n", "SUBSCRIBE c\r\n", "BLPOP k 0\r\n"].iter().cycle())
+    {
+        assert_eq!(client.call(&["ECHO", &large]).text().len(), large.len());
+        client.send(last.as_bytes());
+    }
+    eventually("the buffers are freed", || {
+        let stats = before.change();
+        stats.bytes_allocated.saturating_sub(stats.bytes_deallocated) < CLIENTS * 16 * 1024
+    });
+}
+
+#[test]
+fn polled_commands_allocate_little() {
+    let _alone = ALONE.lock();
+    let (_door, mut client) = Door::with_client();
+    for request in ["INFO server", "CLUSTER SLOTS", "CLUSTER INFO", "LATENCY HISTOGRAM"] {
+        let allocated = (0..20).map(|_| {
+            let before = Region::new(ALLOCATOR);
+            client.say(request);
+            before.change().bytes_allocated
+        });
+        // The node's own tasks allocate too.
+        let bytes = allocated.min().unwrap();
+        assert!(bytes < 12 * 1024, "{request} allocates {bytes} bytes");
+    }
 }

@@ -17,6 +17,17 @@ pub(crate) struct Owners {
     /// The former owners. The rows are empty if the configuration has no predecessor.
     before: Rows,
     kinds: OnceLock<Kinds>,
+    #[cfg(feature = "redis")]
+    ranges: OnceLock<Arc<[OwnedRange]>>,
+}
+
+/// Consecutive slots with the same owners, [in order](Owners::in_order).
+#[cfg(feature = "redis")]
+#[derive(Debug)]
+pub(crate) struct OwnedRange {
+    pub(crate) first: u16,
+    pub(crate) last: u16,
+    pub(crate) owners: Vec<NodeId>,
 }
 
 /// The slots, grouped by their owners, former owners and suspension. A small cluster has few groups, which keeps the
@@ -66,11 +77,29 @@ impl Owners {
             before: Rows::new(configuration, former),
             configuration: configuration.clone(),
             kinds: OnceLock::new(),
+            #[cfg(feature = "redis")]
+            ranges: OnceLock::new(),
         }
     }
 
     pub(crate) fn configuration(&self) -> &Configuration {
         &self.configuration
+    }
+
+    /// Returns all slots with their owners. The result is kept, because cluster clients poll it.
+    #[cfg(feature = "redis")]
+    pub(crate) fn ranges(&self) -> Arc<[OwnedRange]> {
+        let name = |owner: u8| self.configuration.members()[usize::from(owner)].node.clone();
+        let ranges = self.ranges.get_or_init(|| {
+            let rows = crate::cluster::slot::group_ranges(|slot| self.in_order(slot)).into_iter();
+            rows.map(|(first, last, owners)| OwnedRange {
+                first,
+                last,
+                owners: owners.into_iter().map(name).collect(),
+            })
+            .collect()
+        });
+        Arc::clone(ranges)
     }
 
     /// Returns whether nodes hold only the slots that they own. Otherwise every node holds everything, even a

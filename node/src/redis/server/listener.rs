@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, join, join3};
+use futures_util::future::{BoxFuture, join3};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::port::Port;
@@ -18,7 +18,7 @@ use crate::redis::acl::Users;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::config::{LogFilter, MasterName, OutputBufferLimit, RedisConfig, ScriptLimits};
 use crate::redis::protocol::{BufferBudget, BufferLimits};
-use crate::redis::server_state::{RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
+use crate::redis::server_state::{IDLE_TIME, RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
 
 /// An error that prevented the server from starting. No port is left open.
 #[derive(Debug, thiserror::Error)]
@@ -246,7 +246,8 @@ impl RedisDoor {
         server.engine.clients().add_port(Arc::<ServerState>::downgrade(&server));
         let redis = self.port.serve(&server, tls, Box::pin(stop.cancelled()));
         let sentinel = serve_sentinel(self.sentinel, &server, tls, &stop);
-        let chores = join(maintain(&server), close_clients_when_cut_off(&server));
+        let chores =
+            join3(maintain(&server), wake_idle_clients(&server), close_clients_when_cut_off(&server));
         join3(redis, sentinel, stop.run_until_cancelled(chores)).await;
     }
 }
@@ -288,6 +289,14 @@ async fn close_clients_when_cut_off(server: &ServerState) {
         if views.wait_for(|view| !view.is_cut_off).await.is_err() {
             return;
         }
+    }
+}
+
+/// Lets idle connections free their buffers. A timer in each connection would add to the cost of every request.
+async fn wake_idle_clients(server: &ServerState) {
+    loop {
+        sleep(IDLE_TIME).await;
+        server.clients.wake_idle(Instant::now());
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -85,7 +84,10 @@ impl Unsent {
     pub(super) async fn write(&mut self, stream: &TcpStream) -> io::Result<()> {
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + WRITE_LIMIT);
         while let Some(first) = self.chunks.front_mut() {
-            timeout_at(deadline, stream.writable()).await.map_err(|_| io::Error::other(Stalled))??;
+            // Few connections ever wait here, so their tasks have no room for it.
+            Box::pin(timeout_at(deadline, stream.writable()))
+                .await
+                .map_err(|_| io::Error::other(Stalled))??;
             let written = try_write(stream, first)?;
             if written == 0 {
                 continue;
@@ -112,13 +114,13 @@ impl Unsent {
         Ok(())
     }
 
-    /// Writes queued replies while awaiting `work`, and returns when `work` completes.
+    /// Writes queued replies while awaiting `work`, and returns when `work` completes. The caller pins it, or it
+    /// would be stored twice in the task of every connection.
     pub(super) async fn write_during<T>(
         &mut self,
         stream: &TcpStream,
-        work: impl Future<Output = T>,
+        mut work: impl Future<Output = T> + Unpin,
     ) -> io::Result<T> {
-        let mut work = pin!(work);
         while !self.is_empty() {
             tokio::select! {
                 biased;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,6 +21,10 @@ use crate::services::pubsub::BacklogGauge;
 
 /// The number of lost invalidations that are reported at once. One report already makes a client drop its whole cache.
 const LOST_INVALIDATIONS_LIMIT: usize = 1024;
+/// The number of waits after which a connection keeps its buffers. A handshake and a first request need fewer.
+const BUSY_WAITS: u8 = 8;
+/// The time without a request after which a connection frees its buffers.
+pub(crate) const IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// The open connections by their identifiers.
 #[derive(Debug, Default)]
@@ -58,6 +63,7 @@ impl Clients {
             task: OnceLock::new(),
             unsent_bytes: AtomicUsize::new(0),
             unparsed_bytes: AtomicUsize::new(0),
+            waits: AtomicU8::new(0),
             unblocked: Notify::new(),
             details: Mutex::new(Details {
                 name: String::new(),
@@ -105,6 +111,24 @@ impl Clients {
         Some(Redirect { id, client: Arc::downgrade(&client) })
     }
 
+    /// Wakes the connections that have become idle, so that they free their buffers.
+    pub(crate) fn wake_idle(&self, now: Instant) {
+        for client in self.open.lock().values() {
+            // The first wait is the one that follows this wake-up.
+            if client.waits.load(Ordering::Relaxed) > 1 && client.details.lock().last_at + IDLE_TIME <= now {
+                client.waits.store(0, Ordering::Relaxed);
+                client.inbox.arrive();
+            }
+        }
+    }
+
+    /// Passes the details of each client to `read`, which must not use the list.
+    pub(crate) fn for_each(&self, mut read: impl FnMut(&Details)) {
+        for client in self.open.lock().values() {
+            read(&client.details.lock());
+        }
+    }
+
     /// Returns all clients, oldest first.
     pub(crate) fn list(&self) -> Vec<Arc<Client>> {
         self.open.lock().values().cloned().collect()
@@ -129,6 +153,8 @@ pub(crate) struct Client {
     pub(crate) unsent_bytes: AtomicUsize,
     /// The size of the requests that wait until the client reads those replies.
     pub(crate) unparsed_bytes: AtomicUsize,
+    /// How often the connection has waited since it was last idle, up to [`BUSY_WAITS`].
+    waits: AtomicU8,
     unblocked: Notify,
     details: Mutex<Details>,
 }
@@ -228,6 +254,20 @@ impl Details {
 impl Client {
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Details) -> R) -> R {
         change(&mut self.details.lock())
+    }
+
+    /// Counts a wait for input or for an element. Returns whether the connection is busy, and keeps its buffers meanwhile.
+    #[inline]
+    pub(crate) fn note_wait(&self) -> bool {
+        let is_busy = self.waits.load(Ordering::Relaxed) >= BUSY_WAITS;
+        if !is_busy {
+            self.waits.fetch_add(1, Ordering::Relaxed);
+        }
+        is_busy
+    }
+
+    pub(crate) fn mark_busy(&self) {
+        self.waits.store(BUSY_WAITS, Ordering::Relaxed);
     }
 
     fn redirect_id(&self) -> Option<u64> {

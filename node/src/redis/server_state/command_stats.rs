@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 
 use super::stats::RedisStats;
-use crate::report::status::Status;
+use crate::report::status::{ExpiryStatus, MemoryStatus};
 
 /// The calls of one command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -123,7 +123,12 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    pub(crate) fn read(stats: &RedisStats, commands: &CommandStats, status: &Status) -> Self {
+    pub(crate) fn read(
+        stats: &RedisStats,
+        commands: &CommandStats,
+        memory: &MemoryStatus,
+        expiry: &ExpiryStatus,
+    ) -> Self {
         let errors = commands.errors.lock().clone();
         let counts = [
             ("total_connections_received", RedisStats::read(&stats.connections)),
@@ -131,30 +136,34 @@ impl Totals {
             ("total_net_input_bytes", RedisStats::read(&stats.input_bytes)),
             ("total_net_output_bytes", RedisStats::read(&stats.output_bytes)),
             ("rejected_connections", RedisStats::read(&stats.rejected_connections)),
-            ("expired_keys", status.expiry.expired),
-            ("evicted_keys", status.memory.evicted),
+            ("expired_keys", expiry.expired),
+            ("evicted_keys", memory.evicted),
             ("keyspace_hits", RedisStats::read(&stats.keyspace_hits)),
             ("keyspace_misses", RedisStats::read(&stats.keyspace_misses)),
             ("total_error_replies", errors.values().sum()),
             ("protocol_errors", RedisStats::read(&stats.protocol_errors)),
             ("acl_access_denied_auth", RedisStats::read(&stats.wrong_passwords)),
         ];
-        let calls = commands.rows.iter().map(|row| {
-            let [calls, nanos, rejected, failed] =
-                [&row.calls, &row.nanos, &row.rejected, &row.failed].map(RedisStats::read);
-            (row.command, Calls { calls, nanos, rejected, failed })
-        });
-        let latencies = commands
-            .rows
-            .iter()
-            .map(|row| (row.command, Latencies(row.latencies.each_ref().map(RedisStats::read))));
-        Self { counts: counts.into(), calls: calls.collect(), latencies: latencies.collect(), errors }
+        let mut totals = Self { counts: counts.into(), errors, ..Self::default() };
+        for row in &commands.rows {
+            let calls = RedisStats::read(&row.calls);
+            let rejected = RedisStats::read(&row.rejected);
+            if calls == 0 && rejected == 0 {
+                continue;
+            }
+            let nanos = RedisStats::read(&row.nanos);
+            let failed = RedisStats::read(&row.failed);
+            totals.calls.insert(row.command, Calls { calls, nanos, rejected, failed });
+            totals.latencies.insert(row.command, Latencies(row.latencies.each_ref().map(RedisStats::read)));
+        }
+        totals
     }
 
     /// Returns the counts accumulated since `earlier`.
     pub(crate) fn since(mut self, earlier: &Self) -> Self {
         for (name, count) in &mut self.counts {
-            *count -= earlier.counts.get(name).unwrap_or(&0);
+            // The count of expired keys may have been read before a concurrent reset.
+            *count = count.saturating_sub(earlier.counts.get(name).copied().unwrap_or(0));
         }
         for (name, now) in &mut self.calls {
             let before = earlier.calls.get(name).copied().unwrap_or_default();

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use batch_turns::BatchTurns;
 pub(crate) use clients::{
-    Client, Clients, Details, InputDetails, Redirect, TrackingDetails, TransactionDetails, Unblock,
+    Client, Clients, IDLE_TIME, InputDetails, Redirect, TrackingDetails, TransactionDetails, Unblock,
 };
 pub(crate) use command_stats::{Calls, Totals};
 use load_turns::ClientLoadLeases;
@@ -44,9 +44,9 @@ use crate::redis::config::{LogFilter, ScriptLimits};
 use crate::redis::protocol::{BufferBudget, Parser};
 #[cfg(feature = "scripts")]
 use crate::redis::{protocol::CommandError, scripting::Interpreter};
-use crate::report::status::Status;
+use crate::report::status::ExpiryStatus;
 use command_stats::CommandStats;
-use samples::{Flow, Samples};
+use samples::{Flow, ProcessMemory, Samples};
 
 /// The Redis version reported to clients, which use it to decide which features are available.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
@@ -180,6 +180,11 @@ impl ServerState {
         self.samples.lock().per_second()
     }
 
+    /// Returns the memory of the process, as it was at most one [`SAMPLE_INTERVAL`] ago.
+    pub(crate) fn process_memory(&self) -> ProcessMemory {
+        self.samples.lock().process_memory(Instant::now())
+    }
+
     /// Returns the peak memory used by entries, taking `now_bytes` into account.
     pub(crate) fn peak_bytes(&self, now_bytes: u64) -> u64 {
         self.samples.lock().peak(now_bytes)
@@ -203,16 +208,17 @@ impl ServerState {
     }
 
     /// Returns the counts since the latest [reset](Self::reset_totals).
-    pub(crate) fn totals(&self, status: &Status) -> Totals {
+    pub(crate) fn totals(&self, expiry: &ExpiryStatus) -> Totals {
         let discounted = self.discounted.lock();
-        Totals::read(&self.stats, &self.command_stats, status).since(&discounted)
+        Totals::read(&self.stats, &self.command_stats, &self.engine.memory(), expiry).since(&discounted)
     }
 
     /// Restarts the counts that `INFO` reports. The underlying counters are not reset, because metrics read
     /// them too.
-    pub(crate) fn reset_totals(&self, status: &Status) {
+    pub(crate) fn reset_totals(&self) {
+        let expiry = self.engine.expiry_status();
         let mut discounted = self.discounted.lock();
-        *discounted = Totals::read(&self.stats, &self.command_stats, status);
+        *discounted = Totals::read(&self.stats, &self.command_stats, &self.engine.memory(), &expiry);
         drop(discounted);
         self.samples.lock().restart();
     }

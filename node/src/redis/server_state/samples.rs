@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::base::process::{memory_limit_bytes, resident_bytes};
+
 /// Time between two samples.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of samples kept. Rates are averaged over a little more than a second, as in Redis.
@@ -18,15 +20,33 @@ pub(crate) struct Flow {
     pub(crate) output_bytes: u64,
 }
 
+/// The memory of the process. Reading it from the system takes longer than all the rest of `INFO`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProcessMemory {
+    pub(crate) limit_bytes: Option<u64>,
+    pub(crate) resident_bytes: Option<u64>,
+    read_at: Instant,
+}
+
 /// The latest samples.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     /// Totals at the time of each sample, the oldest first.
     passed: VecDeque<(Instant, Flow)>,
     peak_bytes: u64,
+    process: Option<ProcessMemory>,
 }
 
 impl Samples {
+    pub(super) fn process_memory(&mut self, now: Instant) -> ProcessMemory {
+        self.process.take_if(|sample| sample.read_at + SAMPLE_INTERVAL <= now);
+        *self.process.get_or_insert_with(|| ProcessMemory {
+            limit_bytes: memory_limit_bytes(),
+            resident_bytes: resident_bytes(),
+            read_at: now,
+        })
+    }
+
     pub(super) fn take(&mut self, now: Instant, passed: Flow) {
         if self.passed.len() > SAMPLES {
             self.passed.pop_front();

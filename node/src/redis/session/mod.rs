@@ -107,7 +107,7 @@ pub(crate) struct Session {
     /// The reply to the latest request, if the command deferred it.
     pub(crate) deferred: Option<DeferredReply>,
     /// The copy that `RENAME` prepares while other connections are still served.
-    pub(crate) prepared_rename: Option<PreparedRename>,
+    pub(crate) prepared_rename: Option<Box<PreparedRename>>,
     pub(crate) prepared_store: Option<Box<PreparedStore>>,
     /// The command of the latest request, even if it was queued or refused.
     pub(crate) last_command: &'static str,

@@ -40,7 +40,7 @@ pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
     let mut well = 0;
     let mut suspect = 0;
     let mut lost = 0;
-    for range in engine.slots().iter().filter(|range| !range.owners.is_empty()) {
+    for range in engine.owned_ranges().iter().filter(|range| !range.owners.is_empty()) {
         let slots = usize::from(range.last - range.first) + 1;
         let is_any = |state: MemberState| {
             members.iter().any(|member| member.state == state && range.owners.contains(&member.node))

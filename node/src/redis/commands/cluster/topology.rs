@@ -10,7 +10,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rumour_transport::NodeId;
 
 use crate::cluster::membership::{Member, MemberState};
-use crate::engine::{Engine, SlotRange};
+use crate::cluster::placement::OwnedRange;
+use crate::engine::Engine;
 use crate::redis::server_state::Client;
 
 /// A member of the cluster whose Redis port the client can reach.
@@ -45,11 +46,11 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn of(engine: &Engine, client: &Client) -> Self {
-        Self::new(engine.node(), &engine.advertised_members(), &engine.slots(), client)
+        Self::new(engine.node(), &engine.advertised_members(), &engine.owned_ranges(), client)
     }
 
     /// Builds the topology for `client`. `members` must include this node.
-    fn new(me: &NodeId, members: &[Member], slots: &[SlotRange], client: &Client) -> Self {
+    fn new(me: &NodeId, members: &[Member], slots: &[OwnedRange], client: &Client) -> Self {
         let own = members.iter().find(|member| member.node == *me);
         let reach = |member: &Member| -> Option<(String, u16)> {
             let is_near = client.is_here() && own.is_some_and(|own| own.shares_machine_with(member));
@@ -175,13 +176,13 @@ mod tests {
         }
     }
 
-    fn range(first: u16, last: u16, owners: &[&str]) -> SlotRange {
+    fn range(first: u16, last: u16, owners: &[&str]) -> OwnedRange {
         let owners = owners.iter().map(|name| name.parse().expect("a name")).collect();
-        SlotRange { first, last, owners, held: true, served: true }
+        OwnedRange { first, last, owners }
     }
 
     /// Returns the topology that node `a` reports to a client connected from `from` to `to`.
-    fn seen_from(members: &[Member], slots: &[SlotRange], from: &str, to: &str) -> Topology {
+    fn seen_from(members: &[Member], slots: &[OwnedRange], from: &str, to: &str) -> Topology {
         let client = Clients::default().add(at(from), at(to), Instant::now());
         Topology::new(&"a".parse().expect("a name"), members, slots, &client)
     }

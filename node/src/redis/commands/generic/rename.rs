@@ -12,7 +12,7 @@ fn version(engine: &Engine, key: &[u8]) -> Option<u64> {
 
 /// Copies a large key while other connections are served.
 pub(crate) fn build(session: &mut Session, args: Args<'_>) {
-    session.prepared_rename = copy_to_target(&session.engine, args.at(1), args.at(2));
+    session.prepared_rename = copy_to_target(&session.engine, args.at(1), args.at(2)).map(Box::new);
 }
 
 fn copy_to_target(engine: &Engine, source: &[u8], target: &[u8]) -> Option<PreparedRename> {

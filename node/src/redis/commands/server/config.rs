@@ -156,7 +156,7 @@ fn level_of(level: &str) -> &str {
 }
 
 pub(crate) fn reset_stat(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    session.server.reset_totals(&session.engine.status());
+    session.server.reset_totals();
     reply.ok();
     Ok(())
 }

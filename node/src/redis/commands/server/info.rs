@@ -1,17 +1,18 @@
 //! `INFO`: server state and statistics, in sections. Fields that have no meaningful value in rumour are
 //! omitted.
 
+use std::cell::OnceCell;
 use std::fmt::{Display, Write as _};
 
 use tokio::time::Instant;
 
-use crate::base::process::{ProcessorTime, memory_limit_bytes};
+use crate::base::process::ProcessorTime;
 use crate::redis::commands::role::{Role, checks_role_by_info, reply_once_decided};
 use crate::redis::commands::sentinel::{address_of, run_id};
 use crate::redis::protocol::{Args, CommandResult, Reply};
-use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
+use crate::redis::server_state::{Calls, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
-use crate::report::status::{NamespaceStats, Status, resident_bytes};
+use crate::report::status::{ExpiryStatus, NamespaceStats};
 use crate::services::pubsub::Topic;
 use crate::snapshot::Activity;
 
@@ -43,13 +44,23 @@ impl Text {
     }
 }
 
-/// The data from which the sections are filled.
+/// The data from which the sections are filled. Costly parts are read once, if a section needs them.
 struct Facts<'a> {
     session: &'a Session,
-    status: Status,
-    totals: Totals,
+    expiry: OnceCell<ExpiryStatus>,
+    totals: OnceCell<Totals>,
     /// Whether the client has asked for the section on replication by name.
     names_replication: bool,
+}
+
+impl Facts<'_> {
+    fn expiry(&self) -> &ExpiryStatus {
+        self.expiry.get_or_init(|| self.session.engine.expiry_status())
+    }
+
+    fn totals(&self) -> &Totals {
+        self.totals.get_or_init(|| self.session.server.totals(self.expiry()))
+    }
 }
 
 type Section = fn(&Facts<'_>, &mut Text);
@@ -94,9 +105,8 @@ fn write_sections(session: &Session, wanted: &[&[u8]], reply: &mut Reply<'_>) {
     let asked = |title: &str| wants_all || names(title) || (wants_default && title != COMMANDS);
     // Earlier requests of the same batch may have changed what is counted for this client.
     session.publish(Instant::now());
-    let status = session.engine.status();
     let names_replication = names("replication");
-    let facts = Facts { totals: session.server.totals(&status), session, status, names_replication };
+    let facts = Facts { session, expiry: OnceCell::new(), totals: OnceCell::new(), names_replication };
     let mut text = Text(String::new());
     let sections: &[(&str, Section)] = if facts.session.is_sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
     for &(title, fill) in sections {
@@ -108,10 +118,10 @@ fn write_sections(session: &Session, wanted: &[&[u8]], reply: &mut Reply<'_>) {
     reply.verbatim(&text.0);
 }
 
-fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
+fn server(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     let uptime_s = session.server.started.elapsed().as_secs();
     text.field("redis_version", REDIS_VERSION);
-    text.field("rumour_version", &status.version);
+    text.field("rumour_version", env!("CARGO_PKG_VERSION"));
     if let Some(commit) = crate::base::version::COMMIT {
         text.field("rumour_commit", commit);
     }
@@ -119,7 +129,7 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("os", std::env::consts::OS);
     text.field("arch_bits", usize::BITS);
     text.field("process_id", std::process::id());
-    text.field("run_id", run_id(&status.node, session.engine.incarnation()));
+    text.field("run_id", run_id(session.engine.node(), session.engine.incarnation()));
     text.field("tcp_port", session.client.local().port());
     text.field("server_time_usec", session.engine.now_ms().saturating_mul(1000));
     text.field("uptime_in_seconds", uptime_s);
@@ -146,30 +156,36 @@ fn sentinel(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
 fn clients(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("connected_clients", RedisStats::read(&session.server.stats.connections_open));
     text.field("maxclients", session.server.admission.limits().connections);
-    let clients = session.server.clients.list();
-    let mut count = |name: &str, is_counted: fn(&Details) -> bool| {
-        text.field(
-            name,
-            clients.iter().filter(|client| client.update(|details| is_counted(details))).count(),
-        );
-    };
-    count("blocked_clients", |details| details.is_blocked);
-    count("tracking_clients", |details| details.tracking.is_some());
-    count("pubsub_clients", Details::is_subscribed);
-    count("watching_clients", |details| details.transaction.watched > 0);
+    let mut blocked = 0;
+    let mut tracking = 0;
+    let mut subscribed = 0;
+    let mut watching = 0;
+    let mut watched = 0;
+    session.server.clients.for_each(|details| {
+        blocked += usize::from(details.is_blocked);
+        tracking += usize::from(details.tracking.is_some());
+        subscribed += usize::from(details.is_subscribed());
+        watching += usize::from(details.transaction.watched > 0);
+        watched += details.transaction.watched;
+    });
+    text.field("blocked_clients", blocked);
+    text.field("tracking_clients", tracking);
+    text.field("pubsub_clients", subscribed);
+    text.field("watching_clients", watching);
     // Unlike in Redis, a key counts once for each client that watches it.
-    let watched = clients.iter().map(|client| client.update(|details| details.transaction.watched));
-    text.field("total_watched_keys", watched.sum::<usize>());
+    text.field("total_watched_keys", watched);
 }
 
-fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
-    let used = status.memory.used_bytes;
+fn memory(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
+    let entries = session.engine.memory();
+    let process = session.server.process_memory();
+    let used = entries.used_bytes;
     let peak = session.server.peak_bytes(used);
     text.size("used_memory", used);
     text.size("used_memory_peak", peak);
     text.field("used_memory_peak_perc", format_args!("{:.2}%", 100.0 * used as f64 / peak.max(1) as f64));
-    memory_limit_bytes().into_iter().for_each(|bytes| text.size("total_system_memory", bytes));
-    if let Some(resident) = resident_bytes() {
+    process.limit_bytes.into_iter().for_each(|bytes| text.size("total_system_memory", bytes));
+    if let Some(resident) = process.resident_bytes {
         text.size("used_memory_rss", resident);
         if used > 0 {
             text.field("mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / used as f64));
@@ -181,13 +197,13 @@ fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     let (libraries, functions) = session.engine.count_libraries();
     text.field("number_of_functions", functions);
     text.field("number_of_libraries", libraries);
-    text.size("maxmemory", status.memory.max_bytes);
-    text.field("maxmemory_policy", status.memory.policy);
+    text.size("maxmemory", entries.max_bytes);
+    text.field("maxmemory_policy", entries.policy);
 }
 
-fn persistence(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
+fn persistence(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("loading", u8::from(!session.engine.is_serving()));
-    if let Some(snapshots) = &status.snapshots {
+    if let Some(snapshots) = &session.engine.snapshot_status() {
         let percent =
             |activity| Some(snapshots.progress.filter(|progress| progress.activity == activity)?.percent);
         percent(Activity::Reading).into_iter().for_each(|percent| text.field("loading_loaded_perc", percent));
@@ -209,8 +225,9 @@ fn persistence(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
         .for_each(|name| text.field(name, 0));
 }
 
-fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
-    for (name, count) in &totals.counts {
+fn stats(facts: &Facts<'_>, text: &mut Text) {
+    let session = facts.session;
+    for (name, count) in &facts.totals().counts {
         text.field(name, count);
     }
     let subscribers = &session.engine.pubsub().subscribers;
@@ -230,7 +247,7 @@ fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn replication(Facts { session, status, names_replication, .. }: &Facts<'_>, text: &mut Text) {
+fn replication(Facts { session, names_replication, .. }: &Facts<'_>, text: &mut Text) {
     // Load balancers and libraries ask for this section by name to learn whether a node accepts writes. Monitoring,
     // which expects one master, and ioredis, which may expect a replica, ask for all sections.
     match Role::of(session, !*names_replication) {
@@ -260,7 +277,7 @@ fn replication(Facts { session, status, names_replication, .. }: &Facts<'_>, tex
         }
     }
     text.field("master_failover_state", "no-failover");
-    text.field("master_replid", run_id(&status.node, session.engine.incarnation()));
+    text.field("master_replid", run_id(session.engine.node(), session.engine.incarnation()));
     text.field("master_repl_offset", 0);
 }
 
@@ -279,8 +296,8 @@ fn processor(_: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn commands(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
-    for (name, &Calls { calls, nanos, rejected, failed }) in &totals.calls {
+fn commands(facts: &Facts<'_>, text: &mut Text) {
+    for (name, &Calls { calls, nanos, rejected, failed }) in &facts.totals().calls {
         let usec = nanos / 1000;
         let usec_per_call = nanos as f64 / 1000.0 / calls.max(1) as f64;
         text.field(
@@ -292,8 +309,8 @@ fn commands(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn latencies(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
-    for (name, latencies) in &totals.latencies {
+fn latencies(facts: &Facts<'_>, text: &mut Text) {
+    for (name, latencies) in &facts.totals().latencies {
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| latencies.quantile(share));
         text.field(
             &format!("latency_percentiles_usec_{name}"),
@@ -302,8 +319,8 @@ fn latencies(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn errors(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
-    for (code, count) in &totals.errors {
+fn errors(facts: &Facts<'_>, text: &mut Text) {
+    for (code, count) in &facts.totals().errors {
         text.field(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
@@ -312,10 +329,10 @@ fn cluster(_: &Facts<'_>, text: &mut Text) {
     text.field("cluster_enabled", 0);
 }
 
-fn keyspace(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
-    for (database, (keys, expires)) in session.engine.databases().into_iter().enumerate() {
+fn keyspace(facts: &Facts<'_>, text: &mut Text) {
+    for (database, (keys, expires)) in facts.session.engine.databases().into_iter().enumerate() {
         if keys > 0 {
-            let avg_ttl = if expires > 0 { status.expiry.mean_ttl_ms } else { 0 };
+            let avg_ttl = if expires > 0 { facts.expiry().mean_ttl_ms } else { 0 };
             text.field(
                 &format!("db{database}"),
                 format_args!("keys={keys},expires={expires},avg_ttl={avg_ttl}"),
@@ -324,8 +341,8 @@ fn keyspace(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn namespaces(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
-    for (name, stats) in &status.namespaces {
+fn namespaces(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
+    for (name, stats) in &session.engine.stats_by_namespace() {
         let NamespaceStats { lookups, hits, misses, writes, evictions, loads, load_errors, stale, .. } =
             stats;
         // The name is user input, so it must not be able to end the field or the line.
@@ -339,14 +356,10 @@ fn namespaces(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn rumour(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
-    text.field("node", &status.node);
-    text.field("cluster", &status.cluster);
-    text.field("members", status.members.len());
-    text.field("tombstones", status.tombstones);
-    text.field("invalidations", status.collection.invalidations);
-    text.field("stubs", status.memory.stubs);
-    text.field("conflicts", status.conflicts);
-    text.field("replication_queued", status.replication.queued);
-    text.field("sync_sessions", status.sync.sessions);
+fn rumour(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
+    text.field("node", session.engine.node());
+    text.field("cluster", session.engine.cluster_name());
+    for (name, count) in session.engine.cluster_counts() {
+        text.field(name, count);
+    }
 }

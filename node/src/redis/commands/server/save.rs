@@ -32,7 +32,7 @@ pub(crate) fn save_in_background(
     let snapshotter = session.engine.snapshotter()?;
     // Cluster clients send this command to every node, so the snapshot that another node has begun is no obstacle.
     let is_repeated = Arc::strong_count(&session.server.background_saves) > 1;
-    let progress = session.engine.status().snapshots.and_then(|snapshots| snapshots.progress);
+    let progress = session.engine.snapshot_status().and_then(|snapshots| snapshots.progress);
     if progress.is_some_and(|progress| is_repeated || progress.activity == Activity::Reading) {
         return Err(CommandError::SaveInProgress);
     }
@@ -48,7 +48,7 @@ pub(crate) fn save_in_background(
 }
 
 pub(crate) fn last_save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let latest = session.engine.status().snapshots.and_then(|snapshots| snapshots.latest);
+    let latest = session.engine.snapshot_status().and_then(|snapshots| snapshots.latest);
     reply.integer(latest.map_or(0, |latest| (latest.began_ms + latest.took_ms) / 1000) as i64);
     Ok(())
 }

@@ -143,6 +143,15 @@ impl Pipeline {
         session.write_pushes(&mut Reply::new(output, session.protocol));
     }
 
+    /// Frees the memory that earlier routed and forwarded requests have left behind.
+    pub(crate) fn shrink(&mut self) {
+        self.routing.held.shrink_to_fit();
+        self.unconfirmed.shrink_to_fit();
+        if !self.window.is_open() {
+            self.window = window::Window::default();
+        }
+    }
+
     /// Ends the client's subscriptions.
     pub(crate) fn unsubscribe(&mut self) {
         self.executor.session.unsubscribe_all();

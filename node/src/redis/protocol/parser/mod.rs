@@ -82,6 +82,15 @@ impl Parser {
         Self { bulk_bytes_limit: Some(bytes), ..self }
     }
 
+    /// Frees the memory for parsed requests, unless some are unfinished.
+    pub(crate) fn shrink(&mut self) {
+        if self.ahead.is_empty() && self.remaining == 0 {
+            self.ahead = Vec::new();
+            self.spans = Vec::new();
+            self.first = 0;
+        }
+    }
+
     /// Returns the number of bytes of the current bulk string that have not arrived yet.
     pub(crate) fn lacks(&self, buffer: &[u8]) -> usize {
         self.bulk.map_or(0, |length| (self.at + length + 2).saturating_sub(buffer.len()))

@@ -87,7 +87,7 @@ impl Connection<'_> {
             self.pipeline.count_received(chunk.len());
         }
         // Nothing else would make this task yield to other connections.
-        self.unsent.write_during(&self.stream, yield_now()).await
+        self.unsent.write_during(&self.stream, Box::pin(yield_now())).await
     }
 
     fn show_unparsed(&self) {

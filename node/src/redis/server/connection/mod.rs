@@ -5,6 +5,7 @@
 //! read. If a client leaves too many replies unread, its requests are [paused](backpressure).
 
 mod backpressure;
+mod idle;
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,6 +33,8 @@ use crate::redis::server_state::{Client, RedisStats, ServerState, TCP_KEEPALIVE}
 const READ_BYTES_SMALL: usize = 4 * 1024;
 /// The read size in bytes once a client has filled the initial buffer.
 const READ_BYTES: usize = 64 * 1024;
+/// The size of a read that makes a connection busy at once. The buffers of a pipeline take many steps to grow again.
+const BUSY_READ_BYTES: usize = 1024;
 
 /// Writes the error for too many clients. Never blocks: bytes that the socket does not accept immediately are
 /// lost.
@@ -179,6 +182,9 @@ impl Connection<'_> {
             return Ok(!self.admitted.client.closed.is_cancelled());
         }
         loop {
+            if !self.admitted.client.note_wait() && self.unsent.is_empty() {
+                self.await_activity(closed.as_mut()).await;
+            }
             let Self { admitted, stream, encryption, pipeline, input, unsent, .. } = self;
             let buffer = encryption.as_mut().map_or(input, |encryption| {
                 encryption.received.reserve(self.read_bytes);
@@ -213,6 +219,9 @@ impl Connection<'_> {
                 self.pipeline.count_received(read);
             }
             self.unsent.extend_deadline();
+            if read >= BUSY_READ_BYTES {
+                self.admitted.client.mark_busy();
+            }
             if read == room {
                 self.read_bytes = READ_BYTES;
             }
@@ -229,7 +238,7 @@ impl Connection<'_> {
                 tokio::select! {
                     biased;
                     () = &mut closed => return Ok(false),
-                    waited = self.unsent.write_during(&self.stream, sleep_until(until)) => waited?,
+                    waited = self.unsent.write_during(&self.stream, Box::pin(sleep_until(until))) => waited?,
                 }
             }
             let turn = self.admitted.server.batch_turns.take(&self.input).await;
@@ -261,12 +270,12 @@ impl Connection<'_> {
                     return Ok(batch == Batch::Drained);
                 }
             }
+            if batch == Batch::Blocked && !self.admitted.client.note_wait() {
+                self.free_buffers();
+            }
             let stream = &self.stream;
-            match self
-                .unsent
-                .write_during(stream, self.pipeline.wait(batch, &mut self.output, move || gone(stream)))
-                .await?
-            {
+            let wait = pin!(self.pipeline.wait(batch, &mut self.output, move || gone(stream)));
+            match self.unsent.write_during(stream, wait).await? {
                 Waited::Ready => {}
                 Waited::Closed => return Ok(false),
                 Waited::ClientLeft => return Err(io::ErrorKind::UnexpectedEof.into()),
