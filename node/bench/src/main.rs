@@ -3,9 +3,9 @@
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 mod beside;
+mod cliffs;
 mod embedded;
 mod embedding;
-mod expiry;
 mod failover;
 mod footprint;
 mod full;
@@ -18,6 +18,7 @@ mod replication;
 mod shared;
 mod stores;
 mod support;
+mod sweep;
 mod valkey;
 
 use anyhow::Result;
@@ -38,10 +39,11 @@ struct Args {
 #[derive(Subcommand)]
 enum Command {
     Caching(embedded::caching::Args),
+    Cliffs(cliffs::Args),
     Drill(failover::drill::Args),
     Embedded(embedded::Args),
     Embedding(embedding::Args),
-    Expiry(expiry::Args),
+    Expiry(cliffs::expiry::Args),
     Failover(failover::Args),
     Footprint(footprint::Args),
     Full(full::Args),
@@ -53,6 +55,7 @@ enum Command {
     Propagation(propagation::Args),
     Replication(replication::Args),
     Stores(stores::Args),
+    Sweep(sweep::Args),
     Valkey(valkey::Args),
 }
 
@@ -61,10 +64,11 @@ fn main() -> Result<()> {
     match &command {
         None => beside::run(&beside.complete()),
         Some(Command::Caching(args)) => support::runtime(2)?.block_on(embedded::caching::run(args)),
+        Some(Command::Cliffs(args)) => cliffs::run(args),
         Some(Command::Drill(args)) => failover::drill::run(args),
         Some(Command::Embedded(args)) => embedded::run(args),
         Some(Command::Embedding(args)) => Runtime::new()?.block_on(embedding::run(args)),
-        Some(Command::Expiry(args)) => expiry::run(args),
+        Some(Command::Expiry(args)) => cliffs::expiry::run(args),
         Some(Command::Failover(args)) => failover::run(args),
         Some(Command::Footprint(args)) => footprint::run(args),
         Some(Command::Full(args)) => full::run(args),
@@ -76,6 +80,7 @@ fn main() -> Result<()> {
         Some(Command::Propagation(args)) => propagation::run(args),
         Some(Command::Replication(args)) => replication::run(args),
         Some(Command::Stores(args)) => stores::run(args),
+        Some(Command::Sweep(args)) => sweep::run(args),
         Some(Command::Valkey(args)) => valkey::run(args),
     }
 }

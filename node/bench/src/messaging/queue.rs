@@ -3,15 +3,11 @@
 use anyhow::Result;
 
 use super::setup::{CONNECTIONS, Layout, PIPELINE, Setup, System};
+use crate::cliffs::costs::{GROWTH_GOAL, queue_megabytes};
 use crate::support::VALUE;
 use crate::support::protocol::{Request, digits};
 use crate::support::report::{Goal, Pair, Row};
 use crate::support::rounds::Rounds;
-
-/// A queue counts as having kept its size up to this factor, which allows for the allocator's slack.
-const GROWTH_TOLERANCE: f64 = 1.1;
-/// The most pushes in one run of the load generator, which needs memory for each request.
-const TURNOVER_STEP: u64 = 1_000_000;
 
 fn push() -> Request {
     Request::new("LPUSH", VALUE)
@@ -21,10 +17,10 @@ fn pop() -> Request {
     Request::new("RPOP", "")
 }
 
-/// Sends `count` requests, rounded up to whole pipelines, by repeating `pattern`. Returns their rate. Fails if
+/// Sends `count` requests, rounded up to whole pipelines. Returns their rate. Fails if
 /// a pop finds the queue empty.
-fn send(system: &System, layout: Layout, pattern: &[fn() -> Request], count: usize) -> Result<f64> {
-    let batch = system.batch(layout, pattern.iter().cycle().take(PIPELINE).map(|request| request()));
+fn send(system: &System, layout: Layout, request: fn() -> Request, count: usize) -> Result<f64> {
+    let batch = system.batch(layout, std::iter::repeat_with(request).take(PIPELINE));
     system.rate(system.fleet.addrs()[0], CONNECTIONS, batch, &vec![digits(0); count], None)
 }
 
@@ -33,7 +29,7 @@ pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
     for layout in Layout::ALL {
         let goal = if layout.nodes == 1 { Goal::AtLeast(1.0) } else { Goal::None };
         let rates = setup.alternate(&setup.start(layout, &[])?, |system| {
-            Ok([send(system, layout, &[push], jobs)?, send(system, layout, &[pop], jobs)?])
+            Ok([send(system, layout, push, jobs)?, send(system, layout, pop, jobs)?])
         })?;
         for (command, rates) in ["LPUSH", "RPOP"].into_iter().zip(rates) {
             rows.extend(rates.rows(format!("{}, {command}/s", layout.label), 0, goal));
@@ -42,23 +38,11 @@ pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Fills the queue of a new server. Returns the resident megabytes that the queue adds, at first and after
-/// `turnover` further pushes and as many pops.
-fn megabytes(setup: &Setup<'_>, system: &System, turnover: u64) -> Result<[f64; 2]> {
-    let empty_bytes = system.fleet.resident_bytes();
-    let added = || system.fleet.resident_bytes().saturating_sub(empty_bytes) as f64 / 1e6;
-    send(system, Layout::SINGLE, &[push], setup.args.jobs as usize)?;
-    let filled = added();
-    for done in (0..turnover).step_by(TURNOVER_STEP as usize) {
-        send(system, Layout::SINGLE, &[push, pop], 2 * TURNOVER_STEP.min(turnover - done) as usize)?;
-    }
-    Ok([filled, added()])
-}
-
-/// Returns [`megabytes`] for rumour and for Valkey.
+/// Returns [`queue_megabytes`] for rumour and for Valkey.
 fn on_new_servers(setup: &Setup<'_>, turnover: u64) -> Result<[[f64; 2]; 2]> {
     let [rumour, valkey] = setup.start(Layout::SINGLE, &[])?;
-    Ok([megabytes(setup, &rumour, turnover)?, megabytes(setup, &valkey, turnover)?])
+    let jobs = setup.args.jobs.into();
+    Ok([queue_megabytes(&rumour.fleet, jobs, turnover)?, queue_megabytes(&valkey.fleet, jobs, turnover)?])
 }
 
 pub(crate) fn memory(setup: &Setup<'_>) -> Result<Vec<Row>> {
@@ -74,6 +58,6 @@ pub(crate) fn turnover(setup: &Setup<'_>) -> Result<Vec<Row>> {
     let growth = sizes.map(|[before, after]| after / before);
     Ok(vec![
         Row::new(label, sizes.map(|[_, after]| *after), 1, Goal::None),
-        Row::new("  ratio to the size before", growth, 2, Goal::AtMost(GROWTH_TOLERANCE)),
+        Row::new("  ratio to the size before", growth, 2, GROWTH_GOAL),
     ])
 }

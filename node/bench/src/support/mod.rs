@@ -2,7 +2,9 @@
 
 mod client;
 pub(crate) mod cluster;
+pub(crate) mod cpu;
 pub(crate) mod interrupt;
+pub(crate) mod layout;
 pub(crate) mod load;
 pub(crate) mod peers;
 pub(crate) mod process;

@@ -272,7 +272,7 @@ fn start(peer: Peer, size: Size, primary: Option<&Server>, more_options: &str) -
         command.args(format!("-l 127.0.0.1 -U 0 -p {port} -u nobody -m {}", bytes >> 20).split(' '));
         return Server::start("memcached", command, TempDir::new(), port);
     }
-    let mut options = format!("--databases 1{more_options}");
+    let mut options = format!("--databases 2{more_options}");
     if let Some(limit) = limit_bytes {
         options += &format!(" --maxmemory {limit} --maxmemory-policy allkeys-lfu --repl-backlog-size 1mb");
     }

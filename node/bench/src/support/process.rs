@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 /// The time unit of `/proc/PID/stat`, which is the same on all supported Linux platforms.
-const TICK: Duration = Duration::from_millis(10);
+pub(super) const TICK: Duration = Duration::from_millis(10);
 
 /// Returns the user and system CPU time of a process.
 pub(crate) fn processor_time(id: u32) -> Result<Duration> {
@@ -24,6 +24,27 @@ pub(crate) fn version(program: impl AsRef<OsStr>) -> Option<String> {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
     Some(words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?.to_owned())
+}
+
+/// Returns the version of one of Valkey's programs. Fails if it is missing or too old.
+pub(crate) fn recent_valkey(program: &str) -> Result<String> {
+    let is_recent =
+        |version: &String| version.split('.').next().and_then(|major| major.parse().ok()) >= Some(9);
+    version(program)
+        .filter(is_recent)
+        .context("install Valkey 9 or later, or micromamba so that bench/run can install it")
+}
+
+/// Returns the bytes of the headers of all TCP segments that this network namespace has sent.
+pub(crate) fn tcp_header_bytes() -> Result<u64> {
+    /// IPv4, and TCP with timestamps.
+    const HEADER_BYTES: u64 = 52;
+    let counters = std::fs::read_to_string("/proc/net/snmp")?;
+    let mut lines = counters.lines().filter(|line| line.starts_with("Tcp:"));
+    let names = lines.next().unwrap_or_default().split(' ');
+    let values = lines.next().unwrap_or_default().split(' ');
+    let (_, segments) = names.zip(values).find(|(name, _)| *name == "OutSegs").context("no TCP counters")?;
+    Ok(segments.parse::<u64>()? * HEADER_BYTES)
 }
 
 /// Returns the bytes that all processes of this network namespace have sent over loopback, including headers.

@@ -8,10 +8,11 @@ mod system;
 
 use anyhow::{Context, Result, ensure};
 use clap::value_parser;
-use plan::{Case, Layout, Load, Table};
+use plan::{Case, Load, Table};
 use serde_json::{Value, json};
 use system::System;
 
+use crate::support::layout::Layout;
 use crate::support::peers::Peer;
 use crate::support::rounds::Rounds;
 use crate::support::table::Output;
@@ -76,11 +77,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let cases = args.cases();
     ensure!(!cases.is_empty(), "the tables have no such row; --rows combines any layout and load");
     ensure!(args.seconds > 0.0 && args.seconds <= 20.0, "--seconds must be above 0 and at most 20");
-    let is_recent =
-        |version: &String| version.split('.').next().and_then(|major| major.parse().ok()) >= Some(9);
-    let valkey = process::version(generator::PROGRAM).filter(is_recent).and(Peer::ValkeyServer.version());
-    let valkey =
-        valkey.context("install Valkey 9 or later, or micromamba so that bench/run can install it")?;
+    process::recent_valkey(generator::PROGRAM)?;
+    let valkey = process::recent_valkey(Peer::ValkeyServer.program())?;
     let rumour = process::version(&args.rumour.path).context("--rumour is not a rumour binary")?;
     let results = report::measure_each(&cases, Case::to_string, |case| measure(*case, args))?;
     let rows = Vec::from_iter(results.measured.iter().map(|(_, row)| row));

@@ -4,58 +4,11 @@ use std::fmt;
 
 use clap::ValueEnum;
 
+use crate::support::layout::Layout;
 use crate::support::name;
 
 /// The script of [`Load::Script`].
 pub(super) const SCRIPT: &str = "for i = 1, 10 do redis.call('INCR', KEYS[1]) end return 1";
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum Layout {
-    /// One server.
-    Single,
-    /// Three nodes at One, beside a primary with two replicas.
-    Three,
-    /// Three nodes at Quorum. For Valkey, WAIT 1 follows each pipeline of writes.
-    Quorum,
-    /// Three nodes at Quorum, without pipelines.
-    QuorumUnpiped,
-    /// Five nodes with three copies of each key, used through one node, beside a primary with two replicas.
-    Five,
-    /// Five nodes beside five primaries with two replicas each. The clients are cluster-aware.
-    Cluster,
-    /// Three servers with room for half of the keys.
-    Full,
-    /// Three nodes, with a third of the clients at each. Valkey's clients all use its primary.
-    Writers,
-    /// The primary of three nodes with --route all. For Valkey, WAIT 2 follows each pipeline of writes.
-    Routed,
-    /// Three nodes with --route all, used through a node that is not the primary.
-    RoutedRemote,
-}
-
-impl Layout {
-    /// Returns the number of rumour's nodes.
-    pub(super) fn nodes(self) -> usize {
-        match self {
-            Self::Single => 1,
-            Self::Five | Self::Cluster => 5,
-            _ => 3,
-        }
-    }
-
-    /// Returns the number of copies that have a write before it is answered.
-    pub(super) fn awaited_copies(self) -> usize {
-        match self {
-            Self::Quorum | Self::QuorumUnpiped => 2,
-            Self::Routed | Self::RoutedRemote => 3,
-            _ => 1,
-        }
-    }
-
-    pub(super) fn pipeline(self) -> usize {
-        if self == Self::QuorumUnpiped { 1 } else { 16 }
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Load {
@@ -67,6 +20,8 @@ pub(super) enum Load {
     Incr,
     /// HSET of one of five fields of 20 bytes.
     Hset,
+    /// HINCRBY of one of five fields.
+    Hincrby,
     /// ZADD on one sorted set, which has as many members as other loads have keys.
     Zadd,
     /// SET with an expiry of an hour.
@@ -105,6 +60,7 @@ impl Load {
             Self::Get => &["GET KEY"],
             Self::Incr | Self::HotIncr => &["INCR KEY"],
             Self::Hset => &["HSET KEY f0 00000000__rand_int__"],
+            Self::Hincrby => &["HINCRBY KEY f0 1"],
             Self::Zadd => &["ZADD ONE __rand_1st__ m:__rand_int__"],
             Self::SetEx => &["SET KEY __data__ EX 3600"],
             Self::Script => &["EVALSHA SHA 1 KEY"],
@@ -123,6 +79,7 @@ impl Load {
             Self::Get | Self::Expire => Self::Set.filling(),
             Self::Script => Self::Incr.filling(),
             Self::Hset => "HSET KEY f0 __data__ f1 __data__ f2 __data__ f3 __data__ f4 __data__",
+            Self::Hincrby => "HSET KEY f0 0 f1 __data__ f2 __data__ f3 __data__ f4 __data__",
             Self::Sadd => "SADD KEY m0 m1 m2 m3 m4",
             Self::Zincrby => Self::Zadd.filling(),
             _ => self.commands()[0],
@@ -133,7 +90,7 @@ impl Load {
         match self {
             Self::Incr | Self::HotIncr | Self::Script | Self::Zadd | Self::Zincrby => 1,
             Self::SetSmall => 16,
-            Self::Hset | Self::Sadd => 20,
+            Self::Hset | Self::Hincrby | Self::Sadd => 20,
             Self::SetLarge => 4096,
             _ => 100,
         }
@@ -141,7 +98,7 @@ impl Load {
 
     /// Returns roughly how many bytes a key takes in Valkey.
     pub(super) fn key_bytes(self) -> u64 {
-        60 + self.value_bytes() * if self == Self::Hset { 8 } else { 1 }
+        60 + self.value_bytes() * if matches!(self, Self::Hset | Self::Hincrby) { 8 } else { 1 }
     }
 
     /// Returns how many keys or elements this load uses. `usual` is the number for loads without a special size.
@@ -180,6 +137,8 @@ pub(super) enum Table {
     Main,
     /// Expiries, deletes, lists, other sizes, hot keys, several writers and routed writes.
     More,
+    /// The common writes and the quorum operations, by which the cost of a request is judged.
+    Constants,
 }
 
 impl Table {
@@ -203,6 +162,14 @@ impl Table {
                 (Layout::Writers, &[Set, Incr, Hset, HotIncr]),
                 (Layout::Routed, &[Set, Script]),
                 (Layout::RoutedRemote, &[Set]),
+            ],
+            Self::Constants => &[
+                (Layout::Single, &[Incr, Hset, Zadd, Script]),
+                (Layout::Three, &[Set, Incr, Hset, Zadd, Sadd, Hincrby, Zincrby, List]),
+                (Layout::Writers, &[Incr, Hset]),
+                (Layout::QuorumUnpiped, &[Set]),
+                (Layout::Quorum, &[Get]),
+                (Layout::Full, &[Incr]),
             ],
         };
         groups.iter().flat_map(|&(layout, loads)| loads.iter().map(move |&load| Case { layout, load }))

@@ -5,8 +5,10 @@ use rumour::placement::SLOTS;
 
 use super::Args;
 use super::generator::{Generator, Sequence};
-use super::plan::{Case, Layout, Load, SCRIPT};
-use crate::support::peers::{Fleet, Peer, Size};
+use super::plan::{Case, Load, SCRIPT};
+use crate::support::cpu::CpuReading;
+use crate::support::layout::Layout;
+use crate::support::peers::{Fleet, Peer};
 use crate::support::{Client, interrupt};
 
 /// The fewest requests of a round. With fewer, the clients would send only their first pipelines.
@@ -26,12 +28,12 @@ impl System {
     pub(super) fn prepare(peer: Peer, case: Case, args: &Args) -> Result<Self> {
         let Case { layout, load } = case;
         let keys = load.keys(args.keys) * if layout == Layout::Full { 2 } else { 1 };
-        let fleet = start(peer, case, keys, args)?;
+        let fleet = layout.start(peer, &args.rumour.path, &[], keys * load.key_bytes())?;
         let is_cluster_aware = layout == Layout::Cluster;
         // A cluster-aware client adds the hash tag of a random slot to each key.
         let (tag, slots) = if is_cluster_aware { ("{tag}", SLOTS as u64) } else { ("", 1) };
         let generator = Generator {
-            addrs: client_addrs(layout, &fleet),
+            addrs: layout.client_addrs(&fleet),
             is_cluster_aware,
             numbers: keys.div_ceil(slots),
             value_bytes: load.value_bytes(),
@@ -58,11 +60,9 @@ impl System {
 
         let sequence = sequence(peer, case, load.commands().iter().copied().map(expand).collect());
         let mut system = Self { peer, fleet, generator, sequence, requests: REQUESTS_MIN };
-        // The CPU time of each process is rounded to 10 ms, so more servers need longer rounds.
-        let seconds = args.seconds * if is_cluster_aware { 2.0 } else { 1.0 };
         for share in [0.5, 1.0] {
             let [_, rate] = system.round()?;
-            system.requests = ((rate * seconds * share) as u64).max(REQUESTS_MIN);
+            system.requests = ((rate * args.seconds * share) as u64).max(REQUESTS_MIN);
         }
         Ok(system)
     }
@@ -70,11 +70,12 @@ impl System {
     /// Applies the load once. Returns the CPU time of all servers per request in µs, and the requests per second.
     pub(super) fn round(&self) -> Result<[f64; 2]> {
         interrupt::check()?;
-        let (errors, before) = (self.error_replies()?, self.fleet.processor_time()?);
+        let errors = self.error_replies()?;
+        let before = CpuReading::take(&self.fleet)?;
         let seconds = self.generator.run(&self.sequence, self.requests).with_context(|| self.peer.name())?;
         // The remaining replication work counts towards the CPU time of the load.
         self.fleet.settle()?;
-        let spent = self.fleet.processor_time()?.saturating_sub(before);
+        let spent = CpuReading::take(&self.fleet)?.since(&before);
         // In cluster mode, valkey-benchmark continues after some errors.
         ensure!(self.error_replies()? == errors, "{} has answered with errors", self.peer.name());
         let requests = self.requests as f64;
@@ -84,32 +85,6 @@ impl System {
     fn error_replies(&self) -> Result<u64> {
         let count = |addr| Client::try_connect(addr)?.info("stats", "total_error_replies");
         self.fleet.addrs().into_iter().map(count).sum()
-    }
-}
-
-fn start(peer: Peer, Case { layout, load }: Case, keys: u64, args: &Args) -> Result<Fleet> {
-    let (nodes, bytes) = (layout.nodes(), keys * load.key_bytes());
-    let limit_bytes = (layout == Layout::Full).then_some(bytes / 2 + peer.empty_bytes());
-    let size = Size { nodes, replicas: nodes.min(3), bytes, limit_bytes };
-    match (peer, layout) {
-        (Peer::Rumour, Layout::Routed | Layout::RoutedRemote) => {
-            let mut fleet = Fleet::start_rumour(&args.rumour.path, size, &["--route", "all"])?;
-            fleet.put_primary_first()?;
-            Ok(fleet)
-        }
-        (Peer::Rumour, _) => Fleet::start_rumour(&args.rumour.path, size, &[]),
-        (_, Layout::Cluster) => Fleet::start_sharded(peer, size),
-        _ => Fleet::start(peer, size),
-    }
-}
-
-/// Returns the address for each process of the load generator.
-fn client_addrs(layout: Layout, fleet: &Fleet) -> Vec<std::net::SocketAddr> {
-    let addrs = fleet.addrs();
-    match layout {
-        Layout::Writers => addrs.into_iter().cycle().take(layout.nodes()).collect(),
-        Layout::RoutedRemote => vec![addrs[addrs.len() - 1]],
-        _ => vec![addrs[0]],
     }
 }
 
