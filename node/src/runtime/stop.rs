@@ -168,7 +168,8 @@ impl Runtime {
     fn count_abandoned_slots(&self) -> usize {
         let slots = self.replica.cluster.lock().sole_slots();
         let now_ms = self.replica.clock.due_ms();
-        let are_empty = slots.iter().all(|slot| self.replica.store.versions(slot, 0, now_ms).is_empty());
+        let are_empty =
+            slots.iter().all(|slot| self.replica.store.versions(slot, 0, now_ms).next().is_none());
         if are_empty { 0 } else { slots.len() }
     }
 

@@ -158,7 +158,7 @@ fn list_versions(replica: &Replica, request: &SlotVersions) -> Result<VersionPag
     for slot in request.slots.iter() {
         check_served(replica, slot)?;
         let from = if slot == request.from.slot { request.from.hash } else { 0 };
-        page.items.extend(replica.store.versions(slot, from, now_ms));
+        page.items.extend(replica.store.versions(slot, from, now_ms).take(VERSIONS_LIMIT + 1));
         if replica.store.may_have_evicted_any(slot) {
             page.evicting.insert(slot);
         }

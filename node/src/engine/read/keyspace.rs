@@ -77,6 +77,13 @@ impl Engine {
         self.inner.store.random_key(0, chance, self.now_ms())
     }
 
+    /// Returns a random key of a database from this node's memory, if a few draws find one.
+    #[cfg(feature = "redis")]
+    pub(crate) fn sample_key(&self, database: u8, chance: u64) -> Option<Bytes> {
+        self.check_serving().ok()?;
+        self.inner.store.sample_key(database, chance, self.now_ms())
+    }
+
     /// Returns, for each database, the number of local keys with a value and how many of them have an expiry.
     #[cfg(feature = "redis")]
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {

@@ -132,7 +132,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(
             "generic",
             "2.8.0",
-            "O(C) per call for COUNT C, plus the keys of the slots that it visits.",
+            "O(C) per call for COUNT C. The call that enters a large slot also sorts its key hashes.",
             "Lists the cluster's keys page by page.",
         )
         .tips(&[UNSTABLE, "request_policy:special"])

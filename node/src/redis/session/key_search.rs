@@ -10,10 +10,11 @@ use tokio::time::timeout;
 use super::Session;
 use crate::base::database::name_of;
 use crate::base::worker;
+use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::redis::protocol::{CommandError, CommandResult, REPLY_BYTES_LIMIT, Reply};
 use crate::services::reads::ScanScope;
-use crate::store::{CURSORS_END, KeySelection};
+use crate::store::{CURSORS_END, KeySelection, cursor_at};
 
 /// The maximum number of keys that one `SCAN` examines, so that no call delays other clients for long.
 pub(crate) const SCAN_COUNT_LIMIT: usize = 10_000;
@@ -63,6 +64,13 @@ impl Session {
         // Any key is a right answer to `RANDOMKEY`.
         let is_local = matches!(search, KeySearch::Any { .. }) && self.engine.serves_all();
         let scope = if is_local || self.server.lists_own_keys { ScanScope::Node } else { ScanScope::Cluster };
+        if let KeySearch::Any { chance } = search
+            && scope == ScanScope::Node
+            && let Some(key) = self.engine.sample_key(self.database, chance)
+        {
+            reply.bulk(name_of(&key));
+            return Ok(());
+        }
         if self.in_transaction {
             let found = self.search_in_transaction(&search, scope)?;
             search.write(&found, reply);
@@ -179,11 +187,28 @@ impl KeySource<'_> {
 
     async fn random(self, all: KeySelection, chance: u64) -> Result<Found, CommandError> {
         let start = chance % CURSORS_END;
+        let mut found = self.candidates(&all, start).await?;
+        // A start among empty slots always leads to the first keys of the next slot, however many it has.
+        if let Some(last) = found.keys.get(RANDOM_CANDIDATES - 1)
+            && let slot = slot_of(last)
+            && slot == slot_of(&found.keys[0])
+            && let inside = cursor_at(slot.into()) + start % cursor_at(1)
+            && inside != start
+        {
+            found = self.candidates(&all, inside).await?;
+        }
+        if let Some(chosen) = ((chance / CURSORS_END) as usize).checked_rem(found.keys.len()) {
+            found.keys.swap(0, chosen);
+        }
+        Ok(found)
+    }
+
+    /// Returns the first keys from `start` on, or else the first of all keys.
+    async fn candidates(self, all: &KeySelection, start: u64) -> Result<Found, CommandError> {
         for cursors in [start..CURSORS_END, 0..start] {
             let selection = KeySelection { cursors, count: RANDOM_CANDIDATES, ..all.clone() };
-            let mut found = self.collect(selection, 1, RANDOM_CANDIDATES).await?;
-            if let Some(chosen) = ((chance / CURSORS_END) as usize).checked_rem(found.keys.len()) {
-                found.keys.swap(0, chosen);
+            let found = self.collect(selection, 1, RANDOM_CANDIDATES).await?;
+            if !found.keys.is_empty() {
                 return Ok(found);
             }
         }

@@ -78,9 +78,7 @@ impl Listing {
         let reached = from.slot..=next.map_or(u16::MAX, |next| next.slot);
         for slot in slots.iter().copied().filter(|slot| reached.contains(slot)) {
             let first = if slot == from.slot { from.hash } else { 0 };
-            for mine in
-                replica.store.versions(slot, first, now_ms).into_iter().filter(|item| covered(item.at))
-            {
+            for mine in replica.store.versions(slot, first, now_ms).take_while(|item| covered(item.at)) {
                 while let Some(item) = theirs.next_if(|item| item.at < mine.at) {
                     exchange.want(item.at);
                 }
@@ -116,7 +114,7 @@ mod tests {
     fn each_page_compares_only_the_keys_that_it_covers() {
         let ([here, there], slot) = (engines(), slot_of(b"{tag}"));
         (0..6).for_each(|key| here.engine().set_plain(format!("{{tag}}{key}"), "value"));
-        let mine = here.store.versions(slot, 0, here.clock.due_ms());
+        let mine = Vec::from_iter(here.store.versions(slot, 0, here.clock.due_ms()));
         for differs in [false, true] {
             let actor = ActorId::new(there.incarnation);
             let (mut listing, mut exchange) =

@@ -244,9 +244,8 @@ fn list(replica: &Replica, slots: &[u16], from: Position) -> (Vec<VersionItem>, 
         }
         let mut versions = replica.store.versions(slot, first, replica.clock.due_ms());
         let room = limit - items.len();
-        let next = versions.get(room).map(|item| item.at);
-        versions.truncate(room);
-        items.append(&mut versions);
+        items.extend(versions.by_ref().take(room));
+        let next = versions.next().map(|item| item.at);
         if next.is_some() {
             return (items, next);
         }

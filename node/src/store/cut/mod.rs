@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
+use super::digest::VersionListing;
 use super::layout::originals::{Originals, ShardCut};
 use super::{Copies, Delivery, Found, SHARDS, SLOTS_PER_SHARD, Store, VersionItem, is_written_only_by};
 use crate::cluster::slot_set::SlotSet;
@@ -34,7 +35,7 @@ pub(crate) struct Cut<'a> {
     /// The number of finished slots.
     finished: usize,
     /// The remaining items of the next slot, once it is listed.
-    items: Option<Vec<VersionItem>>,
+    items: Option<VersionListing<'a>>,
     copies: Copies,
 }
 
@@ -105,7 +106,7 @@ impl Cut<'_> {
             }
             let slot = *self.slots.get(self.finished)?;
             let index = usize::from(slot) % SLOTS_PER_SHARD;
-            let item = self.items.get_or_insert_with(|| self.store.versions(slot, 0, now_ms)).pop();
+            let item = self.items.get_or_insert_with(|| self.store.versions(slot, 0, now_ms)).next();
 
             let mut shard = self.store.shard(usize::from(slot));
             let own = shard.cut.as_deref_mut().filter(|cut| self.owns(cut));

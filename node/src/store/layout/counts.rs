@@ -83,6 +83,14 @@ impl ShardCounts {
         self.expiring_elements += usize::from(record.has_expiring_elements);
     }
 
+    /// Returns the number of live records in one database.
+    pub(in crate::store) fn live_in(&self, database: u8) -> usize {
+        match usize::from(database).checked_sub(1) {
+            Some(at) => self.databases.get(at).map_or(0, |counts| counts.keys as usize),
+            None => self.live - self.databases.iter().map(|counts| counts.keys as usize).sum::<usize>(),
+        }
+    }
+
     /// Returns the number of keys visible to clients.
     pub(in crate::store) fn shown(&self) -> usize {
         self.live - self.databases.last().map_or(0, |journal| journal.keys as usize)

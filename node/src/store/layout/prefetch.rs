@@ -145,10 +145,14 @@ pub(super) fn prefetch_run(slots: &[Slot], tables: &[TablePlace], from: ScanPlac
     }
     for (index, span) in spans {
         for record in span.filter_map(|bucket| slots[index].records.get_bucket(bucket)) {
-            fetch(record.addrs().start);
-            fetch(record.addrs().start + HEAD_BYTES - 1);
+            prefetch_head(record);
         }
     }
+}
+
+pub(super) fn prefetch_head(record: &Record) {
+    fetch(record.addrs().start);
+    fetch(record.addrs().start + HEAD_BYTES - 1);
 }
 
 /// Returns whether the slot may have a record with this hash.

@@ -91,6 +91,7 @@ impl SlotMut<'_> {
         self.counts.add(&record);
         self.usage.shares.add(self.index, hash, &record);
         self.due.note_record(self.index, &record);
+        self.orders.note_insertion(self.index, hash);
         self.slot.records.insert_unique(hash, record, |record| digest_key.key_hash(record.key()));
         true
     }

@@ -11,6 +11,7 @@ use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
 use super::actors::Actors;
 use super::counts::ShardCounts;
 use super::due::{DueTime, DueTimes};
+use super::order::SlotOrders;
 use super::originals::ShardCut;
 use super::record::Record;
 use super::table_place::TablePlace;
@@ -38,6 +39,7 @@ pub(in crate::store) struct SlotMut<'a> {
     pub(in crate::store) index: usize,
     pub(in crate::store) occupied: &'a mut u64,
     pub(in crate::store) table_place: &'a TablePlace,
+    pub(in crate::store) orders: &'a mut SlotOrders,
     pub(in crate::store) tombstone_queue: &'a mut TombstoneQueue,
     pub(in crate::store) digest_key: &'a DigestKey,
     pub(in crate::store) sum: &'a mut Cell,
@@ -92,7 +94,10 @@ impl SlotMut<'_> {
                 self.slot.cell.remove(digest_key, hash, version);
                 (Some(entry), place, access)
             }
-            TableEntry::Vacant(place) => (None, place, 0),
+            TableEntry::Vacant(place) => {
+                self.orders.note_insertion(self.index, hash);
+                (None, place, 0)
+            }
         };
         let mut open = Open {
             state,
@@ -162,22 +167,6 @@ impl SlotMut<'_> {
     /// Drops the elements of a key that were due by `due_ms`.
     pub(in crate::store) fn purge(&mut self, hash: u64, key: &[u8], due_ms: u64, now_ms: u64) {
         self.modify(hash, key, now_ms, |entry| entry.iter_mut().for_each(|entry| _ = entry.purge(due_ms)));
-    }
-
-    /// Applies all due expiries in the slot.
-    pub(in crate::store) fn expire_all(
-        &mut self,
-        now_ms: u64,
-        mut expire: impl FnMut(&[u8], &mut Entry) -> bool,
-    ) {
-        if self.counts.expiring == 0 {
-            return;
-        }
-        let due = self.slot.records.iter().filter(|record| record.is_due(now_ms));
-        let due: Vec<Box<[u8]>> = due.map(|record| record.key().into()).collect();
-        for key in due {
-            self.expire_if_due(self.digest_key.key_hash(&key), &key, now_ms, &mut expire);
-        }
     }
 
     /// Removes and returns the records with this key hash for which `which` returns `true`.
@@ -272,8 +261,9 @@ impl SlotMut<'_> {
     }
 
     pub(in crate::store) fn unlist(&mut self, hash: u64) {
-        if self.slot.on_disk(hash).is_some() {
-            self.unlist_where(|on_disk| on_disk.hash == hash);
+        if let Some(on_disk) = self.slot.on_disk.remove(hash) {
+            self.slot.cell.remove(self.digest_key, hash, on_disk.version);
+            self.counts.on_disk -= 1;
         }
     }
 
@@ -298,6 +288,7 @@ impl SlotMut<'_> {
         let records = &mut self.slot.records;
         if records.len() * 4 < records.capacity() {
             records.shrink_to(records.len() * 2, |record| digest_key.key_hash(record.key()));
+            self.orders.remove(self.index);
         }
         self.slot.on_disk.shrink();
     }

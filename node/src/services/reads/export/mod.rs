@@ -31,9 +31,6 @@ pub(crate) use pages::ExportPage;
 
 /// No more entries are added to a reply once it holds this many bytes.
 const REPLY_BYTES_LIMIT: usize = 256 * 1024;
-/// Each reply lists its first slot anew, so a slot with very many keys gets this much more room for each of them.
-const BYTES_PER_LISTED_KEY: usize = 16;
-const LARGE_REPLY_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 /// No more entries are added to a reply after this time, which only a slow disk takes.
 const REPLY_TIME_LIMIT: Duration = Duration::from_millis(500);
 /// The size of the largest entry in a reply. Every string and every entry on disk is smaller.
@@ -93,17 +90,19 @@ async fn answer(replica: &Replica, request: &ExportRequest) -> ExportReply {
     let mut has_disk_error = false;
     'slots: for &slot in &served {
         let now_ms = replica.clock.due_ms();
-        let items = store.versions(slot, if slot == start.slot { start.hash } else { 0 }, now_ms);
-        if !items.is_empty() && store.invalidations().is_unswept() {
+        let from = if slot == start.slot { start.hash } else { 0 };
+        let mut items = store.versions(slot, from, now_ms).peekable();
+        if items.peek().is_some() && store.invalidations().is_unswept() {
             store.sweep_slot(usize::from(slot), now_ms);
         }
-        let bytes_limit =
-            (items.len() * BYTES_PER_LISTED_KEY).clamp(REPLY_BYTES_LIMIT, LARGE_REPLY_BYTES_LIMIT);
         for VersionItem { at, .. } in items {
-            if !request.range.contains(&at) || request.known.contains(&at.hash) {
+            if at >= request.range.end {
+                break;
+            }
+            if at < start || request.known.contains(&at.hash) {
                 continue;
             }
-            if bytes >= bytes_limit || deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            if bytes >= REPLY_BYTES_LIMIT || deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 end = at;
                 break 'slots;
             }

@@ -37,9 +37,9 @@ impl ServedSlots {
         Self { first_word, words: words.unwrap_or_default().to_vec() }
     }
 
-    pub(super) fn contains(&self, slot: usize) -> bool {
-        let word = (slot / SLOTS_PER_WORD).checked_sub(self.first_word).and_then(|word| self.words.get(word));
-        word.is_some_and(|word| word >> (slot % SLOTS_PER_WORD) & 1 == 1)
+    /// Returns the word of a whole [`SlotSet`] at this index.
+    fn word(&self, index: usize) -> u64 {
+        index.checked_sub(self.first_word).and_then(|at| self.words.get(at)).copied().unwrap_or(0)
     }
 }
 
@@ -65,7 +65,17 @@ impl Page {
 
     /// Returns whether an owner of each slot has answered.
     pub(super) fn is_covered(&self) -> bool {
-        slots_of(&self.cursors).all(|slot| self.listings.iter().any(|listing| listing.served.contains(slot)))
+        let mut slots = slots_of(&self.cursors);
+        while !slots.is_empty() {
+            let index = slots.start / SLOTS_PER_WORD;
+            let served = self.listings.iter().fold(0_u64, |all, listing| all | listing.served.word(index));
+            let covered = (served >> (slots.start % SLOTS_PER_WORD)).trailing_ones();
+            if covered == 0 {
+                return false;
+            }
+            slots.start += covered as usize;
+        }
+        true
     }
 
     pub(super) fn examined(&self) -> usize {
@@ -83,7 +93,9 @@ impl Page {
             (at, &listed.key, Reverse(listed.newest), listed.value_type.is_some())
         }
 
-        let mut keys = Vec::from_iter(self.listings.into_iter().flat_map(|listing| listing.keys));
+        let mut lists = self.listings.into_iter().map(|listing| listing.keys);
+        let mut keys = lists.next().unwrap_or_default();
+        lists.for_each(|list| keys.extend(list));
         keys.retain(|(at, _)| self.cursors.contains(at));
         keys.sort_by(|one, other| order(one.0, &one.1).cmp(&order(other.0, &other.1)));
         keys.dedup_by(|next, first| next.1.key == first.1.key);

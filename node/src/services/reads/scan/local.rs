@@ -23,7 +23,7 @@ use crate::store::{CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey
 
 /// Maximum number of values examined for one listing.
 const COUNT_LIMIT: usize = 20_000;
-/// The number of records between two yields. They take about a millisecond.
+/// The number of records between two yields. They take less than a millisecond.
 const RECORDS_PER_STEP: usize = 2_000;
 /// A listing ends after this many records for each wanted value, because tombstones and other databases may
 /// outnumber the values.
@@ -97,10 +97,12 @@ impl ReadService {
         let deadline = Instant::now() + TIME_LIMIT;
         let mut listing = StoreListing::new(&selection);
         let mut yield_at = RECORDS_PER_STEP;
+        let mut now_ms = self.replica.clock.now_ms();
         while !listing.completes(&selection) {
-            store.list_slot(&selection, &mut listing, self.replica.clock.now_ms());
+            store.list_step(&selection, &mut listing, now_ms);
             if listing.records >= yield_at {
                 worker::yield_between_steps().await;
+                now_ms = self.replica.clock.now_ms();
                 yield_at = listing.records + RECORDS_PER_STEP;
                 let is_long = listing.records >= selection.count * RECORDS_PER_VALUE
                     || listing.keys.len() >= COUNT_LIMIT;
@@ -128,7 +130,7 @@ impl ReadService {
         let mut reads = stream::iter(on_disk).map(|at| self.name_on_disk(at)).buffered(CONCURRENT_DISK_READS);
         let deadline = Instant::now() + TIME_LIMIT;
 
-        let mut keys = Vec::new();
+        let mut keys = Vec::with_capacity(stored.len());
         let mut bytes = 0;
         let mut is_late = false;
         let mut previous = None;

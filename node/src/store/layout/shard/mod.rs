@@ -12,6 +12,7 @@ use rumour_crdt::{Cell, DigestKey, Stamp};
 use super::actors::Actors;
 use super::counts::ShardCounts;
 use super::due::DueTimes;
+use super::order::SlotOrders;
 use super::originals::ShardCut;
 use super::record::Held;
 use super::slots::{Slot, SlotMut};
@@ -46,6 +47,7 @@ pub(in crate::store) struct Shard {
     occupied: u64,
     /// The memory location of each slot's table.
     tables: Arc<[TablePlace]>,
+    pub(super) orders: SlotOrders,
     tags: ShardTags,
     pub(in crate::store) due: DueTimes,
     pub(in crate::store) recent: RecentEvictions,
@@ -89,6 +91,7 @@ impl Shard {
             tables: (0..slots).map(|_| TablePlace::default()).collect(),
             cell: Cell::default(),
             cut: None,
+            orders: SlotOrders::default(),
             flushed: Stamp::ZERO,
             counts: ShardCounts::default(),
             actors: Actors::default(),
@@ -178,6 +181,7 @@ impl Shard {
             index,
             occupied: &mut self.occupied,
             table_place: &self.tables[index],
+            orders: &mut self.orders,
             tombstone_queue: &mut self.tombstone_queue,
             digest_key,
             sum: &mut self.cell,

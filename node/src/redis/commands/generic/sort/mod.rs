@@ -31,9 +31,27 @@ pub(crate) fn sort_ro(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
 #[derive(Debug, PartialEq, PartialOrd)]
 enum Weight {
     /// Equal numbers are ordered by their elements.
-    Number(f64, Bytes),
+    Number(f64),
     /// A missing value comes first.
     Bytes(Option<Bytes>),
+}
+
+struct Weighted {
+    weight: Weight,
+    element: Bytes,
+    /// The position in the collection, which breaks the remaining ties.
+    at: usize,
+}
+
+impl Weighted {
+    fn compare(&self, other: &Self) -> Ordering {
+        // No weight is NaN.
+        let order = self.weight.partial_cmp(&other.weight).unwrap_or(Ordering::Equal);
+        match self.weight {
+            Weight::Number(_) => order.then_with(|| self.element.cmp(&other.element)),
+            Weight::Bytes(_) => order,
+        }
+    }
 }
 
 struct Sorter<'a> {
@@ -102,25 +120,39 @@ impl<'a> Sorter<'a> {
     fn sorted(&self, elements: Vec<Bytes>) -> Result<Vec<Bytes>, CommandError> {
         let mut weighted = Vec::with_capacity(elements.len());
         let mut budget = Budget::of(self.session);
-        for element in elements {
-            let value = match self.options.by {
-                Some(pattern) => pattern.look_up(&self.session.engine, database_of(self.key), &element)?,
-                None => Some(element.clone()),
+        for (at, element) in elements.into_iter().enumerate() {
+            let weight = match self.options.by {
+                Some(pattern) => {
+                    let value = pattern.look_up(&self.session.engine, database_of(self.key), &element)?;
+                    self.weight(value.as_ref(), &mut budget)?
+                }
+                None => self.weight(Some(&element), &mut budget)?,
             };
-            let weight = if self.options.compares_bytes {
-                budget.take(value.as_ref().map_or(0, Bytes::len))?;
-                Weight::Bytes(value)
-            } else {
-                Weight::Number(number(&value.unwrap_or_default())?, element.clone())
-            };
-            weighted.push((weight, element));
+            weighted.push(Weighted { weight, element, at });
         }
-        weighted.sort_by(|(a, _), (b, _)| {
-            // No weight is NaN.
-            let order = a.partial_cmp(b).unwrap_or(Ordering::Equal);
-            if self.options.is_descending { order.reverse() } else { order }
-        });
-        Ok(self.limited(weighted.into_iter()).map(|(_, element)| element).collect())
+
+        let compare = |a: &Weighted, b: &Weighted| {
+            let order = a.compare(b);
+            let order = if self.options.is_descending { order.reverse() } else { order };
+            order.then(a.at.cmp(&b.at))
+        };
+        let end = self.options.skip.saturating_add(self.options.limit);
+        if end < weighted.len() {
+            weighted.select_nth_unstable_by(end, compare);
+            weighted.truncate(end);
+        }
+        weighted.sort_unstable_by(compare);
+        Ok(self.limited(weighted.into_iter()).map(|sorted| sorted.element).collect())
+    }
+
+    fn weight(&self, value: Option<&Bytes>, budget: &mut Budget) -> Result<Weight, CommandError> {
+        let bytes = value.map_or(&[][..], |value| &value[..]);
+        if self.options.compares_bytes {
+            budget.take(bytes.len())?;
+            Ok(Weight::Bytes(value.cloned()))
+        } else {
+            Ok(Weight::Number(number(bytes)?))
+        }
     }
 
     /// Iterates over the values of the result.
