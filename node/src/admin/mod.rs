@@ -290,7 +290,8 @@ async fn metrics(State(engine): State<Engine>, headers: HeaderMap) -> Response {
     const PROMETHEUS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or("*/*");
     let takes_new = accept.contains("openmetrics") || !accept.contains("text/plain");
-    match metrics::render(&engine.status(), engine.coverage(), &engine.eviction()) {
+    let exclusive_time = engine.borrow_execution_lock().exclusive_time();
+    match metrics::render(&engine.status(), engine.coverage(), &engine.eviction(), exclusive_time) {
         Ok(text) if takes_new => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
         Ok(text) => ([(header::CONTENT_TYPE, PROMETHEUS_FORMAT)], metrics::to_prometheus_format(&text))
             .into_response(),

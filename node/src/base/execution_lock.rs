@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::time::Instant;
 
+use crate::base::counters::Counter;
 use crate::base::worker;
 
 /// How long a pause waits for the running commands.
@@ -43,6 +45,19 @@ pub(crate) struct ExecutionLock {
     /// Shared by the merges of peers' units, which may run without `lock`. It is taken after `lock`.
     merges: RwLock<()>,
     buffers: Arc<dyn WriteBuffers>,
+    exclusive_ns: Counter,
+}
+
+/// Adds the time until it is dropped to a counter.
+struct Stopwatch<'a> {
+    started: Instant,
+    total_ns: &'a Counter,
+}
+
+impl Drop for Stopwatch<'_> {
+    fn drop(&mut self) {
+        self.total_ns.add(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(0));
+    }
 }
 
 /// A guard that holds the lock for one connection.
@@ -51,14 +66,24 @@ pub(crate) struct ExecutionGuard<'a> {
     /// The read guard. It is `None` while the lock is held exclusively or released.
     shared: Option<RwLockReadGuard<'a, ()>>,
     /// The write guard, if the lock is held exclusively until this guard is dropped.
-    exclusive: Option<RwLockWriteGuard<'a, ()>>,
+    exclusive: Option<(Stopwatch<'a>, RwLockWriteGuard<'a, ()>)>,
     /// The thread's buffering before it took the lock.
     before: Buffering,
 }
 
 impl ExecutionLock {
     pub(crate) fn new(buffers: Arc<dyn WriteBuffers>) -> Self {
-        Self { lock: RwLock::default(), merges: RwLock::default(), buffers }
+        Self { lock: RwLock::default(), merges: RwLock::default(), buffers, exclusive_ns: Counter::default() }
+    }
+
+    /// Returns the total time for which the lock has been held exclusively.
+    #[cfg(any(feature = "redis", feature = "admin"))]
+    pub(crate) fn exclusive_time(&self) -> Duration {
+        Duration::from_nanos(self.exclusive_ns.get())
+    }
+
+    fn timed<'a>(&'a self, guard: RwLockWriteGuard<'a, ()>) -> (Stopwatch<'a>, RwLockWriteGuard<'a, ()>) {
+        (Stopwatch { started: Instant::now(), total_ns: &self.exclusive_ns }, guard)
     }
 
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
@@ -85,7 +110,7 @@ impl ExecutionLock {
 
     /// Takes the lock exclusively, for a batch whose writes must be one unit.
     pub(crate) fn exclusive(&self) -> ExecutionGuard<'_> {
-        let exclusive = Some(worker::write(&self.lock));
+        let exclusive = Some(self.timed(worker::write(&self.lock)));
         let before = self.buffers.set_buffering(Buffering::Unit);
         ExecutionGuard { lock: self, shared: None, exclusive, before }
     }
@@ -93,13 +118,13 @@ impl ExecutionLock {
     /// Returns a guard for the merge of a peer's unit. It keeps commands from running, unless a long command or script
     /// has the lock, which may itself wait for replication.
     pub(crate) fn pause_commands(&self) -> impl Sized {
-        let commands = worker::try_write(&self.lock, PATIENCE);
+        let commands = worker::try_write(&self.lock, PATIENCE).map(|guard| self.timed(guard));
         (worker::read(&self.merges), commands)
     }
 
     /// Calls `run` while no unit is being executed or merged. Returns `None` if a long one is under way.
     pub(crate) fn between_units<R>(&self, run: impl FnOnce() -> R) -> Option<R> {
-        let _commands = worker::try_write(&self.lock, PATIENCE)?;
+        let _commands = self.timed(worker::try_write(&self.lock, PATIENCE)?);
         let _merges = self.merges.try_write()?;
         Some(run())
     }
@@ -130,9 +155,10 @@ impl ExecutionGuard<'_> {
         let ExecutionLock { lock, buffers, .. } = self.lock;
         buffers.set_buffering(Buffering::Unit);
         self.shared = None;
-        let exclusive = worker::write(lock);
+        let (stopwatch, exclusive) = self.lock.timed(worker::write(lock));
         let result = run();
         buffers.set_buffering(Buffering::Batch);
+        drop(stopwatch);
         self.shared = Some(RwLockWriteGuard::downgrade(exclusive));
         result
     }

@@ -13,6 +13,7 @@ mod routing;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
@@ -124,6 +125,7 @@ pub(super) fn render(
     status: &Status,
     coverage: Option<Coverage>,
     eviction: &EvictionStatus,
+    exclusive_time: Duration,
 ) -> Result<String, std::fmt::Error> {
     let mut all = Registry::default();
     health::register_process(all.sub_registry_with_prefix("process"));
@@ -336,6 +338,9 @@ pub(super) fn render(
 
     let refused = labelled("reason", Count::inc_by, status.refused.clone());
     registry.register("refused", "Refused connections, requests and messages, by reason", refused);
+
+    let help = "Time for which atomic work, such as a transaction, kept all other commands from running";
+    registry.register("exclusive_execution_seconds", help, ConstCounter::new(exclusive_time.as_secs_f64()));
 
     let uptime = ConstGauge::new(status.uptime_s);
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -75,7 +76,7 @@ async fn metrics_reference_is_current() {
     let engine = Engine::offline(engine_at(1, 1_000_000));
     let coverage = Coverage { complete: 0, short: 0, ownerless: 0, copies_min: 0, moving: false };
     let text = to_prometheus_format(
-        &render(&complete(engine.status()), Some(coverage), &engine.eviction()).unwrap(),
+        &render(&complete(engine.status()), Some(coverage), &engine.eviction(), Duration::ZERO).unwrap(),
     );
     let mut rows = BTreeSet::new();
     for metric in text.split("# HELP ").skip(1) {

@@ -281,7 +281,8 @@ fn replication(Facts { session, names_replication, .. }: &Facts<'_>, text: &mut 
     text.field("master_repl_offset", 0);
 }
 
-fn processor(_: &Facts<'_>, text: &mut Text) {
+fn processor(facts: &Facts<'_>, text: &mut Text) {
+    text.field("exclusive_execution_usec", facts.session.server.execution_lock.exclusive_time().as_micros());
     let Some(ProcessorTime { user, system, children_user, children_system, .. }) = ProcessorTime::so_far()
     else {
         return;
