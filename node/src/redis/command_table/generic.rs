@@ -64,7 +64,7 @@ pub(super) static COMMANDS: &[Command] = &[
         // The rewrite replaces the target database's index with the key's name in that database.
         .rewritten_keys(Keys::TWO)
         .exclusive()
-        .prepare(rename::build)
+        .prepare(rename::build_if_absent)
         .returns_content()
         .decides()
         .target_database(TargetDatabase::InArgument)
@@ -123,7 +123,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, unless that name is taken.")
         .keys(Keys::TWO)
         .exclusive()
-        .prepare(rename::build)
+        .prepare(rename::build_if_absent)
         .key_use(|_, at| KeyUse::written(at == 0))
         .decides()
         .event(|_, at| ["rename_from", "rename_to"][at.min(1)])

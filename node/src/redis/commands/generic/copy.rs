@@ -38,6 +38,12 @@ pub(crate) fn copy(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     if source == target {
         return Err(CommandError::SameObject);
     }
+    if !options.replace && session.engine.shows(target) {
+        // The source still counts as a hit or miss, but is not copied in vain.
+        session.engine.inspect(source, |_| ());
+        reply.integer(0);
+        return Ok(());
+    }
     let Some(value_copy) = session.engine.value_copy(source) else {
         reply.integer(0);
         return Ok(());

@@ -15,6 +15,13 @@ pub(crate) fn build(session: &mut Session, args: Args<'_>) {
     session.prepared_rename = copy_to_target(&session.engine, args.at(1), args.at(2)).map(Box::new);
 }
 
+/// Like [`build`], for a command that does nothing if its target exists.
+pub(crate) fn build_if_absent(session: &mut Session, args: Args<'_>) {
+    if !session.engine.shows(args.at(2)) {
+        build(session, args);
+    }
+}
+
 fn copy_to_target(engine: &Engine, source: &[u8], target: &[u8]) -> Option<PreparedRename> {
     let value_copy = engine.value_copy(source).filter(|_| source != target)?;
     let (put, target) =
