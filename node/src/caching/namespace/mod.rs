@@ -13,7 +13,7 @@ mod validation;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Acquire, Ordering::Release};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Acquire, Ordering::Release};
 
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
@@ -45,6 +45,9 @@ pub(crate) struct Namespaces {
     first: Rules,
     changes: AtomicUsize,
     changed: ArcSwapOption<Rules>,
+    /// Copies of two facts in the current rules. Every request needs them, and loading `changed` takes two atomic writes.
+    asks: AtomicBool,
+    slides: AtomicBool,
     settings: Mutex<Vec<NamespaceSettings>>,
 }
 
@@ -67,8 +70,11 @@ impl Deref for Present<'_> {
 
 impl Namespaces {
     pub(crate) fn new(settings: &[NamespaceSettings]) -> Self {
+        let first = Rules::new(settings, None);
         Self {
-            first: Rules::new(settings, None),
+            asks: AtomicBool::new(first.ask()),
+            slides: AtomicBool::new(first.has_sliding_expiries()),
+            first,
             changes: AtomicUsize::new(0),
             changed: ArcSwapOption::empty(),
             settings: Mutex::new(settings.to_vec()),
@@ -87,6 +93,18 @@ impl Namespaces {
         } else {
             Present::First(&self.first)
         }
+    }
+
+    /// Returns whether any namespace has a consistency level that involves other owners.
+    #[inline]
+    pub(crate) fn ask(&self) -> bool {
+        self.asks.load(Acquire)
+    }
+
+    /// Returns whether any namespace expires idle keys.
+    #[inline]
+    pub(crate) fn has_sliding_expiries(&self) -> bool {
+        self.slides.load(Acquire)
     }
 
     /// Returns how often the list of namespaces has changed.
@@ -114,6 +132,9 @@ impl Namespaces {
             return Err("adding, changing or removing a strong namespace requires a restart".to_owned());
         }
         let rules = Rules::new(&changed, Some(&self.now()));
+        // A connection that sees the new count must also see these.
+        self.asks.store(rules.ask(), Release);
+        self.slides.store(rules.has_sliding_expiries(), Release);
         self.changed.store(Some(Arc::new(rules)));
         self.changes.fetch_add(1, Release);
         *settings = changed;
@@ -138,7 +159,10 @@ fn strong(namespaces: &[NamespaceSettings]) -> BTreeMap<&str, &NamespaceSettings
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::base::consistency::Consistency;
 
     #[test]
     fn namespaces_may_be_added_up_to_a_limit_and_always_removed() {
@@ -162,6 +186,19 @@ mod tests {
         let rules = namespaces.now();
         assert!(rules.has_had_limit(b"a:1") && !rules.has_had_limit(b"b:1") && !rules.have_limits());
         assert!(rules.limits_fingerprint().is_some_and(|now| Some(now) != before));
+    }
+
+    #[test]
+    fn copied_facts_follow_each_change() {
+        let mut settings = NamespaceSettings::new("a", "a:");
+        settings.read = Consistency::Quorum;
+        settings.idle = Some(Duration::from_secs(60));
+        let namespaces = Namespaces::new(std::slice::from_ref(&settings));
+        assert!(namespaces.ask() && namespaces.has_sliding_expiries());
+        namespaces.change(Vec::clear).unwrap();
+        assert!(!namespaces.ask() && !namespaces.has_sliding_expiries());
+        namespaces.change(|all| all.push(settings)).unwrap();
+        assert!(namespaces.ask() && namespaces.has_sliding_expiries());
     }
 
     #[test]

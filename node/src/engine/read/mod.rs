@@ -17,7 +17,7 @@ impl Engine {
     /// locked. The read counts as a use for a namespace that expires idle keys.
     pub fn read<R>(&self, key: &[u8], read: impl FnOnce(Option<View<'_>>) -> R) -> R {
         let seen = self.inspect(key, read);
-        if self.inner.namespaces.now().has_sliding_expiries() {
+        if self.inner.namespaces.has_sliding_expiries() {
             self.renew_expiry(key);
         }
         seen

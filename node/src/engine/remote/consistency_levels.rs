@@ -66,7 +66,7 @@ impl Engine {
     #[must_use]
     #[inline]
     pub fn asks_others(&self) -> bool {
-        let by_namespace = self.inner.namespaces.now().ask();
+        let by_namespace = self.inner.namespaces.ask();
         let asks = |level: Option<Consistency>| level.map_or(by_namespace, |level| level != Consistency::One);
         asks(self.levels.read) || asks(self.levels.write) || self.inner.is_lite()
     }

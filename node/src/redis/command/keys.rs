@@ -67,22 +67,50 @@ impl Command {
         }
     }
 
-    fn places(&self, keys: Keys, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
+    fn places(&self, keys: Keys, args: Args<'_>) -> KeyPositions {
         let len = args.len();
         let place = |at: i8| match usize::try_from(at) {
             Ok(at) => at,
             Err(_) => len.saturating_sub(usize::from(at.unsigned_abs())),
         };
         let Keys { first, last, step } = keys;
-        let named = (first > 0).then(|| (place(first)..=place(last)).step_by(place(step).max(1)));
+        let end = place(last) + 1;
         let further = match self.extra_key_positions {
             Some(places) => places(args),
             // The keys at fixed positions are followed by a key count, and then by that many keys.
-            None if self.has(flag::MOVABLE_KEYS) => counted_keys(args, place(last) + 1),
+            None if self.has(flag::MOVABLE_KEYS) => counted_keys(args, end),
             None => 0..0,
         };
-        let skips_values = self.has(flag::KEYS_HAVE_VALUES);
-        let further = further.filter(move |at| !skips_values || at.is_multiple_of(2));
-        named.into_iter().flatten().chain(further).filter(move |at| *at < len)
+        KeyPositions {
+            fixed: if first > 0 { place(first)..end.min(len) } else { 0..0 },
+            step: place(step).max(1),
+            further: further.start..further.end.min(len),
+            skips_values: self.has(flag::KEYS_HAVE_VALUES),
+        }
+    }
+}
+
+/// The positions of a request's keys. Quorums, routing and eviction list them several times for each request, and
+/// a chain of iterator adapters is slow to build.
+struct KeyPositions {
+    fixed: Range<usize>,
+    /// The distance between the `fixed` positions.
+    step: usize,
+    further: Range<usize>,
+    /// Whether the odd positions in `further` hold values.
+    skips_values: bool,
+}
+
+impl Iterator for KeyPositions {
+    type Item = usize;
+
+    #[inline]
+    fn next(&mut self) -> Option<usize> {
+        if self.fixed.is_empty() {
+            return self.further.find(|at| !self.skips_values || at.is_multiple_of(2));
+        }
+        let at = self.fixed.start;
+        self.fixed.start += self.step;
+        Some(at)
     }
 }

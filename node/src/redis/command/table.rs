@@ -1,7 +1,6 @@
 //! Command lookup by name.
 
 use hashbrown::HashTable;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Command;
 use crate::redis::protocol::Args;
@@ -21,7 +20,7 @@ impl CommandTable {
         sorted.sort_unstable_by_key(|command| command.name);
         let mut by_name = HashTable::with_capacity(sorted.len());
         for command in &sorted {
-            let hash = |command: &&Command| xxh3_64(command.name.as_bytes());
+            let hash = |command: &&Command| hash_ignoring_case(command.name.as_bytes());
             by_name.insert_unique(hash(command), *command, hash);
         }
         Self { by_name, sorted }
@@ -44,11 +43,11 @@ impl CommandTable {
 
     /// Returns the command called `name`, ignoring case.
     pub(crate) fn find(&self, name: &[u8]) -> Option<&'static Command> {
-        let mut lower = [0; NAME_BYTES_LIMIT];
-        let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        self.by_name.find(xxh3_64(lower), |command| command.name.as_bytes() == lower).copied()
+        if name.len() > NAME_BYTES_LIMIT {
+            return None;
+        }
+        let is_named = |command: &&Command| command.name.as_bytes().eq_ignore_ascii_case(name);
+        self.by_name.find(hash_ignoring_case(name), is_named).copied()
     }
 
     /// Returns the command called `name`, or the subcommand if written as `container|name`, ignoring case.
@@ -67,4 +66,14 @@ impl CommandTable {
             None => Some(command),
         }
     }
+}
+
+/// Hashes a name without a copy in lower case. The table is fixed, so clients cannot cause collisions in it.
+fn hash_ignoring_case(name: &[u8]) -> u64 {
+    const CASE_BIT: u8 = b'a' ^ b'A';
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let hash =
+        name.iter().fold(0_u64, |hash, byte| (hash ^ u64::from(*byte | CASE_BIT)).wrapping_mul(MULTIPLIER));
+    // The table chooses a bucket by the low bits, which a product mixes least.
+    hash ^ (hash >> 32)
 }

@@ -41,22 +41,22 @@ pub(super) enum Tried {
 
 // The planning methods are inlined, so that a local request costs only a few tests and its plan is never stored.
 impl Pipeline {
-    /// Plans a request that was just read. `coordinated` is its command, if that is
-    /// [coordinated](Command::is_coordinated). The plan is valid only within the current batch.
+    /// Plans a request that was just read. `command` is the one that its first word names. The plan is valid only
+    /// within the current batch.
     #[inline(always)]
     pub(super) fn plan(
         &mut self,
         args: Args<'_>,
-        coordinated: Option<&'static Command>,
+        command: Option<&'static Command>,
         routes_by_default: bool,
     ) -> Plan {
-        match coordinated {
+        match command.filter(|command| command.is_coordinated()) {
             Some(command) => match time_to_block(command, args).filter(|_| self.may_wait_for_element()) {
                 Some(timeout) => Plan::Block(command, timeout),
                 None => self.plan_attempt(args),
             },
             None if self.may_route(routes_by_default) && !self.runs_here(args) => Plan::Route,
-            None => self.plan_here(args),
+            None => self.plan_here(args, command),
         }
     }
 
@@ -68,17 +68,18 @@ impl Pipeline {
         } else if self.fetches_scripts(args) {
             Plan::FetchScripts
         } else {
-            self.plan_here(args)
+            let command = self.executor.finder.find(args.at(0));
+            self.plan_here(args, command)
         }
     }
 
     #[inline(always)]
-    fn plan_here(&mut self, args: Args<'_>) -> Plan {
+    fn plan_here(&mut self, args: Args<'_>, command: Option<&Command>) -> Plan {
         if self.fetched.followers > 0 {
             return Plan::Run;
         }
-        let Executor { session, transaction, finder, .. } = &mut self.executor;
-        let pending = match finder.find(args.at(0)) {
+        let Executor { session, transaction, .. } = &self.executor;
+        let pending = match command {
             Some(command) if command.asks_owners.is_some() || command.is(Control::Exec) => {
                 PendingRequest::of_asking(command, args, session, transaction)
             }

@@ -81,7 +81,7 @@ impl Pipeline {
             if let Some(batch) = self.finish_earlier(output, &mut guard) {
                 break batch;
             }
-            if parser.ahead(input).next().is_none()
+            if !parser.has_ahead()
                 && self.executor.stats.lookups().take_absent_delete()
                 && self.defers_for_tombstones()
             {
@@ -113,14 +113,15 @@ impl Pipeline {
             };
             let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
             self.spans.arrive(&self.executor.session, args);
-            let coordinated = self.executor.coordinated(args).filter(|_| refused.is_none());
+            let command = self.executor.finder.find(args.at(0));
+            let coordinated = command.filter(|command| command.is_coordinated() && refused.is_none());
             let stepped = self.step(args, output);
             let plan = match stepped {
                 Stepped::Relayed => {
                     commands += 1;
                     continue;
                 }
-                Stepped::Unplanned if refused.is_none() => self.plan(args, coordinated, routes_by_default),
+                Stepped::Unplanned if refused.is_none() => self.plan(args, command, routes_by_default),
                 Stepped::Unplanned | Stepped::Ready => Plan::Run,
             };
             match plan {

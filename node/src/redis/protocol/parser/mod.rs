@@ -98,15 +98,13 @@ impl Parser {
 
     /// Returns the next complete request in the buffer. Limits are lower for clients that are not
     /// `authenticated`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn next<'a>(
         &'a mut self,
         buffer: &'a mut [u8],
         authenticated: bool,
     ) -> Result<Option<Args<'a>>, ProtocolError> {
-        if self.ahead.is_empty() {
-            self.look_ahead(buffer, authenticated);
-        }
+        self.look_ahead(buffer, authenticated);
         if let Some(request) = self.ahead.pop() {
             return Ok(Some(self.args(buffer, &request)));
         }
@@ -117,10 +115,19 @@ impl Parser {
 
     /// Parses the next requests ahead, if all earlier ones were consumed. Returns the number parsed. For
     /// `authenticated`, see [`next`](Self::next).
+    #[inline(always)]
     pub(crate) fn look_ahead(&mut self, buffer: &mut [u8], authenticated: bool) -> usize {
-        if !self.ahead.is_empty() || self.failed.is_some() {
-            return 0;
-        }
+        if self.has_ahead() || self.failed.is_some() { 0 } else { self.read_ahead(buffer, authenticated) }
+    }
+
+    /// Returns whether some requests were read ahead and not consumed yet.
+    #[inline(always)]
+    pub(crate) fn has_ahead(&self) -> bool {
+        !self.ahead.is_empty()
+    }
+
+    #[inline(never)]
+    fn read_ahead(&mut self, buffer: &mut [u8], authenticated: bool) -> usize {
         self.spans.drain(..self.first);
         self.first = 0;
         // The first request of a client may authenticate it, which changes the limits for the next one.
