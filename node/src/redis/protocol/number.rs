@@ -23,9 +23,9 @@ pub(crate) fn parse_i64(text: &[u8]) -> Option<i64> {
 pub(crate) fn parse_f64(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let value: f64 = text.parse().ok()?;
-    let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+    let mantissa = || text.split(['e', 'E']).next().unwrap_or_default();
     let overflow = value.is_infinite() && text.bytes().any(|byte| byte.is_ascii_digit());
-    let underflow = value == 0.0 && mantissa.bytes().any(|byte| matches!(byte, b'1'..=b'9'));
+    let underflow = value == 0.0 && mantissa().bytes().any(|byte| matches!(byte, b'1'..=b'9'));
     (!value.is_nan() && !overflow && !underflow).then_some(value)
 }
 
@@ -48,7 +48,8 @@ pub(crate) fn format_f64(value: f64) -> String {
         return if value > 0.0 { "inf".to_owned() } else { "-inf".to_owned() };
     }
     if value.fract() == 0.0 && value.abs() <= WHOLE_MAX {
-        return format!("{value:.0}");
+        // A float with a fixed precision is much slower to format than an integer, but no integer is -0.
+        return if value == 0.0 { value.to_string() } else { (value as i64).to_string() };
     }
     let scientific = format!("{value:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
