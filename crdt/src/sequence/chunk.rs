@@ -35,6 +35,23 @@ pub(super) fn record_bytes(Element { name, value, .. }: Element<'_>) -> usize {
 }
 
 impl Chunk {
+    /// Creates an empty chunk that records of `bytes` fill without growing it.
+    pub(super) fn for_records_of(bytes: usize) -> Self {
+        let count = CHUNK_BYTES_LIMIT / bytes;
+        Self {
+            records: Vec::with_capacity(count * bytes),
+            offsets: VecDeque::with_capacity(count),
+            dead_bytes: 0,
+        }
+    }
+
+    /// Removes all elements, and keeps the capacity.
+    pub(super) fn clear(&mut self) {
+        self.records.clear();
+        self.offsets.clear();
+        self.dead_bytes = 0;
+    }
+
     pub(super) fn len(&self) -> usize {
         self.offsets.len()
     }

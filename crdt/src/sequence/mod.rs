@@ -5,6 +5,7 @@
 mod chunk;
 mod iter;
 mod nearby;
+mod spares;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,9 @@ pub(crate) struct Sequence {
     group_len: usize,
     /// The number of entries of a stream.
     entry_len: usize,
+    /// Empty chunks for later pushes.
+    spares: Vec<Arc<Chunk>>,
+    /// The heap usage of the chunks and the spares.
     chunk_bytes: usize,
 }
 
@@ -83,8 +87,14 @@ pub(crate) struct Place {
 }
 
 /// The sequence of a value that has no positions.
-pub(crate) static EMPTY: Sequence =
-    Sequence { chunks: VecDeque::new(), len: 0, group_len: 0, entry_len: 0, chunk_bytes: 0 };
+pub(crate) static EMPTY: Sequence = Sequence {
+    chunks: VecDeque::new(),
+    len: 0,
+    group_len: 0,
+    entry_len: 0,
+    spares: Vec::new(),
+    chunk_bytes: 0,
+};
 
 impl Sequence {
     pub(crate) fn len(&self) -> usize {
@@ -125,6 +135,10 @@ impl Sequence {
             return self.end();
         }
         let chunk = if is_before(last.chunk.name(0)) {
+            // A pop at the tail looks for the last element.
+            if is_before(last.chunk.name(last.len.saturating_sub(2))) {
+                return Place { chunk: self.chunks.len() - 1, within: last.len - 1 };
+            }
             self.chunks.len() - 1
         } else if !ends_before(first) {
             0
@@ -215,8 +229,9 @@ impl Sequence {
 
     fn store(&mut self, Place { chunk: at, within }: Place, element: Element<'_>) {
         let bytes = record_bytes(element);
+        let is_at_end = within == 0 && (at == 0 || at == self.chunks.len());
         // The pending entries of a group are queues, although they lie in the middle.
-        let is_push = within == 0 && (at == 0 || at == self.chunks.len()) || is_of_group(element.name);
+        let is_push = is_at_end || is_of_group(element.name);
         let has_room = |at: usize| self.chunks.get(at).is_some_and(|shared| shared.chunk.has_room(bytes));
         if within == 0 && at > 0 && has_room(at - 1) {
             self.change(at - 1, |chunk| chunk.insert(chunk.len(), element, is_push));
@@ -229,16 +244,19 @@ impl Sequence {
                     self.change(full, Chunk::shrink);
                 }
             }
-            self.insert_chunk(at, Chunk::of([element].into_iter()));
+            let is_queued = is_at_end && !is_of_group(element.name);
+            let mut chunk = if is_queued { self.chunk_for_pushes(bytes) } else { Arc::default() };
+            Arc::make_mut(&mut chunk).insert(0, element, false);
+            self.insert_chunk(at, chunk);
         } else {
             let old = self.remove_chunk(at);
             let before = old.elements(0..within);
             let after = old.elements(within..old.len());
             if old.live_bytes() + bytes <= CHUNK_BYTES_LIMIT {
-                self.insert_chunk(at, Chunk::of(before.chain([element]).chain(after)));
+                self.insert_chunk(at, Arc::new(Chunk::of(before.chain([element]).chain(after))));
             } else {
-                self.insert_chunk(at, Chunk::of(before));
-                self.insert_chunk(at + 1, Chunk::of(after));
+                self.insert_chunk(at, Arc::new(Chunk::of(before)));
+                self.insert_chunk(at + 1, Arc::new(Chunk::of(after)));
                 self.store(Place { chunk: at + 1, within: 0 }, element);
                 self.join_if_small(at + 1);
                 self.join_if_small(at.saturating_sub(1));
@@ -253,9 +271,13 @@ impl Sequence {
         let is_entry = is_entry(name);
         self.group_len -= usize::from(is_of_group);
         self.entry_len -= usize::from(is_entry);
-        let is_inner = at > 0 && at + 1 < self.chunks.len();
+        let is_draining = self.spares_limit() > 0 && !is_of_group && self.is_end(Place { chunk: at, within });
+        let is_inner = !is_draining && at > 0 && at + 1 < self.chunks.len();
         if self.chunks[at].len == 1 {
-            self.remove_chunk(at);
+            let emptied = self.remove_chunk(at);
+            if is_draining {
+                self.keep_spare(emptied);
+            }
             if self.chunks.capacity() / 4 > self.chunks.len().max(4) {
                 self.chunks.shrink_to(2 * self.chunks.len());
             }
@@ -270,7 +292,7 @@ impl Sequence {
                     chunk.dead_bytes() > chunk.live_bytes().max(512)
                         || chunk.unused_bytes() > 2 * chunk.live_bytes() + 1024
                 };
-                if is_sparse {
+                if is_sparse && !is_draining {
                     *chunk = chunk.compacted();
                 }
             });
@@ -279,6 +301,13 @@ impl Sequence {
             self.join_if_small(at);
             self.join_if_small(at - 1);
         }
+        self.free_excess_spares();
+    }
+
+    /// Returns whether an element is the last one, or starts a chunk that only consumer groups precede.
+    fn is_end(&self, Place { chunk: at, within }: Place) -> bool {
+        let is_first = within == 0 && (at == 0 || is_of_group(self.chunks[at - 1].last_name()));
+        is_first || at + 1 == self.chunks.len() && within + 1 == self.chunks[at].len
     }
 
     /// Joins chunk `at` with the next one if together they fill at most half a chunk.
@@ -304,10 +333,10 @@ impl Sequence {
         self.chunk_bytes += shared.chunk.heap_bytes();
     }
 
-    fn insert_chunk(&mut self, at: usize, chunk: Chunk) {
+    fn insert_chunk(&mut self, at: usize, chunk: Arc<Chunk>) {
         self.len += chunk.len();
         self.chunk_bytes += chunk.heap_bytes();
-        self.chunks.insert(at, Shared { len: chunk.len(), chunk: Arc::new(chunk) });
+        self.chunks.insert(at, Shared { len: chunk.len(), chunk });
     }
 
     fn remove_chunk(&mut self, at: usize) -> Arc<Chunk> {

@@ -17,7 +17,10 @@ fn assert_holds(sequence: &Sequence, model: &Model) {
         assert_eq!(sequence.between(place..sequence.end()).count(), model.len() - rank);
     }
     let chunks = || sequence.chunks.iter().map(|shared| &shared.chunk);
-    assert_eq!(sequence.chunk_bytes, chunks().map(|chunk| chunk.heap_bytes()).sum::<usize>());
+    assert_eq!(
+        sequence.chunk_bytes,
+        chunks().chain(&sequence.spares).map(|chunk| chunk.heap_bytes()).sum::<usize>()
+    );
     assert!(chunks().all(|chunk| chunk.len() == 1 || chunk.len() > 1 && chunk.has_room(0)));
 }
 
@@ -77,4 +80,35 @@ fn sequence_matches_btree_map_and_clones_stay_unchanged() {
     }
     assert!(copies.iter().any(|(copy, _)| copy.chunks.len() > 100));
     copies.iter().chain([&(sequence, model)]).for_each(|(copy, model)| assert_holds(copy, model));
+}
+
+#[test]
+fn long_queue_reuses_its_chunks_and_frees_them_when_it_drains() {
+    const LEN: u32 = 4_000;
+    let mut sequence = Sequence::default();
+    let mut model = Model::new();
+    let mut copies = Vec::new();
+    let mut spares_max = 0;
+    for step in 0..4 * LEN {
+        if step < 3 * LEN {
+            let name = step.to_be_bytes();
+            let value = vec![step as u8; 400 + step as usize % 200];
+            sequence.insert(sequence.end(), Element { name: &name, stamp: Stamp::ZERO, value: &value });
+            model.insert(name, value);
+        }
+        if step >= LEN {
+            sequence.remove(Place::default());
+            model.pop_first();
+        }
+        spares_max = spares_max.max(sequence.spares.len());
+        if copies.is_empty() && !sequence.spares.is_empty() {
+            copies.push((sequence.clone(), model.clone()));
+        }
+        if step % 1_000 == 0 {
+            assert_holds(&sequence, &model);
+        }
+    }
+    assert!((1..=2).contains(&spares_max), "{spares_max}");
+    assert_eq!(sequence.chunk_bytes, 0);
+    assert_holds(&copies[0].0, &copies[0].1);
 }

@@ -33,3 +33,28 @@ fn queue_takes_what_is_counted_and_does_not_grow_with_use() {
         }
     }
 }
+
+#[test]
+fn turnover_of_a_long_queue_allocates_no_room_for_its_jobs() {
+    const LEN: usize = 4_000;
+    const JOB: &[u8] = &[b'j'; 2_000];
+    let _alone = ALONE.lock();
+    let door = Door::open();
+    let engine = door.node.engine();
+    let turn = |popped: usize| {
+        let turned = engine.write(b"queue", |key| {
+            let mut queue = key.list().unwrap();
+            for _ in 0..LEN {
+                queue.push(End::Head, [JOB].into_iter()).unwrap();
+                queue.pop(End::Tail, popped, |_| {}).unwrap();
+            }
+        });
+        turned.unwrap();
+    };
+    turn(0);
+    turn(1);
+    let region = Region::new(ALLOCATOR);
+    turn(1);
+    let allocated = region.change().bytes_allocated;
+    assert!(allocated < LEN * JOB.len() / 2, "{allocated} bytes");
+}
