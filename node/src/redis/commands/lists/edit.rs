@@ -2,7 +2,7 @@
 
 use rumour_crdt::List;
 
-use super::elements::{directed, from_end, rank, ranks};
+use super::elements::{directed, rank, ranks};
 use crate::redis::commands::arguments::{element_count, integer};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
@@ -45,7 +45,7 @@ pub(crate) fn lrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let count = if count == 0 { usize::MAX } else { count };
     reply.count(session.engine.write(args.at(1), |key| {
         key.list()?.remove(|list| {
-            from_end(list, end).filter(|element| element.value == args.at(3)).take(count).collect()
+            end.elements(list).filter(|element| element.value == args.at(3)).take(count).collect()
         })
     })??);
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rumour_crdt::{Element, List};
+use rumour_crdt::List;
 
 use crate::engine::{End, View};
 use crate::redis::protocol::CommandError;
@@ -19,12 +19,6 @@ pub(super) fn end(argument: &[u8]) -> Result<End, CommandError> {
         _ if argument.eq_ignore_ascii_case(b"right") => Ok(End::Tail),
         _ => Err(CommandError::Syntax),
     }
-}
-
-/// Iterates over all elements, starting at one end.
-pub(super) fn from_end(list: List<'_>, end: End) -> impl Iterator<Item = Element<'_>> + Clone {
-    let mut elements = list.iter();
-    std::iter::from_fn(move || if end == End::Head { elements.next() } else { elements.next_back() })
 }
 
 /// Splits a count whose sign says from which end elements are counted.

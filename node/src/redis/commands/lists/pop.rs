@@ -2,7 +2,7 @@
 //!
 //! The handler of a blocking command makes one attempt, and replies with null if it finds nothing.
 
-use super::elements::{end, from_end};
+use super::elements::end;
 use crate::base::database::name_of;
 use crate::caching::waiters::Interest;
 use crate::engine::{End, Engine};
@@ -88,26 +88,14 @@ struct Pop {
 impl Pop {
     /// Pops and replies if the key exists. Returns whether it did.
     fn attempt(self, engine: &Engine, key: &[u8], reply: &mut Reply<'_>) -> Result<bool, CommandError> {
-        let mut take = |value: &[u8]| {
-            self.begin_reply(key, 1, reply);
-            reply.bulk(value);
-            !reply.overflowed()
-        };
-        if self.count.is_none_or(|count| count == 1) && engine.pop_in_place(key, self.end, &mut take) {
-            return Ok(true);
-        }
-        engine.write(key, |writer| {
-            let mut writer = writer.list()?;
-            let Some(list) = writer.get() else { return Ok(false) };
-            let count = self.count.unwrap_or(1).min(list.len());
-            self.begin_reply(key, count, reply);
-            from_end(list, self.end).take(count).for_each(|element| reply.bulk(element.value));
+        let count = self.count.unwrap_or(1);
+        let existed = engine.pop_elements(key, self.end, count, &mut |list| {
+            self.begin_reply(key, count.min(list.len()), reply);
+            self.end.elements(list).take(count).for_each(|element| reply.bulk(element.value));
             // A reply that is too long is replaced by an error, so its elements must stay in the list.
-            if !reply.overflowed() {
-                writer.remove(|list| from_end(list, self.end).take(count).collect())?;
-            }
-            Ok(true)
-        })?
+            !reply.overflowed()
+        })?;
+        Ok(existed)
     }
 
     fn begin_reply(self, key: &[u8], count: usize, reply: &mut Reply<'_>) {

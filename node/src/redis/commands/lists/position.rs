@@ -1,6 +1,6 @@
 //! `LPOS`.
 
-use super::elements::{directed, from_end, list};
+use super::elements::{directed, list};
 use crate::engine::End;
 use crate::redis::commands::arguments::{element_count, positive_count};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -53,7 +53,7 @@ pub(crate) fn lpos(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let Search { end, skipped_matches, count, compared_limit } = Search::parse(args)?;
     let found = session.engine.read(args.at(1), |view| {
         let Some(list) = list(view)? else { return Ok(Vec::new()) };
-        let compared = from_end(list, end).take(compared_limit).enumerate();
+        let compared = end.elements(list).take(compared_limit).enumerate();
         let matches = compared.filter(|(_, element)| element.value == args.at(2));
         let ranks = matches.map(|(at, _)| if end == End::Head { at } else { list.len() - 1 - at });
         Ok::<_, CommandError>(ranks.skip(skipped_matches).take(count.unwrap_or(1)).collect())

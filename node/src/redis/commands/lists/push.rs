@@ -21,15 +21,6 @@ pub(crate) fn rpushx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
 }
 
 fn push(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, end: End, creates: bool) -> CommandResult {
-    if args.len() == 3
-        && let Some(len) = session.engine.push_in_place(args.at(1), end, args.at(2))
-    {
-        reply.count(len);
-        return Ok(());
-    }
-    reply.count(session.engine.write(args.at(1), |key| {
-        let mut list = key.list()?;
-        if creates || list.get().is_some() { list.push(end, args.from(2)) } else { Ok(0) }
-    })??);
+    reply.count(session.engine.push_elements(args.at(1), end, args.from(2), creates)?);
     Ok(())
 }

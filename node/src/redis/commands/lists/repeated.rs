@@ -1,6 +1,5 @@
 //! Several requests that each push or pop one element of the same list, executed as one write.
 
-use super::elements::from_end;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::redis::command::Repeatable;
@@ -27,26 +26,20 @@ impl Repeatable {
         match self {
             Self::Push(end) => {
                 engine.check_memory()?;
-                let len = engine
-                    .write(key, |key| key.list()?.push(end, requests.iter().map(|args| args.at(2))))??;
+                let len = engine.push_elements(key, end, requests.iter().map(|args| args.at(2)), true)?;
                 (len + 1 - count..=len).for_each(|len| reply.count(len));
-                Ok(())
             }
-            Self::Pop(end) => engine.write(key, |key| {
-                let mut writer = key.list()?;
-                let mut elements = writer.get().into_iter().flat_map(|list| from_end(list, end));
-                for _ in 0..count {
-                    match elements.next() {
-                        Some(element) => reply.bulk(element.value),
-                        None => reply.null(),
-                    }
+            Self::Pop(end) => {
+                let existed = engine.pop_elements(key, end, count, &mut |list| {
+                    end.elements(list).take(count).for_each(|element| reply.bulk(element.value));
+                    (list.len()..count).for_each(|_| reply.null());
+                    !reply.overflowed()
+                })?;
+                if !existed {
+                    (0..count).for_each(|_| reply.null());
                 }
-                drop(elements);
-                if !reply.overflowed() {
-                    writer.remove(|list| from_end(list, end).take(count).collect())?;
-                }
-                Ok(())
-            })?,
+            }
         }
+        Ok(())
     }
 }
