@@ -27,7 +27,7 @@ impl Block {
     /// Takes the maximum of each register, and returns whether any changed.
     pub(super) fn join(&mut self, other: &Self) -> bool {
         let before = self.clone();
-        self.0.iter_mut().zip(other.0).for_each(|(ours, theirs)| *ours = theirs.max(*ours));
+        self.0.iter_mut().zip(&other.0).for_each(|(ours, theirs)| *ours = u8::max(*ours, *theirs));
         *self != before
     }
 
@@ -39,13 +39,11 @@ impl Block {
             }
             return;
         }
-        // Three bytes hold four registers.
-        for (group, [low, middle, high]) in encoded.as_chunks().0.iter().enumerate() {
-            let bits = u32::from_le_bytes([*low, *middle, *high, 0]);
-            for at in 0..4 {
-                self.raise(group * 4 + at, (bits >> (at * REGISTER_BITS)) as u8);
-            }
+        let mut other = Self::ZERO;
+        for (registers, packed) in other.0.as_chunks_mut::<8>().0.iter_mut().zip(encoded.as_chunks::<6>().0) {
+            *registers = unpack(*packed);
         }
+        self.join(&other);
     }
 
     /// Returns the shorter encoding.
@@ -67,4 +65,15 @@ impl Block {
             out.extend_from_slice(&bits.to_le_bytes()[..3]);
         }
     }
+}
+
+/// Moves eight registers of six bits into a byte each, by separating their halves, quarters and eighths.
+fn unpack(packed: [u8; 6]) -> [u8; 8] {
+    let mut bytes = [0; 8];
+    bytes[..6].copy_from_slice(&packed);
+    let bits = u64::from_le_bytes(bytes);
+    let bits = (bits & 0x0000_0000_00ff_ffff) | ((bits & 0x0000_ffff_ff00_0000) << 8);
+    let bits = (bits & 0x0000_0fff_0000_0fff) | ((bits & 0x00ff_f000_00ff_f000) << 4);
+    let bits = (bits & 0x003f_003f_003f_003f) | ((bits & 0x0fc0_0fc0_0fc0_0fc0) << 2);
+    bits.to_le_bytes()
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{HyperLogLog, Lattice};
+use crate::{HyperLogLog, Lattice, Put};
 use block::{BLOCK_REGISTERS, Block};
 pub use redis_format::InvalidHyperLogLog;
 
@@ -63,7 +63,12 @@ impl Registers {
 
     /// Returns the registers that a key stores.
     pub fn stored(stored: HyperLogLog<'_>) -> Self {
-        Self::from_blocks(|index| stored_block(stored, index as u8))
+        let mut registers = Self::default();
+        for (index, puts) in stored.written_fields() {
+            let block = joined_block(puts);
+            registers.blocks[index] = (block != Block::ZERO).then(|| Box::new(block));
+        }
+        registers
     }
 
     fn from_blocks(block: impl Fn(usize) -> Block) -> Self {
@@ -77,7 +82,7 @@ impl Registers {
     pub fn puts(&self, stored: Option<HyperLogLog<'_>>) -> Vec<(u8, Bytes)> {
         let raised = (0..).zip(&self.blocks).filter_map(|(index, block)| {
             let block = block.as_deref()?;
-            let mut joined = stored.map_or(Block::ZERO, |stored| stored_block(stored, index));
+            let mut joined = stored.map_or(Block::ZERO, |stored| joined_block(stored.field(index)));
             joined.join(block).then(|| (index, joined.encode()))
         });
         let mut puts: Vec<_> = raised.collect();
@@ -89,13 +94,19 @@ impl Registers {
 
     /// Returns the estimated number of distinct elements. The standard error is 0.81 %.
     pub fn count(&self) -> u64 {
-        let mut histogram = [0; estimate::VALUES];
-        for block in &self.blocks {
-            match block {
-                Some(block) => block.0.iter().for_each(|value| histogram[usize::from(*value)] += 1),
-                None => histogram[0] += BLOCK_REGISTERS as u32,
+        // Neighbouring registers are often equal, and increments of one counter would wait for each other.
+        const LANES: usize = 8;
+        let mut lanes = [[0_u32; estimate::VALUES]; LANES];
+        for block in self.blocks.iter().flatten() {
+            for values in block.0.as_chunks::<LANES>().0.iter().filter(|values| **values != [0; LANES]) {
+                for (lane, value) in lanes.iter_mut().zip(values) {
+                    lane[usize::from(*value) % estimate::VALUES] += 1;
+                }
             }
         }
+        let mut histogram: [u32; estimate::VALUES] =
+            std::array::from_fn(|value| lanes.iter().map(|lane| lane[value]).sum());
+        histogram[0] = REGISTERS as u32 - histogram[1..].iter().sum::<u32>();
         estimate::cardinality(&histogram)
     }
 
@@ -145,8 +156,8 @@ impl Lattice for Registers {
 }
 
 /// Returns the maximum of the concurrent puts of one block.
-fn stored_block(stored: HyperLogLog<'_>, index: u8) -> Block {
+fn joined_block(puts: &[Put<Bytes>]) -> Block {
     let mut block = Block::ZERO;
-    stored.field(index).iter().for_each(|put| block.join_encoded(&put.value));
+    puts.iter().for_each(|put| block.join_encoded(&put.value));
     block
 }

@@ -31,6 +31,12 @@ impl<'a> HyperLogLog<'a> {
     pub fn field(self, index: u8) -> &'a [Put<Bytes>] {
         self.fields.get(&Self::name(index), 0).map_or(&[], Field::puts)
     }
+
+    /// Iterates over the indices and the puts of the fields that were written, in unspecified order.
+    pub(crate) fn written_fields(self) -> impl Iterator<Item = (usize, &'a [Put<Bytes>])> {
+        let fields = self.fields.iter(0).filter(|(name, _)| is_field(name));
+        fields.map(|(name, field)| (usize::from(name[1]), field.puts()))
+    }
 }
 
 pub(super) fn is_field(name: &[u8]) -> bool {

@@ -3,6 +3,7 @@
 //! They are plain state. The network side of each feature is in `services`.
 
 pub(crate) mod crdt_actors;
+pub(crate) mod estimates;
 pub(crate) mod key_signals;
 pub(crate) mod loads;
 pub(crate) mod namespace;

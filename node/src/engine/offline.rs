@@ -15,6 +15,7 @@ use crate::base::lock_order::RankedMutex;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::caching::crdt_actors::CrdtActors;
+use crate::caching::estimates::Estimates;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
@@ -132,6 +133,7 @@ pub(super) fn offline_replica(
         tracked: Arc::default(),
         waiters: Arc::default(),
         crdt_actors: CrdtActors::new(ActorId::new(actor)),
+        estimates: Estimates::default(),
         signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster),
         slot_state: RankedMutex::new(SlotState::everything()),

@@ -19,6 +19,7 @@ use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
 use crate::caching::crdt_actors::CrdtActors;
+use crate::caching::estimates::Estimates;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, ObservedKeys, Sources};
 use crate::caching::namespace::Namespaces;
@@ -78,6 +79,8 @@ pub(crate) struct Replica {
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) signals: KeySignals,
     pub(crate) crdt_actors: CrdtActors,
+    /// May be locked under a shard. No other lock is taken under its locks.
+    pub(crate) estimates: Estimates,
     /// The peers that poll this node for changed keys.
     pub(crate) subscriptions: Mutex<Subscriptions>,
     /// The health of the sources of this node's keys. No other lock is taken under its lock.

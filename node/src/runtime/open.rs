@@ -24,6 +24,7 @@ use crate::base::lock_order::RankedMutex;
 use crate::base::timeouts::COVERED_SKEW_MAX;
 use crate::base::traces::Tracer;
 use crate::caching::crdt_actors::CrdtActors;
+use crate::caching::estimates::Estimates;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
@@ -238,6 +239,7 @@ fn replica(
         tracked,
         waiters: Arc::default(),
         crdt_actors: CrdtActors::new(actor),
+        estimates: Estimates::default(),
         signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster(config, incarnation)),
         slot_state: RankedMutex::new(SlotState::everything()),

@@ -80,6 +80,7 @@ impl Query<'_> {
         let answer = |view: Option<View<'_>>| view.map_or(Ok(Reply::Missing), |view| self.answer(view));
         match self {
             Self::Versioned => Ok(Reply::Versioned(engine.get_versioned(key).map(Box::new))),
+            Self::Estimate => Ok(engine.estimate_distinct(key)?.map_or(Reply::Missing, Reply::Estimate)),
             Self::Expiry => engine.inspect(key, answer),
             _ => engine.read(key, answer),
         }
@@ -99,7 +100,7 @@ impl Query<'_> {
                 Ttl::At(at_ms) => Reply::Expiry(Some(Some(at_ms))),
             },
             Self::Siblings => Reply::Siblings(siblings_of(view.values())),
-            Self::Versioned => unreachable!("`apply` answers this query without a view"),
+            Self::Versioned | Self::Estimate => unreachable!("`apply` answers this query without a view"),
             Self::Field(field) => Reply::Text(view.field_text(field)),
             Self::FieldExpiry(field) => {
                 let field = view.map().and_then(|fields| fields.member(field, view.now_ms()));
@@ -140,7 +141,6 @@ impl Query<'_> {
                 Reply::Texts(elements.map(|element| Bytes::copy_from_slice(element.value)).collect())
             }
             Self::ListLen => Reply::Count(view.list().map_or(0, List::len)),
-            Self::Estimate => Reply::Estimate(registers_of(Some(view))?.count()),
             Self::Registers => Reply::Registers(Box::new(registers_of(Some(view))?)),
         })
     }

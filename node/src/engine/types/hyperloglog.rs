@@ -3,7 +3,7 @@
 
 use rumour_crdt::{InvalidHyperLogLog, Lattice, Registers, ValueType};
 
-use crate::engine::{View, Writer};
+use crate::engine::{Engine, View, Writer};
 use crate::error::CacheError;
 
 /// The reason that an operation on a HyperLogLog failed.
@@ -33,6 +33,17 @@ pub(crate) fn registers_of(view: Option<View<'_>>) -> Result<Registers, HyperLog
     }
     let text = view.text().ok_or(CacheError::wrong_type(ValueType::HyperLogLog))?;
     Ok(Registers::from_redis(&text)?)
+}
+
+impl Engine {
+    /// Returns the estimated number of distinct elements, or `None` if the key is missing.
+    pub(crate) fn estimate_distinct(&self, key: &[u8]) -> Result<Option<u64>, HyperLogLogError> {
+        self.read(key, |view| {
+            let Some(view) = view else { return Ok(None) };
+            let count = || registers_of(Some(view)).map(|registers| registers.count());
+            self.inner.estimates.get_or_compute(key, view.version(), count).map(Some)
+        })
+    }
 }
 
 impl Writer<'_> {

@@ -28,7 +28,12 @@ pub(crate) fn pfadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 pub(crate) fn pfcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.integer(i64::try_from(union(session, args)?.count()).unwrap_or(i64::MAX));
+    let count = if args.len() == 2 {
+        session.engine.estimate_distinct(args.at(1))?.unwrap_or(0)
+    } else {
+        union(session, args)?.count()
+    };
+    reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
     Ok(())
 }
 
