@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, BytesMut};
 
 use super::{Body, Entry, Marks};
 use crate::Stamp;
@@ -112,10 +112,40 @@ impl Entry {
         let body = if edits.is_empty() {
             self.body.clone()
         } else {
-            Body::Value(edited(&self.written_value()?, &edits))
+            let base = self.written_value()?;
+            let capacity = edits.iter().map(|edit| edit.value_len).fold(base.len(), usize::max);
+            let mut value = Vec::from(edited(copy_with_capacity(&base, capacity), &edits));
+            value.shrink_to_fit();
+            Body::Value(value.into())
         };
-        let marks = Marks::of(patch.tags().clone(), patch.is_compressed());
-        Some(Self { body, marks, ..patch.clone() })
+        Some(patch.with_patched_body(body))
+    }
+
+    /// Returns whether a patch replaces this state without a conflict, and can be made in the buffer of its value.
+    pub fn can_lend_value_to(&self, patch: &Self) -> bool {
+        let Body::Value(value) = &self.body else { return false };
+        let fits = |edit: &Edit<'_>| (value.len()..=with_spare_room(value.len())).contains(&edit.value_len);
+        self.is_plain()
+            && value.is_unique()
+            && self.newest() < patch.stamp
+            && patch.seen.covers(self.stamp.dot())
+            && self.missing_edits(patch).is_some_and(|edits| edits.iter().all(fits))
+    }
+
+    /// Like [`patched`](Self::patched), if this state [can lend its value](Self::can_lend_value_to). It is left with an
+    /// empty value, so the result must be merged into it. Changes nothing if it returns `None`.
+    pub fn take_patched(&mut self, patch: &Self) -> Option<Self> {
+        let edits = self.missing_edits(patch)?;
+        let mut value = BytesMut::from(self.take_value()?);
+        if edits.iter().any(|edit| edit.value_len > value.capacity()) {
+            value = copy_with_capacity(&value, with_spare_room(value.len()));
+        }
+        Some(patch.with_patched_body(Body::Value(edited(value, &edits).freeze())))
+    }
+
+    fn with_patched_body(&self, body: Body) -> Self {
+        let marks = Marks::of(self.tags().clone(), self.is_compressed());
+        Self { body, marks, ..self.clone() }
     }
 
     fn encoded_edits(&self) -> &[u8] {
@@ -145,15 +175,23 @@ impl Entry {
     }
 }
 
-fn edited(base: &[u8], edits: &[Edit<'_>]) -> Bytes {
-    let len = edits.iter().map(|edit| edit.value_len).fold(base.len(), usize::max);
-    let mut value = Vec::with_capacity(len);
-    value.extend_from_slice(base);
+/// Returns the capacity for a growing value, which is then copied only occasionally.
+fn with_spare_room(len: usize) -> usize {
+    len + len / 8
+}
+
+fn copy_with_capacity(value: &[u8], capacity: usize) -> BytesMut {
+    let mut copy = BytesMut::with_capacity(capacity);
+    copy.extend_from_slice(value);
+    copy
+}
+
+fn edited(mut value: BytesMut, edits: &[Edit<'_>]) -> BytesMut {
     for edit in edits {
         value.resize(edit.value_len, 0);
         value[edit.offset..][..edit.bytes.len()].copy_from_slice(edit.bytes);
     }
-    value.into_boxed_slice().into()
+    value
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub(crate) enum Applied {
     /// evicted.
     Discarded,
     /// The entry is a delta for a key that is absent or has ended here. Only the whole key shows whether it
-    /// belongs to the same life.
+    /// belongs to the same life. Or it is a patch that cannot be made in the stored value.
     NeedsWhole,
     /// The entry was merged, with this effect.
     Merged(Merged),
@@ -136,7 +136,8 @@ impl Store {
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
         // Only a faulty peer sends a patch outside replication. Its edits must not be stored as a value.
-        if incoming.is_patch() {
+        let is_patch = incoming.is_patch();
+        if is_patch && (!matches!(brought, Delivery::ByReplication(_)) || incoming.is_due(now_ms)) {
             return Applied::NeedsWhole;
         }
         incoming.expire(now_ms);
@@ -148,6 +149,9 @@ impl Store {
             Delivery::FromLog => self.lock(slot / SLOTS_PER_SHARD),
             _ => self.lock_for_merge(Located { slot, hash, key }, &incoming),
         };
+        if is_patch && !self.admits_patch(&shard, Located { slot, hash, key }, &incoming) {
+            return Applied::NeedsWhole;
+        }
         if let Delivery::FromDisk(hidden) = brought {
             if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
                 return Applied::Discarded;
@@ -229,6 +233,13 @@ impl Store {
             merged.overtaken |= was_hidden || may_be_overtaken;
         }
         applied
+    }
+
+    /// Returns whether a patch reaches the merge with a stored state. It must not be discarded, which may keep it.
+    fn admits_patch(&self, shard: &Shard, at: Located<'_>, patch: &Entry) -> bool {
+        self.held.contains(at.slot)
+            && shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_some()
+            && !self.replaces_fresh_start(shard, at, patch.stamp())
     }
 
     /// Returns whether merging a delta would make it look like a complete key. The rest of the key may be
@@ -436,6 +447,10 @@ impl Store {
                 return Applied::NeedsWhole;
             }
             let kept = if fences { self.fence(at, present.as_ref(), &incoming, life_ms) } else { None };
+            let lends_value = |held: &Entry| kept.is_none() && held.can_lend_value_to(&incoming);
+            if incoming.is_patch() && !present.as_ref().is_some_and(lends_value) {
+                return Applied::NeedsWhole;
+            }
             if present.is_none() {
                 let was_live = !incoming.is_dead(now_ms);
                 let is_removed = if was_live {
@@ -472,6 +487,10 @@ impl Store {
                 self.notify_ended(key, tracked_keys::Cause::Expired, Some((entry, entry.newest())));
             }
             let before = self.observer.is_some().then(|| entry.clone());
+            if incoming.is_patch() {
+                let Some(whole) = entry.take_patched(&incoming) else { return Applied::NeedsWhole };
+                incoming = whole;
+            }
             let mut replaced = ReplacedDots::new();
             let mut is_rebased = false;
             let kinds = entry.contents().map(Contents::kind).zip(incoming.contents().map(Contents::kind));

@@ -11,6 +11,7 @@ use super::fragmentation::process;
 use super::log_frame::{ChannelProgress, Flags};
 use super::messages::Ack;
 use super::reassembly::Incoming;
+use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
 use crate::progress::CollectedKey;
@@ -321,22 +322,30 @@ impl<'a> Merger<'a> {
     fn merge_entry(&mut self, key: &[u8], entry: Entry, due_ms: u64) {
         if entry.is_patch() {
             self.merge_patch(key, &entry, due_ms);
-        } else {
-            self.merge_as_of(key, entry, self.sender.read, due_ms);
+        } else if !self.merge_as_of(key, entry, self.sender.read, due_ms) {
+            self.want(key, false);
         }
     }
 
-    /// Rebuilds and merges the writer's entry, or asks for the key. The value is copied outside the shard's lock.
+    /// Rebuilds and merges the writer's entry, or asks for the key. A value that cannot be edited in the store is
+    /// copied outside the shard's lock.
     fn merge_patch(&mut self, key: &[u8], patch: &Entry, due_ms: u64) {
         let newest = patch.newest();
+        // A patch may have waited in the log, so it shows the sender's state only at the time of its write.
+        let read = self.sender.read.min(newest.time);
+        // The value of a journal's entry is inspected before it is merged.
+        let is_editable = database_of(key) != JOURNAL
+            && self.replica.store.peek(key, due_ms, |held| held.can_lend_value_to(patch)) == Some(true);
+        if is_editable && self.merge_as_of(key, patch.clone(), read, due_ms) {
+            return;
+        }
         let held = self.replica.store.copy(key, due_ms, Bytes::copy_from_slice);
         if held.as_ref().is_some_and(|held| held.supersedes(patch)) {
             self.note_write(newest);
             self.note_overtaken(key, newest);
             self.applied += 1;
         } else if let Some(entry) = held.and_then(|held| self.rebuild(&held, patch)) {
-            // A patch may have waited in the log, so it shows the sender's state only at the time of its write.
-            self.merge_as_of(key, entry, self.sender.read.min(newest.time), due_ms);
+            self.merge_as_of(key, entry, read, due_ms);
         } else {
             self.want(key, true);
         }
@@ -360,14 +369,15 @@ impl<'a> Merger<'a> {
         process(self.copied_bytes, || held.patched(patch))
     }
 
-    /// Merges an entry that the sender has read or written no earlier than `read`.
-    fn merge_as_of(&mut self, key: &[u8], entry: Entry, read: Hlc, due_ms: u64) {
+    /// Merges an entry that the sender has read or written no earlier than `read`. Returns `false` if it is a delta or
+    /// a patch, and the store needs the whole key.
+    fn merge_as_of(&mut self, key: &[u8], entry: Entry, read: Hlc, due_ms: u64) -> bool {
         let replica = self.replica;
         let from = self.sender.actor;
         let newest = entry.newest();
         let whole = !entry.is_delta();
         if !whole && self.needs_bases && replica.store.lacks_base_of(key, &entry) {
-            return self.want(key, false);
+            return false;
         }
         self.note_write(newest);
         // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
@@ -383,7 +393,7 @@ impl<'a> Merger<'a> {
         let sender = EntrySender { actor: from, read };
         let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(sender));
         if applied == Applied::NeedsWhole {
-            return self.want(key, false);
+            return false;
         }
         if !matches!(&applied, Applied::Merged(merged) if !merged.overtaken && !has_won) {
             self.note_overtaken(key, newest);
@@ -404,6 +414,7 @@ impl<'a> Merger<'a> {
         if let Some(version) = foreign {
             replica.release_replicated(key, version, from.get());
         }
+        true
     }
 
     fn note_overtaken(&mut self, key: &[u8], write: Stamp) {

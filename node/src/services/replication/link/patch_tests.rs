@@ -136,3 +136,30 @@ async fn peer_of_version_4_receives_one_whole_value() {
     }
     assert!(matches!(&items[..], [Item::Entry(_, entry)] if **entry == a.export()[0].1));
 }
+
+#[cfg(feature = "redis")]
+#[test]
+fn receiver_edits_its_value_without_a_copy_unless_a_reader_holds_it() {
+    let [a, b] = engines();
+    let mut wire = share(&a, &b, LARGE_BYTES);
+    let received = || b.engine().read(KEY, |view| view?.text()).expect("it has arrived");
+    let mut append = |offset: usize| {
+        let written = offset..offset + 1;
+        let appended = a.engine().write(KEY, |key| {
+            key.change_value(1, std::slice::from_ref(&written), |value| value.extend_from_slice(b"x"));
+        });
+        assert_eq!(appended, Ok(()));
+        assert!(wire.carry().0 < PATCH_BYTES_MAX);
+        assert_eq!(a.export(), b.export());
+    };
+    // The first edits give the value a buffer of its own, with room to grow.
+    append(LARGE_BYTES);
+    append(LARGE_BYTES + 1);
+    let buffer = received().as_ptr().addr();
+    append(LARGE_BYTES + 2);
+    let held = received();
+    assert_eq!(held.as_ptr().addr(), buffer);
+    append(LARGE_BYTES + 3);
+    assert_ne!(received().as_ptr().addr(), buffer);
+    assert_eq!(held.len(), LARGE_BYTES + 3);
+}
