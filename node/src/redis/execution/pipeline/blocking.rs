@@ -130,7 +130,17 @@ impl Pipeline {
             self.executor.finish(command, args, false);
             self.executor.is_repeating = true;
         }
+        // Ending the batch first would cost each pop of a pipeline a write to the socket and a barrier.
+        let attempts_now = blocked.rounds == 0
+            && !blocked.joins_first
+            && command.before_blocking.is_none()
+            && blocked.waiter.may_attempt()
+            && self.fetched.followers == 0
+            && !self.window.is_open();
         self.blocked = Some(blocked);
+        if attempts_now {
+            self.hold_next_attempt();
+        }
     }
 
     fn is_admitted(&mut self, command: &'static Command, args: Args<'_>) -> bool {
@@ -259,8 +269,14 @@ impl Pipeline {
                 return self.end_blocking();
             }
         }
+        self.hold_next_attempt();
+    }
+
+    fn hold_next_attempt(&mut self) {
+        let Some(blocked) = &mut self.blocked else { return };
+        let engine = &self.executor.session.engine;
         if blocked.attempts.is_empty() {
-            blocked.begin_round(!session.engine.has_peers() || session.engine.routing().has_one_primary());
+            blocked.begin_round(!engine.has_peers() || engine.routing().has_one_primary());
         }
         self.routing.held.extend(blocked.attempts.pop_front());
     }
