@@ -76,6 +76,18 @@ impl<'a> View<'a> {
         text.or_else(|| Some(Registers::stored(self.hyperloglog()?).to_redis()))
     }
 
+    /// Returns the length of the [text](Self::text), without decompressing it.
+    #[cfg(feature = "redis")]
+    pub(crate) fn text_len(&self) -> Option<usize> {
+        match self.held {
+            Held::Register(register) => Some(register.value.len()),
+            Held::Entry(entry) if entry.is_compressed() && entry.contents().is_none() => {
+                Some(entry.payload_bytes())
+            }
+            Held::Packed(_) | Held::Entry(_) => self.text().map(|text| text.len()),
+        }
+    }
+
     /// Calls `read` with an element of a map, a set or a sorted set. Returns `None` if there is no such element.
     pub(crate) fn element<R>(&self, name: &[u8], mut read: impl FnMut(ElementRef<'_>) -> R) -> Option<R> {
         match self.held {

@@ -8,7 +8,8 @@ use crate::redis::session::Session;
 use crate::replica::limits::WriteLimits;
 
 pub(crate) fn strlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.count(session.engine.read(args.at(1), string)?.map_or(0, |value| value.len()));
+    let len = session.engine.read(args.at(1), |view| view.map_or(Some(0), |view| view.text_len()));
+    reply.count(len.ok_or(CommandError::WrongType)?);
     Ok(())
 }
 
