@@ -6,6 +6,9 @@
 //!
 //! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
 //! releases it. The writes made under the exclusive lock are one unit.
+//!
+//! A write of one key that must stay in order with its receipt or its notifications shares the lock, and also
+//! [locks its slot](super::slot_locks).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +17,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
 use crate::base::counters::Counter;
+use crate::base::slot_locks::LockedSlots;
 use crate::base::worker;
 
 /// How long a pause waits for the running commands.
@@ -37,6 +41,10 @@ pub(crate) enum Buffering {
 pub(crate) trait WriteBuffers: Send + Sync {
     /// Appends this thread's records, and sets the buffering of later ones. Returns the previous setting.
     fn set_buffering(&self, buffering: Buffering) -> Buffering;
+
+    /// Keeps other threads from writing these keys, whose earlier writes are then all in the logs. Returns `None` if
+    /// the caller needs the exclusive lock instead.
+    fn lock_keys(&self, keys: &[&[u8]]) -> Option<LockedSlots<'_>>;
 }
 
 /// The lock of one node.
@@ -60,13 +68,19 @@ impl Drop for Stopwatch<'_> {
     }
 }
 
+/// The means by which a unit keeps other writers away.
+enum Isolation<'a> {
+    Node { _held: (Stopwatch<'a>, RwLockWriteGuard<'a, ()>) },
+    Slots { _held: LockedSlots<'a> },
+}
+
 /// A guard that holds the lock for one connection.
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
+    /// Set if all work under this guard is one unit. Slots must be unlocked before `shared` is dropped.
+    isolation: Option<Isolation<'a>>,
     /// The read guard. It is `None` while the lock is held exclusively or released.
     shared: Option<RwLockReadGuard<'a, ()>>,
-    /// The write guard, if the lock is held exclusively until this guard is dropped.
-    exclusive: Option<(Stopwatch<'a>, RwLockWriteGuard<'a, ()>)>,
     /// The thread's buffering before it took the lock.
     before: Buffering,
 }
@@ -89,7 +103,7 @@ impl ExecutionLock {
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
         let shared = Some(worker::read(&self.lock));
         let before = self.buffers.set_buffering(Buffering::Batch);
-        ExecutionGuard { lock: self, shared, exclusive: None, before }
+        ExecutionGuard { lock: self, shared, isolation: None, before }
     }
 
     /// Like `shared`, for an application's tasks. If they blocked all threads of the runtime, a script that holds
@@ -99,7 +113,7 @@ impl ExecutionLock {
         loop {
             if let Some(shared) = self.lock.try_read_for(std::mem::take(&mut patience)) {
                 let before = self.buffers.set_buffering(Buffering::Batch);
-                return ExecutionGuard { lock: self, shared: Some(shared), exclusive: None, before };
+                return ExecutionGuard { lock: self, shared: Some(shared), isolation: None, before };
             }
             if tokio::runtime::Handle::try_current().is_err() {
                 return self.shared();
@@ -110,9 +124,19 @@ impl ExecutionLock {
 
     /// Takes the lock exclusively, for a batch whose writes must be one unit.
     pub(crate) fn exclusive(&self) -> ExecutionGuard<'_> {
-        let exclusive = Some(self.timed(worker::write(&self.lock)));
+        let isolation = Some(Isolation::Node { _held: self.timed(worker::write(&self.lock)) });
         let before = self.buffers.set_buffering(Buffering::Unit);
-        ExecutionGuard { lock: self, shared: None, exclusive, before }
+        ExecutionGuard { lock: self, shared: None, isolation, before }
+    }
+
+    /// Like `exclusive`, for commands that each use only one of `keys`. Usually only the writers of their slots wait.
+    pub(crate) fn for_keys(&self, keys: &[&[u8]]) -> ExecutionGuard<'_> {
+        let mut guard = self.shared();
+        if guard.lock_keys(keys) {
+            return guard;
+        }
+        drop(guard);
+        self.exclusive()
     }
 
     /// Returns a guard for the merge of a peer's unit. It keeps commands from running, unless a long command or script
@@ -131,11 +155,31 @@ impl ExecutionLock {
 }
 
 impl ExecutionGuard<'_> {
+    /// Begins a unit, and returns whether the slots of its keys could be locked.
+    fn lock_keys(&mut self, keys: &[&[u8]]) -> bool {
+        let lock = self.lock;
+        lock.buffers.set_buffering(Buffering::Unit);
+        self.isolation = lock.buffers.lock_keys(keys).map(|slots| Isolation::Slots { _held: slots });
+        self.isolation.is_some()
+    }
+
+    /// Calls `run` as a unit, while no other thread writes `key`.
+    #[cfg(feature = "redis")]
+    pub(crate) fn with_key<R>(&mut self, key: &[u8], run: impl FnOnce() -> R) -> R {
+        if self.isolation.is_some() || !self.lock_keys(&[key]) {
+            return self.exclusive(run);
+        }
+        let result = run();
+        self.lock.buffers.set_buffering(Buffering::Batch);
+        self.isolation = None;
+        result
+    }
+
     /// Releases a shared lock during slow work on snapshots. A command that waited to take the lock exclusively would
     /// hold up all others meanwhile.
     #[cfg(feature = "redis")]
     pub(crate) fn unlocked<R>(&mut self, run: impl FnOnce() -> R) -> R {
-        if self.exclusive.is_some() {
+        if self.isolation.is_some() {
             return run();
         }
         let ExecutionLock { lock, buffers, .. } = self.lock;
@@ -148,8 +192,9 @@ impl ExecutionGuard<'_> {
     }
 
     /// Calls `run` with the lock held exclusively, after other connections have stopped executing commands.
+    /// A guard that was taken for a unit keeps the isolation that it has.
     pub(crate) fn exclusive<R>(&mut self, run: impl FnOnce() -> R) -> R {
-        if self.exclusive.is_some() {
+        if self.isolation.is_some() {
             return run();
         }
         let ExecutionLock { lock, buffers, .. } = self.lock;
@@ -179,6 +224,10 @@ mod tests {
     impl WriteBuffers for NoBuffers {
         fn set_buffering(&self, _: Buffering) -> Buffering {
             Buffering::Off
+        }
+
+        fn lock_keys(&self, _: &[&[u8]]) -> Option<LockedSlots<'_>> {
+            None
         }
     }
 

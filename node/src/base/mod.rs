@@ -23,6 +23,7 @@ pub(crate) mod process;
 pub(crate) mod route;
 pub mod secrets;
 pub(crate) mod shutdown;
+pub(crate) mod slot_locks;
 pub(crate) mod standstill;
 pub mod text;
 pub(crate) mod timeouts;

@@ -42,7 +42,7 @@ impl Standstill {
     /// transaction.
     #[cfg(feature = "redis")]
     pub(crate) fn begin(&self, now_ms: impl Fn() -> u64) -> (StandstillGuard<'_>, u64) {
-        let locked = self.lock.lock();
+        let locked = worker::lock_reentrant(&self.lock);
         let before_ms = self.at_ms.load(SeqCst);
         if before_ms == RUNNING {
             // The clock is read again, so that no thread which has missed the first store has a later time.
@@ -55,6 +55,11 @@ impl Standstill {
     #[inline(always)]
     pub(crate) fn is_active(&self) -> bool {
         self.at_ms.load(SeqCst) != RUNNING
+    }
+
+    /// Returns whether this thread has stopped the time.
+    pub(crate) fn is_own(&self) -> bool {
+        self.lock.is_owned_by_current_thread()
     }
 
     /// Returns the time up to which data may be dropped as expired, given the current time.

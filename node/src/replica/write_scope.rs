@@ -13,6 +13,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp, WriteRecord};
 
 use super::Replica;
 use crate::base::execution_lock::{Buffering, WriteBuffers};
+use crate::base::slot_locks::LockedSlots;
 use crate::cluster::slot::slot_of;
 use crate::replica::outbox::{
     AckTracker, Buffer, ChangePayload, INLINE_BYTES_LIMIT, KeyWrite, OutboundChange, Priority,
@@ -31,6 +32,10 @@ const SHORT_RECORD_BYTES: usize = 48;
 const CAPTURED_AGE_MS_MAX: u64 = 500;
 /// The number of times that a task yields to an open write before it sleeps.
 const YIELDS: usize = 32;
+/// How often a thread that has locked slots looks again for unlogged writes. That outlasts a short write.
+const SPINS: usize = 256;
+/// An expiry that is further away than this does not become due during a write.
+const NEAR_EXPIRY_MS: u64 = 2_000;
 
 thread_local! {
     static SCOPE: RefCell<ScopeState> = RefCell::default();
@@ -86,9 +91,31 @@ impl WriteBuffers for Replica {
             before
         })
     }
+
+    fn lock_keys(&self, keys: &[&[u8]]) -> Option<LockedSlots<'_>> {
+        let locked = self.store.lock_slots_of(keys)?;
+        // The wait is bounded, because the thread with the unlogged write may itself wait for these slots.
+        let mut spins_left = SPINS;
+        for key in keys {
+            while self.may_show_unlogged(key) {
+                spins_left = spins_left.checked_sub(1)?;
+                std::hint::spin_loop();
+            }
+        }
+        // Time stands still for a write with notifications. It could renew a key that a reader has found expired.
+        let may_revive = self.signals.is_notifying() && keys.iter().any(|key| self.expires_soon(key));
+        (!may_revive).then_some(locked)
+    }
 }
 
 impl Replica {
+    fn expires_soon(&self, key: &[u8]) -> bool {
+        let Some(at_ms) = self.store.peek(key, 0, |entry| entry.expiry().at_ms).flatten() else {
+            return false;
+        };
+        at_ms.checked_sub(self.clock.data_ms()).is_some_and(|left_ms| left_ms < NEAR_EXPIRY_MS)
+    }
+
     /// Logs a local write for the other owners. Call it under the write's [guard](crate::store::Store::changing), and
     /// not under a shard's lock. `tracker` is notified of their acknowledgements.
     #[inline]

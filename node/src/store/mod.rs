@@ -43,6 +43,7 @@ use crate::base::database::DATABASES;
 use crate::base::env::Observer;
 use crate::base::fault_points::FaultPoints;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
+use crate::base::slot_locks::SlotLocks;
 use crate::base::standstill::Standstill;
 use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
@@ -123,6 +124,7 @@ pub(crate) struct Store {
     /// The slots whose dead records stay, because other nodes keep foreign copies in them.
     copied: Marked,
     standstill: Arc<Standstill>,
+    slot_locks: SlotLocks,
     /// The slots in which this node has discarded no write to a key that it may not evict.
     complete: Marked,
     may_drop_shares: AtomicBool,
@@ -188,6 +190,7 @@ impl Store {
             is_gaining: AtomicBool::new(false),
             copied: Marked::none(),
             standstill: Arc::default(),
+            slot_locks: SlotLocks::default(),
             complete: Marked::all(),
             may_drop_shares: AtomicBool::new(false),
             pruned: PrunedDots::default(),

@@ -69,7 +69,7 @@ pub(super) async fn execute(
         let engine = own.as_ref().unwrap_or(engine);
         let Some(pins) = prepare(engine, key, call, role).await.transpose() else { return Ok(None) };
         let lock = engine.borrow_execution_lock();
-        let mut guard = if job.is_some() { lock.exclusive() } else { lock.await_shared().await };
+        let mut guard = if job.is_some() { lock.for_keys(&[key]) } else { lock.await_shared().await };
 
         // The owners or the primary may have changed meanwhile.
         let term = if role.is_primary() { engine.lead(key) } else { Some(None) };

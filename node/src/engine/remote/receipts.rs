@@ -9,7 +9,7 @@ impl Engine {
     /// Ends this thread's unit with the receipt of a job for `slot`. Returns whether the owners get it, which they do
     /// only if the unit has changes: a write that changes nothing needs no round trip.
     ///
-    /// The caller must hold the execution lock exclusively. Otherwise another thread could build on the changes and
+    /// The caller must keep other writers from the job's keys. Otherwise another thread could build on the changes and
     /// log its own first, or the replies could show a write that follows them in the log.
     pub(crate) fn log_receipt(&self, receipt: Receipt, slot: u16) -> bool {
         let is_unconfirmed = self.is_unconfirmed();

@@ -238,7 +238,11 @@ impl Engine {
             .then(|| PinGuard::new(&self.inner, keys.iter().copied().map(Bytes::copy_from_slice).collect()));
         let execute = || {
             let lock = self.borrow_execution_lock();
-            let mut guard = if id.is_some() { lock.exclusive() } else { lock.shared() };
+            let mut guard = match operation.change {
+                _ if id.is_none() => lock.shared(),
+                ListChange::MoveTo(_) => lock.exclusive(),
+                _ => lock.for_keys(&keys),
+            };
             // The primary may have changed during the fetch.
             let Some(term) = self.lead(&operation.key) else { return Ok(None) };
             let _routed = term.is_some().then(RoutedWrites::begin);

@@ -33,6 +33,11 @@ fn uses_several_keys(command: &Command, args: Args<'_>) -> bool {
     command.key_args(args).nth(1).is_some() || (command.pattern_option)(args).is_some()
 }
 
+/// Returns the key of a request that uses exactly one, in one step.
+pub(super) fn sole_key<'a>(command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
+    command.key_args(args).next().filter(|_| !command.exclusive && !uses_several_keys(command, args))
+}
+
 /// Executes the requests of one connection, one after the other.
 #[derive(Debug)]
 pub(crate) struct Executor {
@@ -152,7 +157,7 @@ impl Executor {
             reply.simple("QUEUED");
             return Ok(());
         }
-        // Monitors and subscribers see the true order only if no other command runs between a write and its report.
+        // Monitors and subscribers see the true order only if no other reported command runs before a write's report.
         let is_monitored_write = command.has(flag::WRITE)
             && (self.session.server.monitors.has_any() || self.session.engine.notifies());
         let may_have_several_keys = command.keys.last != 1 || command.has(flag::MOVABLE_KEYS);
@@ -168,6 +173,12 @@ impl Executor {
             return self.read_snapshots(command, args, reply, guard);
         }
         self.run(command, args, reply)
+    }
+
+    /// Returns whether monitors or subscribers see reads, which must then wait for writes to be reported.
+    pub(super) fn reports_reads(&self) -> bool {
+        let Session { server, engine, .. } = &self.session;
+        server.monitors.has_any() || engine.notifies() && engine.pubsub().events().has('m')
     }
 
     /// Tracking begins in `run`, and would miss the changes since earlier snapshots.
@@ -205,6 +216,10 @@ impl Executor {
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
     ) -> CommandResult {
+        // Other connections need not wait for the cache misses.
+        if uses_several_keys(command, args) {
+            self.session.engine.prefetch(command.key_args(args));
+        }
         // Snapshots are searched one by one, and do not include the keys that a pattern names.
         let uses_snapshots = (command.reads_keys() || command.stores_result || command.prepare.is_some())
             && args.len() <= MANY_ARGUMENTS
@@ -214,7 +229,10 @@ impl Executor {
             return self.write_from_snapshots(command, args, reply, guard);
         }
         if !uses_snapshots || self.is_tracked() {
-            return guard.exclusive(|| self.run(command, args, reply));
+            return match sole_key(command, args).filter(|_| !self.reports_reads()) {
+                Some(key) => guard.with_key(key, || self.run(command, args, reply)),
+                None => guard.exclusive(|| self.run(command, args, reply)),
+            };
         }
         guard.exclusive(|| command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key)));
         self.read_snapshots(command, args, reply, guard)
@@ -306,6 +324,7 @@ impl Executor {
             return self.run_and_notify(command, args, reply);
         }
         // Expiry pauses here. Otherwise the new value could expire first, and the write's events would be lost or late.
+        // Only one thread at a time can pause it, so the events of all keys have the order of their writes.
         Engine::at_standstill(self, |it| &mut it.session.engine, |it| it.run_and_notify(command, args, reply))
     }
 

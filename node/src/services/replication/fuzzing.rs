@@ -28,6 +28,6 @@ pub(crate) fn merge_frames(replica: &Replica, frames: Vec<Vec<u8>>) {
         let Ok(mut frame) = Incoming::of_log(body, LOG_WRITER) else { continue };
         let _ = frame.written();
         let is_valid = frame.peek().is_ok();
-        assert_eq!(apply(replica, LOG_WRITER, frame, &mut progress).is_ok(), is_valid);
+        assert_eq!(apply(replica, LOG_WRITER, frame, &mut progress, || ()).is_ok(), is_valid);
     }
 }

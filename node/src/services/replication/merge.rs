@@ -20,22 +20,30 @@ use crate::replica::outbox::{OutboundChange, PayloadForm, Priority, Records};
 use crate::store::{Applied, Delivery, EntrySender, PREFETCH_LIMIT, is_written_only_by};
 
 /// Merges the entries of a frame. Also returns the keys that the source must send whole. Returns no acknowledgement
-/// if the frame is rejected, because its units cannot be merged without those keys.
+/// if the frame is rejected, because its units cannot be merged without those keys. `pause_commands` returns a
+/// guard, which is kept only while a client could see a part of a unit.
 ///
 /// # Errors
 /// Fails at the first malformed entry of a batch. Nothing of a malformed log frame is merged.
-pub(super) fn apply(
+pub(super) fn apply<G>(
     replica: &Replica,
     from: ActorId,
     mut batch: Incoming,
     progress: &mut ChannelProgress,
+    pause_commands: impl FnOnce() -> G,
 ) -> Result<(Option<Ack>, BTreeSet<Bytes>), CodecError> {
     replica.follow(batch.clock, Stamp::ZERO);
     let caught_up = replica.cluster.lock().progress().caught_up;
     let has_entries = !batch.is_empty();
+    let bytes = batch.records().cloned();
+    let received = bytes.as_ref().map(|bytes| decode(bytes, from, &mut batch.attachments)).transpose()?;
+    let has_units = batch.flags.has(Flags::UNITS);
+    let has_steps = has_units && count_steps(replica, &mut batch, received.as_deref())? > 1;
+
+    let paused = has_steps.then(pause_commands);
     let mut merger = Merger::new(replica, from, &mut batch, caught_up.is_none());
-    let is_admitted = match batch.records() {
-        Some(records) => merger.merge_records(records)?,
+    let is_admitted = match received {
+        Some(received) => merger.merge_records(received),
         None => merger.merge_entries(&mut batch)?,
     };
     let Merger {
@@ -44,7 +52,9 @@ pub(super) fn apply(
     if !is_admitted {
         return Ok((None, wanted));
     }
-    replica.units.note_frame(from, newest, batch.flags.has(Flags::UNITS));
+    replica.units.note_frame(from, newest, has_units);
+    drop(paused);
+
     replica.counters.replication_applied.add(applied);
     replica.hurry_removal();
     if last_seq > 0 {
@@ -66,6 +76,44 @@ pub(super) fn apply(
     // stored when that configuration is reported.
     let progress = ConfigProgress { caught_up, ..replica.cluster.lock().progress() };
     Ok((Some(Ack { number: batch.number, clock, refused, gone, complete, overtaken, progress }), wanted))
+}
+
+/// Validates the records of a log frame. Returns its changes, and collects its attachments.
+fn decode<'a>(
+    bytes: &'a Bytes,
+    from: ActorId,
+    attachments: &mut Vec<Bytes>,
+) -> Result<Vec<Received<'a>>, CodecError> {
+    /// A guess that avoids most reallocations.
+    const RECORD_BYTES: usize = 48;
+    let mut records = Records::new(0, bytes);
+    let mut received = Vec::with_capacity((bytes.len() / RECORD_BYTES).min(4096));
+    for (_, record) in records.by_ref() {
+        let write = match record.form() {
+            _ if record.is_attachment() => {
+                attachments.push(bytes.slice_ref(record.payload));
+                continue;
+            }
+            PayloadForm::Write => Write::Record(record.to_write(from)?),
+            _ => Write::Entry(Box::new(record.to_entry(from)?)),
+        };
+        received.push(Received { key: record.key, write });
+    }
+    records.finish()?;
+    Ok(received)
+}
+
+/// Returns the number of a frame's changes, including a new flush. Decodes the entries of a batch.
+fn count_steps(
+    replica: &Replica,
+    batch: &mut Incoming,
+    received: Option<&[Received<'_>]>,
+) -> Result<usize, CodecError> {
+    let changes = match received {
+        Some(received) => received.len(),
+        None => batch.peek()?.len(),
+    };
+    Ok(changes + usize::from(batch.flushed > replica.store.flushed()))
 }
 
 /// A validated record of a log frame.
@@ -170,27 +218,10 @@ impl<'a> Merger<'a> {
     }
 
     /// Returns whether the frame is [admitted](Self::admit), as does `merge_entries`.
-    fn merge_records(&mut self, bytes: &Bytes) -> Result<bool, CodecError> {
-        /// A guess that avoids most reallocations.
-        const RECORD_BYTES: usize = 48;
+    fn merge_records(&mut self, received: Vec<Received<'_>>) -> bool {
         let replica = self.replica;
-        let from = self.sender.actor;
-        let mut records = Records::new(0, bytes);
-        let mut received = Vec::with_capacity((bytes.len() / RECORD_BYTES).min(4096));
-        for (_, record) in records.by_ref() {
-            let write = match record.form() {
-                _ if record.is_attachment() => {
-                    self.attachments.push(bytes.slice_ref(record.payload));
-                    continue;
-                }
-                PayloadForm::Write => Write::Record(record.to_write(from)?),
-                _ => Write::Entry(Box::new(record.to_entry(from)?)),
-            };
-            received.push(Received { key: record.key, write });
-        }
-        records.finish()?;
         if !self.admit(received.len(), &|at| received[at].outline(), &|at| received[at].expires_at_ms()) {
-            return Ok(false);
+            return false;
         }
         let are_observed = self.observe(received.iter().map(Received::newest));
         let due_ms = replica.clock.due_ms();
@@ -205,7 +236,7 @@ impl<'a> Merger<'a> {
                 }
             }
         }
-        Ok(true)
+        true
     }
 
     fn merge_entries(&mut self, batch: &mut Incoming) -> Result<bool, CodecError> {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::arrivals::{Answer, Arrival, Arrivals, RESUME_WITHIN};
 use super::fragmentation::process;
-use super::log_frame::{ChannelProgress, Flags};
+use super::log_frame::ChannelProgress;
 use super::merge::apply;
 use super::messages::{ChannelError, kind};
 use super::reassembly::{Incoming, JoinError};
@@ -204,10 +204,7 @@ impl Channel<'_> {
             arrival.decoded = Some(batch);
             return Err(error);
         }
-        let merge = || {
-            let _paused = batch.flags.has(Flags::UNITS).then(|| lock.pause_commands());
-            apply(replica, source, batch, &mut self.progress)
-        };
+        let merge = || apply(replica, source, batch, &mut self.progress, || lock.pause_commands());
         Ok(process(bytes, merge)?)
     }
 

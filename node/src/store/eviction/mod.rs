@@ -27,6 +27,7 @@ use super::layout::record::{Held, Record};
 use super::layout::shard::{Candidate, Shard};
 use super::{Actors, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
+use crate::base::slot_locks::LockedSlots;
 use crate::cluster::slot::slot_of;
 use crate::progress::{OpenWrite, OpenWrites};
 use crate::store::disk::DiskTier;
@@ -122,14 +123,37 @@ impl Store {
     }
 
     /// Marks that a key is about to be changed and queued for peers, until the returned guard is dropped.
+    /// Waits while another thread has locked its slot, so the caller must hold no lock that a command takes.
     #[inline]
     pub(crate) fn changing(&self, key: &[u8]) -> Changing<'_> {
-        let in_shard = self.counts_changes().then(|| {
-            let changes = &self.memory.unqueued[usize::from(slot_of(key)) / SLOTS_PER_SHARD];
-            changes.fetch_add(1, SeqCst);
-            changes
-        });
+        let in_shard = self.counts_changes().then(|| self.count_change(key));
         Changing { in_shard, _open: self.open_writes.begin() }
+    }
+
+    fn count_change(&self, key: &[u8]) -> &AtomicUsize {
+        let slot = slot_of(key);
+        let changes = &self.memory.unqueued[usize::from(slot) / SLOTS_PER_SHARD];
+        // The count rises first, so either this thread sees the lock, or the lock's holder sees the change.
+        changes.fetch_add(1, SeqCst);
+        if self.slot_locks.blocks(slot) {
+            self.wait_for_slot(slot, changes);
+        }
+        changes
+    }
+
+    #[cold]
+    fn wait_for_slot(&self, slot: u16, changes: &AtomicUsize) {
+        // A write stops the time without its slot if notifications have just been turned on. The holder may wait for it.
+        if !self.standstill.is_own() {
+            changes.fetch_sub(1, SeqCst);
+            self.slot_locks.wait(slot, || changes.fetch_add(1, SeqCst));
+        }
+    }
+
+    /// Keeps other threads from beginning to [change](Self::changing) these keys. Returns `None` unless changes are
+    /// [counted](Self::counts_changes).
+    pub(crate) fn lock_slots_of(&self, keys: &[&[u8]]) -> Option<LockedSlots<'_>> {
+        self.counts_changes().then(|| self.slot_locks.lock(keys.iter().copied().map(slot_of)))
     }
 
     /// Like [`changing`](Self::changing), for a write that stores nothing, so that there is nothing to spare.

@@ -56,7 +56,7 @@ impl Pipeline {
         self.executor.session.refresh_user();
         let lock = &server.execution_lock;
         let has_receipt = self.routing.receipt.is_some();
-        let mut guard = if has_receipt { lock.exclusive() } else { lock.shared() };
+        let mut guard = if has_receipt { self.lock_for_receipt(lock) } else { lock.shared() };
         // A pause may have begun during the wait for the lock.
         self.close_if_paused();
         let began = Instant::now();

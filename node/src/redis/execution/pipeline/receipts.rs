@@ -6,12 +6,17 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::Pipeline;
+use crate::base::execution_lock::{ExecutionGuard, ExecutionLock};
 use crate::cluster::slot::slot_of;
 use crate::redis::command::Command;
 use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::executor::sole_key;
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, OwnedArgs, try_split_reply};
 use crate::services::routing::{JobId, JobResult, LaneGuard, RECEIPT_BYTES_LIMIT, Receipt, RoutingService};
+
+/// The maximum number of requests whose slots are locked. Each batch of a job locks those of all remaining requests.
+const LOCKED_REQUESTS_LIMIT: usize = 128;
 
 /// The replies of a job that are in no logged receipt yet. A batch without changes logs none.
 #[derive(Debug)]
@@ -71,6 +76,27 @@ impl Pipeline {
         }
         self.routing.receipt =
             Some(Box::new(ReceiptDraft { id, requests, slots, first: None, earlier: Vec::new(), start: 0 }));
+    }
+
+    /// Takes the lock for a batch that logs a receipt.
+    #[inline(never)]
+    pub(super) fn lock_for_receipt<'a>(&self, lock: &'a ExecutionLock) -> ExecutionGuard<'a> {
+        match self.sole_keys() {
+            Some(keys) => lock.for_keys(&keys),
+            None => lock.exclusive(),
+        }
+    }
+
+    /// Returns the key of each unanswered request, or `None` if the batch needs the exclusive lock.
+    fn sole_keys(&self) -> Option<Vec<&[u8]>> {
+        let unanswered = self.routing.held.len() + usize::from(self.pending.is_some());
+        // With notifications, a key that expires soon needs the exclusive lock, and any request may set an expiry.
+        let limit = if self.executor.session.engine.notifies() { 1 } else { LOCKED_REQUESTS_LIMIT };
+        if unanswered > limit || self.executor.reports_reads() {
+            return None;
+        }
+        let requests = self.pending.iter().map(|pending| &pending.args).chain(&self.routing.held);
+        requests.map(OwnedArgs::args).map(|args| sole_key(COMMANDS.named(args)?, args)).collect()
     }
 
     /// Notes where the replies of the batch that begins will be.

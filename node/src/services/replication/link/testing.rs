@@ -59,7 +59,7 @@ impl<'a> Wire<'a> {
             },
         };
         let (ack, wanted) =
-            apply(to, writer, incoming.expect("own bytes"), &mut self.progress).expect("own bytes");
+            apply(to, writer, incoming.expect("own bytes"), &mut self.progress, || ()).expect("own bytes");
         match ack {
             Some(ack) => acknowledge(from, &queue, self.link, peer, &ack, &wanted).expect("in order"),
             None => {

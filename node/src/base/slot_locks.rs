@@ -1,0 +1,84 @@
+//! Locks that keep a node's other writers away from some slots, while reads and the writes of other slots go on.
+//!
+//! Ordinary writes take no such lock, and only wait while one is held. A holder never waits for the execution lock or
+//! for a further slot, so there is no deadlock.
+
+use std::cell::Cell;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+
+use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
+
+use super::worker;
+
+/// The number of locks. Several slots share each.
+const STRIPES: usize = 4096;
+
+thread_local! {
+    static HOLDS_SLOTS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The locks of one node.
+#[derive(Debug)]
+pub(crate) struct SlotLocks(Box<[Stripe; STRIPES]>);
+
+/// Unlocks the slots when it is dropped.
+pub(crate) struct LockedSlots<'a>(Vec<(&'a AtomicBool, MutexGuard<'a, ()>)>);
+
+#[derive(Debug, Default)]
+struct Stripe {
+    mutex: Mutex<()>,
+    /// The state of the mutex, which itself offers no sequentially consistent read.
+    is_locked: AtomicBool,
+}
+
+impl Default for SlotLocks {
+    fn default() -> Self {
+        Self(Box::new(std::array::from_fn(|_| Stripe::default())))
+    }
+}
+
+impl SlotLocks {
+    /// Locks slots in a fixed order. The thread must hold none yet.
+    pub(crate) fn lock(&self, slots: impl Iterator<Item = u16>) -> LockedSlots<'_> {
+        let mut indexes: SmallVec<[usize; 16]> = slots.map(stripe_of).collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+
+        let mut held = Vec::with_capacity(indexes.len());
+        for index in indexes {
+            let stripe = &self.0[index];
+            held.push((&stripe.is_locked, worker::lock(&stripe.mutex)));
+            stripe.is_locked.store(true, SeqCst);
+        }
+        HOLDS_SLOTS.set(true);
+        LockedSlots(held)
+    }
+
+    /// Returns whether this thread must [wait](Self::wait) before it writes to a slot.
+    #[inline]
+    pub(crate) fn blocks(&self, slot: u16) -> bool {
+        self.0[stripe_of(slot)].is_locked.load(SeqCst) && !HOLDS_SLOTS.get()
+    }
+
+    /// Waits until a slot is unlocked, and calls `then` before it can be locked again.
+    pub(crate) fn wait<R>(&self, slot: u16, then: impl FnOnce() -> R) -> R {
+        let _locked = worker::lock(&self.0[stripe_of(slot)].mutex);
+        then()
+    }
+}
+
+#[inline]
+fn stripe_of(slot: u16) -> usize {
+    usize::from(slot) % STRIPES
+}
+
+impl Drop for LockedSlots<'_> {
+    fn drop(&mut self) {
+        HOLDS_SLOTS.set(false);
+        for (is_locked, _) in &self.0 {
+            is_locked.store(false, SeqCst);
+        }
+    }
+}
