@@ -17,7 +17,9 @@ pub(crate) const INTEGERS_LIMIT: usize = 512;
 pub(crate) fn encoding_of(view: View<'_>) -> &'static str {
     let now_ms = view.now_ms();
     match view.kind() {
-        Kind::String => encoding_of_string(&view.text().unwrap_or_default()),
+        Kind::String if view.text_len() > Some(EMBEDDED_BYTES_LIMIT) => "raw",
+        Kind::String if view.text().is_some_and(|text| parse_i64(&text).is_some()) => "int",
+        Kind::String => "embstr",
         Kind::Map if view.map().is_some_and(|map| is_compact(map, now_ms, Bytes::len)) => "listpack",
         Kind::Values if view.list().is_some() => "quicklist",
         Kind::Values if view.stream().is_some() => "stream",
@@ -38,16 +40,6 @@ pub(crate) fn encoding_of(view: View<'_>) -> &'static str {
                 "hashtable"
             }
         }
-    }
-}
-
-fn encoding_of_string(text: &[u8]) -> &'static str {
-    if parse_i64(text).is_some() {
-        "int"
-    } else if text.len() <= EMBEDDED_BYTES_LIMIT {
-        "embstr"
-    } else {
-        "raw"
     }
 }
 

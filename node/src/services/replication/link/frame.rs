@@ -4,7 +4,7 @@
 //! old as its write, so the peer cannot tell it from a message that the network has delayed. Any other record may
 //! have outlived its key, and is checked against the store.
 //!
-//! The [patches](Entry::to_patch) of a key are joined, so that the peer copies its value once for each frame. They come
+//! The [patches](Entry::to_patch) of a key are joined, so that the peer edits its value once for each frame. They come
 //! last, because another entry of the frame may be their base.
 
 use std::collections::BTreeMap;
