@@ -103,10 +103,13 @@ impl<'a> ElementRef<'a> {
         self.put.filter(|_| self.sum.is_none()).map(PayloadRef::bytes)
     }
 
-    /// Returns the value of a field that consists only of integer increments. Saves formatting and parsing the
+    /// Returns the value of an integer field that has integer increments. Saves formatting and parsing the
     /// [text](Self::text).
     pub fn counted_integer(&self) -> Option<i64> {
-        self.sum.filter(|_| self.put.is_none())?.to_i64()
+        let sum = self.sum?.to_i64()?;
+        let Some(put) = self.put else { return Some(sum) };
+        let written: i64 = std::str::from_utf8(put.bytes()).ok()?.parse().ok()?;
+        written.checked_add(sum)
     }
 }
 

@@ -32,6 +32,11 @@ pub struct Put<P> {
 }
 
 impl<P> Put<P> {
+    pub(super) fn new(stamp: Stamp, value: P, expires_at_ms: Option<u64>) -> Self {
+        let expiry = expires_at_ms.map(|at_ms| Box::new(Expiry { at_ms: Some(at_ms), stamp }));
+        Self { stamp, value, expiry }
+    }
+
     /// Returns the expiry time in Unix milliseconds, or `None` if the put does not expire.
     pub fn expires_at_ms(&self) -> Option<u64> {
         self.expiry.as_ref().and_then(|expiry| expiry.at_ms)

@@ -52,8 +52,10 @@ impl<P: Payload> From<Small<P>> for Large<P> {
             scratch: Vec::new(),
         };
         for (name, field) in small.into_elements() {
-            large.spent.replace((&name).into(), &[], &SpentIndex::keys(&field));
-            large.store(xxh3_64(&name), (&name).into(), field);
+            large.edit(xxh3_64(&name), (&name).into(), |_, empty| {
+                *empty = field;
+                ((), true)
+            });
         }
         large
     }
@@ -116,58 +118,36 @@ impl<P: Payload> Large<P> {
     pub(super) fn edit<R>(
         &mut self,
         hash: u64,
-        name: &[u8],
+        name: Name<'_>,
         change: impl FnOnce(Name<'_>, &mut Field<P>) -> (R, bool),
     ) -> R {
-        let (shared, mut field) = self.copy_of(hash, name);
-        let name = shared.as_ref().map_or(name.into(), Name::from);
-        let spent_before = SpentIndex::keys(&field);
-        let (result, stays) = change(name, &mut field);
-        self.spent.replace(name, &spent_before, &SpentIndex::keys(&field));
-        if stays {
-            self.store(hash, name, field);
-        } else {
-            self.remove(hash, &name);
-        }
-        result
-    }
-
-    /// Returns a copy of an element, which is empty if it is absent. Also returns the name if it is shared.
-    fn copy_of(&self, hash: u64, name: &[u8]) -> (Option<FieldName>, Field<P>) {
-        match self.tree.get(hash, name).map(Record::stored) {
-            Some(Stored::Whole(name, field)) => (Some(name.clone()), field.clone()),
-            Some(Stored::Packed { tail, .. }) => (None, compact::Compact::new(tail).decode(&self.base)),
-            None => ((name.len() > NAME_BYTES_LIMIT).then(|| name.into()), Field::default()),
-        }
-    }
-
-    fn store(&mut self, hash: u64, name: Name<'_>, field: Field<P>) {
-        let base = std::mem::replace(&mut self.base, Base::new(Stamp::ZERO));
-        let mut to = Packer { out: &mut self.scratch, base };
-        let is_encoded = name.len() <= NAME_BYTES_LIMIT && compact::encode(&field, &mut to).is_some();
-        self.base = to.base;
-        let contents = if is_encoded && self.scratch.len() <= TAIL_BYTES_LIMIT {
-            Contents::Packed(&self.scratch)
-        } else {
-            Contents::Whole(name.to_shared(), field)
-        };
-        let before = self.len();
-        self.tree.put(hash, &name, contents);
+        let len_before = self.len();
+        let mut result = None;
+        self.tree.edit(hash, name.as_bytes(), |record| {
+            let (shared, mut field) = decode(record, name, &self.base);
+            let name = shared.as_ref().map_or(name, Name::from);
+            let spent_before = SpentIndex::keys(&field);
+            let (changed, stays) = change(name, &mut field);
+            result = Some(changed);
+            self.spent.replace(name, &spent_before, &SpentIndex::keys(&field));
+            if !stays {
+                return None;
+            }
+            Some(encode(name, field, &mut self.base, &mut self.scratch))
+        });
         self.scratch.clear();
-        match &mut self.order {
-            _ if self.tree.len() == before => {}
-            Some(order) if order.len() < ORDERED_LIMIT && !order.contains(&hash) => order.push(hash),
-            order => *order = None,
-        }
+        self.update_order(hash, len_before);
+        result.unwrap_or_else(|| unreachable!("every edit reaches a chunk"))
     }
 
-    fn remove(&mut self, hash: u64, name: &[u8]) {
-        let before = self.len();
-        self.tree.remove(hash, name);
-        if let Some(order) = self.order.as_mut().filter(|_| self.tree.len() < before)
-            && let Some(place) = order.iter().position(|other| *other == hash)
-        {
-            order.swap_remove(place);
+    /// Updates the insertion order after an edit of the element with this hash.
+    fn update_order(&mut self, hash: u64, len_before: usize) {
+        let len = self.len();
+        let Some(order) = self.order.as_mut().filter(|_| len != len_before) else { return };
+        match order.iter().position(|other| *other == hash) {
+            Some(place) if len < len_before => _ = order.swap_remove(place),
+            None if len > len_before && len <= ORDERED_LIMIT => order.push(hash),
+            _ => self.order = None,
         }
     }
 
@@ -178,6 +158,36 @@ impl<P: Payload> Large<P> {
             *small.at_mut(place).1 = member.field().into_owned();
         }
         small
+    }
+}
+
+/// Returns a copy of an element, which is empty if it is absent. Also returns the name if it is shared.
+fn decode<P: Payload>(
+    record: Option<Record<'_, Field<P>>>,
+    name: Name<'_>,
+    base: &Base,
+) -> (Option<FieldName>, Field<P>) {
+    match record.map(Record::stored) {
+        Some(Stored::Whole(name, field)) => (Some(name.clone()), field.clone()),
+        Some(Stored::Packed { tail, .. }) => (None, compact::Compact::new(tail).decode(base)),
+        None => ((name.len() > NAME_BYTES_LIMIT).then(|| name.to_shared()), Field::default()),
+    }
+}
+
+/// Returns the stored form of an element. `scratch` must be empty.
+fn encode<'a, P: Payload>(
+    name: Name<'_>,
+    field: Field<P>,
+    base: &mut Base,
+    scratch: &'a mut Vec<u8>,
+) -> Contents<'a, Field<P>> {
+    let mut to = Packer { out: &mut *scratch, base: std::mem::replace(base, Base::new(Stamp::ZERO)) };
+    let is_encoded = name.len() <= NAME_BYTES_LIMIT && compact::encode(&field, &mut to).is_some();
+    *base = to.base;
+    if is_encoded && scratch.len() <= TAIL_BYTES_LIMIT {
+        Contents::Packed(scratch.as_slice())
+    } else {
+        Contents::Whole(name.to_shared(), field)
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::compact::{Compact, take_bytes};
+use super::small::PackedPut;
 use super::tree::{Record, Stored};
 use super::{Field, FieldName, Name, Payload, Score};
 use crate::packing::Base;
@@ -15,6 +16,7 @@ pub struct Member<'a, P>(Form<'a, P>);
 
 enum Form<'a, P> {
     Whole(&'a FieldName, &'a Field<P>),
+    Put(PackedPut<'a, P>),
     Packed { record: Record<'a, Field<P>>, compact: Compact<'a>, base: &'a Base },
 }
 
@@ -22,6 +24,11 @@ impl<'a, P: Payload> Member<'a, P> {
     #[inline]
     pub(super) fn whole((name, field): (&'a FieldName, &'a Field<P>)) -> Self {
         Self(Form::Whole(name, field))
+    }
+
+    #[inline]
+    pub(super) fn of_put(put: PackedPut<'a, P>) -> Self {
+        Self(Form::Put(put))
     }
 
     #[inline]
@@ -37,6 +44,7 @@ impl<'a, P: Payload> Member<'a, P> {
     pub fn name(self) -> Name<'a> {
         match self.0 {
             Form::Whole(name, _) => name.into(),
+            Form::Put(put) => put.name().into(),
             Form::Packed { record, .. } => record.name(),
         }
     }
@@ -45,6 +53,7 @@ impl<'a, P: Payload> Member<'a, P> {
     pub fn field(self) -> Cow<'a, Field<P>> {
         match self.0 {
             Form::Whole(_, field) => Cow::Borrowed(field),
+            Form::Put(put) => Cow::Owned(put.field()),
             Form::Packed { compact, base, .. } => Cow::Owned(compact.decode(base)),
         }
     }
@@ -54,6 +63,7 @@ impl<'a, P: Payload> Member<'a, P> {
     pub fn expires_at_ms(self) -> Option<u64> {
         match self.0 {
             Form::Whole(_, field) => field.expires_at_ms(),
+            Form::Put(_) => None,
             Form::Packed { compact, .. } => compact.expires_at_ms,
         }
     }
@@ -63,6 +73,7 @@ impl<'a, P: Payload> Member<'a, P> {
     pub(super) fn is_visible(self) -> bool {
         match self.0 {
             Form::Whole(_, field) => field.is_visible(),
+            Form::Put(_) => true,
             Form::Packed { compact, .. } => compact.is_visible(),
         }
     }
@@ -71,6 +82,7 @@ impl<'a, P: Payload> Member<'a, P> {
     pub(super) fn has_counter(self) -> bool {
         match self.0 {
             Form::Whole(_, field) => field.counter.is_some(),
+            Form::Put(_) => false,
             Form::Packed { compact, .. } => compact.has_counter(),
         }
     }
@@ -85,6 +97,7 @@ impl<'a, P: Payload> Member<'a, P> {
     pub(super) fn lend(self) -> (&'a FieldName, &'a Field<P>) {
         match self.0 {
             Form::Whole(name, field) => (name, field),
+            Form::Put(put) => put.lend(),
             Form::Packed { record, compact, base } => record.lend(|| compact.decode(base)),
         }
     }
@@ -93,7 +106,7 @@ impl<'a, P: Payload> Member<'a, P> {
     #[inline]
     pub(super) fn uncounted_value(self) -> Option<&'a [u8]> {
         match self.0 {
-            Form::Whole(..) => None,
+            Form::Whole(..) | Form::Put(_) => None,
             Form::Packed { compact, .. } => compact.uncounted_value(),
         }
     }
@@ -124,7 +137,10 @@ impl<'a> Member<'a, Bytes> {
 
     #[inline]
     fn borrowed_text(self) -> Option<&'a [u8]> {
-        take_bytes(&mut self.uncounted_value()?)
+        match self.0 {
+            Form::Put(put) => Some(put.text()),
+            Form::Whole(..) | Form::Packed { .. } => take_bytes(&mut self.uncounted_value()?),
+        }
     }
 }
 

@@ -193,9 +193,19 @@ impl<P: Payload> Fields<P> {
         delta: &mut Self,
     ) {
         let stamp = origin.stamp;
-        let expiry = expires_at_ms.map(|at_ms| Box::new(Expiry { at_ms: Some(at_ms), stamp }));
         delta.seen.join(&self.seen.extend(stamp.dot(), origin.unbroken_since));
-        self.replace(name, Some(Put { stamp, value, expiry }), delta);
+        self.replace(name, Some(Put::new(stamp, value, expires_at_ms)), delta);
+    }
+
+    /// Like [`put`](Self::put), if no replica needs a delta.
+    pub fn put_without_delta(&mut self, name: &[u8], value: P, expires_at_ms: Option<u64>, origin: Origin) {
+        self.seen.extend(origin.stamp.dot(), origin.unbroken_since);
+        self.overwrite(name, Some(Put::new(origin.stamp, value, expires_at_ms)));
+    }
+
+    /// Like [`remove`](Self::remove) for an element that is present, if no replica needs a delta.
+    pub fn remove_without_delta(&mut self, name: &[u8]) {
+        self.overwrite(name, None);
     }
 
     /// Adds to the element's counter, creating the element if it is absent.

@@ -1,7 +1,7 @@
 //! The elements of a small collection: a list that is searched linearly.
 //!
 //! A list with one element, which is what most deltas have, needs no allocation of its own. A list that comes
-//! from the packed form decodes each element on first use.
+//! from the packed form decodes an element only if reading its bytes is not enough.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -10,7 +10,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::packed::PackedPayload;
-use super::{Field, FieldName, Payload};
+use super::splice::SOLE_PUT;
+use super::{Field, FieldName, Member, Payload};
 use crate::packing::{Base, Packer, Unpacker};
 
 /// Maximum number of elements in a list.
@@ -52,12 +53,60 @@ impl<P> Source<P> {
         &self.buffer[span.name_start as usize..span.name_end as usize]
     }
 
-    fn decode(&self, span: Span) -> (FieldName, Field<P>) {
+    /// Starts reading an element after its name and length.
+    fn open(&self, span: Span) -> Unpacker<'_, '_> {
         let mut from = Unpacker { rest: &self.buffer[span.name_end as usize..], base: &self.base };
         let _len = from.count();
-        (self.name(span).into(), (self.unpack)(&mut from, &self.buffer))
+        from
+    }
+
+    fn field(&self, span: Span) -> Field<P> {
+        (self.unpack)(&mut self.open(span), &self.buffer)
+    }
+
+    fn decode(&self, span: Span) -> (FieldName, Field<P>) {
+        (self.name(span).into(), self.field(span))
     }
 }
+
+/// A packed element that is one put without a counter or an expiry.
+pub(super) struct PackedPut<'a, P> {
+    source: &'a Source<P>,
+    span: Span,
+    decoded: &'a OnceLock<(FieldName, Field<P>)>,
+}
+
+impl<'a, P> PackedPut<'a, P> {
+    pub(super) fn name(self) -> &'a [u8] {
+        self.source.name(self.span)
+    }
+
+    pub(super) fn field(self) -> Field<P> {
+        self.source.field(self.span)
+    }
+
+    pub(super) fn lend(self) -> (&'a FieldName, &'a Field<P>) {
+        let (name, field) = self.decoded.get_or_init(|| self.source.decode(self.span));
+        (name, field)
+    }
+}
+
+impl<'a> PackedPut<'a, Bytes> {
+    pub(super) fn text(self) -> &'a [u8] {
+        let mut from = self.source.open(self.span);
+        let _shape = from.count();
+        let _stamp = from.stamp();
+        from.bytes()
+    }
+}
+
+impl<P> Clone for PackedPut<'_, P> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<P> Copy for PackedPut<'_, P> {}
 
 fn source_of<P>(source: Option<&Source<P>>) -> &Source<P> {
     source.unwrap_or_else(|| unreachable!("a list with packed elements has their source"))
@@ -83,6 +132,16 @@ impl<P: Payload> Small<P> {
             // The names in a collection often share a prefix.
             other.last() == name.last() && other == name
         })
+    }
+
+    pub(super) fn member_at(&self, place: usize) -> Option<Member<'_, P>> {
+        if let Element::Packed(span, decoded) = self.elements.get(place)? {
+            let source = source_of(self.source.as_ref());
+            if source.open(*span).count() == SOLE_PUT {
+                return Some(Member::of_put(PackedPut { source, span: *span, decoded }));
+            }
+        }
+        self.at(place).map(Member::whole)
     }
 
     pub(super) fn at(&self, place: usize) -> Option<(&FieldName, &Field<P>)> {
@@ -169,5 +228,28 @@ impl<P: Payload> Small<P> {
 impl<P: Payload> fmt::Debug for Small<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries((0..self.len()).filter_map(|place| self.at(place))).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fields::tests::by;
+
+    #[test]
+    fn reading_a_packed_put_keeps_no_decoded_copy() {
+        let stamp = by(1, 1, 1).stamp;
+        let field = Field::plain(stamp, Bytes::from_static(b"value"));
+        let mut bytes = Vec::new();
+        field.pack(b"name", &mut Packer { out: &mut bytes, base: Base::new(stamp) }).unwrap();
+        let small = Small::<Bytes>::unpack(1, &mut Unpacker { rest: &bytes, base: &Base::new(stamp) });
+
+        let member = small.member_at(0).unwrap();
+        assert!(member.is_live(0));
+        assert_eq!(member.name().as_bytes(), b"name");
+        assert_eq!(member.text(), "value");
+        assert_eq!(*member.field(), field);
+        assert!(matches!(&small.elements[0], Element::Packed(_, decoded) if decoded.get().is_none()));
+        assert_eq!(*member.lend().1, field);
     }
 }

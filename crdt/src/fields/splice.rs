@@ -12,7 +12,7 @@ use crate::packing::{Base, Packer, Unpacker};
 use crate::{Dot, DotSet, Kind, Stamp};
 
 /// The first number of a packed element that has one put and no counter.
-const SOLE_PUT: usize = 1 << 1;
+pub(super) const SOLE_PUT: usize = 1 << 1;
 
 /// A packed map, set or sorted set that is changed without unpacking its other elements.
 pub(crate) struct PackedFields<'a> {

@@ -49,7 +49,7 @@ impl<P: Payload> Table<P> {
 
     pub(super) fn member(&self, name: &[u8]) -> Option<Member<'_, P>> {
         match self {
-            Self::Small(small) => small.at(small.position(name)?).map(Member::whole),
+            Self::Small(small) => small.member_at(small.position(name)?),
             Self::Large(large) => large.member(name),
         }
     }
@@ -63,7 +63,7 @@ impl<P: Payload> Table<P> {
 
     pub(super) fn at(&self, place: usize) -> Option<Member<'_, P>> {
         match self {
-            Self::Small(small) => small.at(place).map(Member::whole),
+            Self::Small(small) => small.member_at(place),
             Self::Large(large) => large.at(place),
         }
     }
@@ -121,7 +121,7 @@ impl<P: Payload> Table<P> {
                 result
             }
             Self::Large(large) => {
-                let result = large.edit(hash, name, |name, field| change(hash, name, field));
+                let result = large.edit(hash, name.into(), |name, field| change(hash, name, field));
                 if large.len() <= SHRUNK_LIMIT {
                     *self = Self::Small(large.to_small());
                 }
@@ -133,7 +133,7 @@ impl<P: Payload> Table<P> {
     /// Returns the next cursor and the elements that have not expired by `now_ms`, in hash order from cursor
     /// `from`. Returns at least `count` elements unless the scan is complete, in which case the cursor is 0.
     pub(super) fn walk(&self, from: u64, count: usize, now_ms: u64) -> (u64, Vec<Member<'_, P>>) {
-        let mut found = Vec::new();
+        let mut found = Vec::with_capacity(count.min(self.len()));
         let mut last = None;
         let Some(from) = from.checked_mul(1 << POSITION_SHIFT) else { return (0, found) };
         let listed = self.members().take(self.small().map_or(0, Small::len));

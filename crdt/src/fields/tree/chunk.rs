@@ -166,12 +166,20 @@ impl<T> Chunk<T> {
 }
 
 impl<T: Attachment> Chunk<T> {
-    /// Inserts or replaces a record.
-    pub(super) fn put(&mut self, key: u64, name: &[u8], contents: Contents<'_, T>) {
+    /// Inserts, replaces or removes a record. `found` is the result of its [search](Self::search).
+    pub(super) fn set(
+        &mut self,
+        found: Result<usize, usize>,
+        key: u64,
+        name: &[u8],
+        contents: Option<Contents<'_, T>>,
+    ) {
         self.lent.0.take();
-        match self.search(key, name) {
-            Ok(slot) => self.replace(slot, name, contents),
-            Err(slot) => {
+        match (found, contents) {
+            (Ok(slot), Some(contents)) => self.replace(slot, name, contents),
+            (Ok(slot), None) => self.remove(slot),
+            (Err(_), None) => {}
+            (Err(slot), Some(contents)) => {
                 let at = self.store(name, contents);
                 if self.len() == self.slots.capacity() {
                     self.slots.reserve_exact(self.len().clamp(2, GROWTH));
@@ -206,9 +214,7 @@ impl<T: Attachment> Chunk<T> {
         }
     }
 
-    pub(super) fn remove(&mut self, key: u64, name: &[u8]) {
-        let Ok(slot) = self.search(key, name) else { return };
-        self.lent.0.take();
+    fn remove(&mut self, slot: usize) {
         let old = self.slots.remove(slot);
         self.release(old);
         if self.slots.capacity() - self.len() > 2 * GROWTH {

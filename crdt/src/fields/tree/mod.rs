@@ -47,7 +47,14 @@ fn equal_keys<I>(items: &[I], key: u64, key_of: impl Fn(&I) -> u64) -> Range<usi
     let blocks = items.as_chunks::<BLOCK>().0.iter().filter(|block| key_of(&block[BLOCK - 1]) < key).count();
     let within = items[blocks * BLOCK..].iter().take(BLOCK - 1).filter(|item| key_of(item) < key).count();
     let start = blocks * BLOCK + within;
-    start..start + items[start..].iter().take_while(|item| key_of(item) == key).count()
+    let rest = &items[start..];
+    let is_equal = |item: &I| key_of(item) == key;
+    // Hashes are unique, but many members may have one score.
+    if rest.get(1).is_some_and(is_equal) {
+        start..start + rest.partition_point(is_equal)
+    } else {
+        start..start + usize::from(rest.first().is_some_and(is_equal))
+    }
 }
 
 impl<T> Tree<T> {
@@ -106,22 +113,34 @@ impl<T> Tree<T> {
 }
 
 impl<T: Attachment> Tree<T> {
-    /// Inserts or replaces a record.
-    pub(super) fn put(&mut self, key: u64, name: &[u8], contents: Contents<'_, T>) {
-        let mut contents = Some(contents);
-        self.root.get_or_insert_with(Subtree::empty).change(key, name, &mut |chunk| {
-            if let Some(contents) = contents.take() {
-                chunk.put(key, name, contents);
-            }
+    /// Reads and changes a record in one descent. `change` receives the record if it exists, and returns the new
+    /// contents, or `None` to remove it.
+    pub(super) fn edit<'c>(
+        &mut self,
+        key: u64,
+        name: &[u8],
+        change: impl FnOnce(Option<Record<'_, T>>) -> Option<Contents<'c, T>>,
+    ) {
+        let mut change = Some(change);
+        let root = self.root.get_or_insert_with(Subtree::empty);
+        root.change(key, name, &mut |chunk| {
+            let Some(change) = change.take() else { return };
+            let found = chunk.search(key, name);
+            let contents = change(found.ok().map(|slot| Record { chunk: &*chunk, slot }));
+            chunk.set(found, key, name, contents);
         });
-    }
-
-    pub(super) fn remove(&mut self, key: u64, name: &[u8]) {
-        let Some(root) = &mut self.root else { return };
-        root.change(key, name, &mut |chunk| chunk.remove(key, name));
         if root.len == 0 {
             self.root = None;
         }
+    }
+
+    /// Inserts or replaces a record.
+    fn put(&mut self, key: u64, name: &[u8], contents: Contents<'_, T>) {
+        self.edit(key, name, |_| Some(contents));
+    }
+
+    pub(super) fn remove(&mut self, key: u64, name: &[u8]) {
+        self.edit(key, name, |_| None);
     }
 }
 

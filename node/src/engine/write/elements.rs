@@ -76,7 +76,10 @@ impl<'a, P: Payload> Elements<'a, P> {
 
     /// Replaces an element's value. `expires_at_ms` is in milliseconds since the Unix epoch.
     pub fn put(&mut self, name: &[u8], value: P, expires_at_ms: Option<u64>) {
-        self.change(|fields, origin, delta| fields.put(name, value, expires_at_ms, origin, delta));
+        self.change_recorded(|fields, origin, delta| match delta {
+            Some(delta) => fields.put(name, value, expires_at_ms, origin, delta),
+            None => fields.put_without_delta(name, value, expires_at_ms, origin),
+        });
     }
 
     /// Adds to an element's number. A missing element counts as zero.
@@ -86,25 +89,33 @@ impl<'a, P: Payload> Elements<'a, P> {
 
     /// Removes an element, and returns whether it existed. Writes nothing if it did not.
     pub fn remove(&mut self, name: &[u8]) -> bool {
-        self.present(name).is_some()
-            && self.change(|fields, _, delta| fields.remove(name, delta)).unwrap_or(false)
+        if self.present(name).is_none() {
+            return false;
+        }
+        let removed = self.change_recorded(|fields, _, delta| match delta {
+            Some(delta) => _ = fields.remove(name, delta),
+            None => fields.remove_without_delta(name),
+        });
+        removed.is_some()
     }
 
-    /// Removes several elements. If there are many, the runtime moves other tasks off this thread.
+    /// Removes several elements, and returns how many of them existed. If there are many, the runtime moves other
+    /// tasks off this thread.
     #[cfg(feature = "redis")]
-    pub(crate) fn remove_all<'n>(&mut self, names: impl Iterator<Item = &'n [u8]>) {
+    pub(crate) fn remove_all<'n>(&mut self, names: impl Iterator<Item = &'n [u8]> + Clone) -> usize {
         /// The number of removals that take about a millisecond.
         const MANY: usize = 250;
-        let mut names: smallvec::SmallVec<[_; 1]> = names.collect();
-        let takes_long = names.len() > MANY;
-        let mut remove = || {
-            // The delta keeps the removed dots in a sorted array, so any other order takes quadratic time.
-            names.sort_by_cached_key(|name| self.present(name)?.field().top().map(|put| put.stamp.dot()));
-            for name in &names {
-                self.remove(name);
+        if names.clone().count() <= MANY {
+            return names.filter(|name| self.remove(name)).count();
+        }
+        crate::base::worker::occupy(|| {
+            let mut names: Vec<_> = names.collect();
+            if matches!(self.record, ChangeRecord::Delta(_)) {
+                // The delta keeps the removed dots in a sorted array, so any other order takes quadratic time.
+                names.sort_by_cached_key(|name| self.present(name)?.field().top().map(|put| put.stamp.dot()));
             }
-        };
-        if takes_long { crate::base::worker::occupy(remove) } else { remove() }
+            names.into_iter().filter(|name| self.remove(name)).count()
+        })
     }
 
     /// Sets the expiry time of an element that was put, in milliseconds since the Unix epoch. `None` removes
