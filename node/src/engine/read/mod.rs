@@ -115,6 +115,16 @@ impl Engine {
         self.inner.store.elements(key)
     }
 
+    /// Calls `read` with the local sorted set under `key`. This counts as no use of the key.
+    #[cfg(feature = "redis")]
+    pub(crate) fn peek_sorted<R>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce(&rumour_crdt::Fields<rumour_crdt::Score>) -> R,
+    ) -> Option<R> {
+        self.inner.store.peek(key, self.now_ms(), |entry| entry.sorted().map(read)).flatten()
+    }
+
     /// Returns when a key expires.
     #[must_use]
     pub fn expiry(&self, key: &[u8]) -> Ttl {

@@ -7,6 +7,7 @@ use super::{
     Repeatable, Routing, SourceUse, StrongUse, TargetDatabase,
 };
 use crate::caching::waiters::Interest;
+use crate::engine::Engine;
 use crate::redis::protocol::{Args, OwnedArgs};
 use crate::redis::session::Session;
 
@@ -39,6 +40,7 @@ impl Command {
             key_use: None,
             pattern_option: |_| None,
             reads_all: None,
+            is_short: |_, _| false,
             routing: Routing::WithAll,
             block_timeout: None,
             before_blocking: None,
@@ -177,6 +179,12 @@ impl Command {
     /// States whether the command may read every element of its keys, and so takes long on large ones.
     pub(crate) const fn reads_all(mut self, reads_all: bool) -> Self {
         self.reads_all = Some(reads_all);
+        self
+    }
+
+    /// Sets the test for requests that visit few elements of a large key, and therefore need no snapshot.
+    pub(crate) const fn short_if(mut self, is_short: fn(&Engine, Args<'_>) -> bool) -> Self {
+        self.is_short = is_short;
         self
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::base::operations::OperationGroup;
 use crate::caching::waiters::Interest;
-use crate::engine::{Access, Intent};
+use crate::engine::{Access, Engine, Intent};
 use crate::redis::protocol::{Args, CommandResult, OwnedArgs, Reply};
 use crate::redis::session::Session;
 
@@ -119,6 +119,8 @@ pub(crate) struct Command {
     pub(crate) pattern_option: fn(Args<'_>) -> Option<&'static str>,
     /// Whether the command may read every element of its keys, where its flags and categories suggest otherwise.
     reads_all: Option<bool>,
+    /// Tests whether a request visits few elements, although the command may read all.
+    pub(crate) is_short: fn(&Engine, Args<'_>) -> bool,
     pub(crate) routing: Routing,
     /// Finds the timeout of a blocking request, if it is not an argument in seconds.
     pub(crate) block_timeout: Option<BlockTimeout>,

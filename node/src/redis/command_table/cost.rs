@@ -17,8 +17,7 @@ pub(super) const ELEMENT: &str = "O(log N) for a collection of N elements.";
 pub(super) const ELEMENTS: &str = "O(M log N) for M requested elements in a collection of N.";
 pub(super) const COLLECTION: &str = "O(N) for a collection of N elements.";
 pub(super) const SCAN: &str = "O(C + log N) per call, for COUNT C and a collection of N elements.";
-pub(super) const RANDOM: &str =
-    "O(M log N) for M of N elements. O(N) if M exceeds 1000 or hash fields have an expiry.";
+pub(super) const RANDOM: &str = "O(M log N) for M of N elements.";
 pub(super) const UNION: &str = "O(N log N) for N members in all inputs together.";
 pub(super) const INTERSECTION: &str =
     "O(K * M log N) for K inputs, of which the smallest has M members and the largest N.";
@@ -26,7 +25,7 @@ pub(super) const DIFFERENCE: &str =
     "O(K * M log N) for K inputs, of which the first has M members and the largest N.";
 pub(super) const RANK: &str = "O(log N) for N members.";
 pub(super) const RANGE: &str = "O(log N + M) for M of N members.";
-pub(super) const NAME_RANGE: &str = "O(log N + M) for M members skipped or returned, out of N.";
+pub(super) const NAME_RANGE: &str = "O(log N + M) for M of N members, if all have the same score.";
 pub(super) const REMOVE_RANGE: &str = "O(M log N) for M of N members removed.";
 pub(super) const STORE_RANGE: &str = "O(log N + M log M) for M of N members.";
 pub(super) const SLOT_KEYS: &str = "O(N) for N keys in the slot.";

@@ -6,6 +6,7 @@ use crate::redis::command::category::HASH;
 use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
 use crate::redis::commands::hashes::{expire, extended, get, incr, random, scan, set};
+use crate::redis::commands::short_requests::{picks_few, scans_few};
 use crate::redis::commands::strings::set_options::{Options, Verb};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -133,11 +134,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("hash", "6.2.0", cost::RANDOM, "Picks hash fields at random.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
+        .short_if(picks_few)
         .run(random::hrandfield),
     Command::new("hscan", -3, READONLY, HASH)
         .doc("hash", "2.8.0", cost::SCAN, "Lists the fields of a hash page by page.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
+        .short_if(scans_few)
         .run(scan::hscan),
     Command::new("hset", -4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENTS, "Writes hash fields and returns how many are new.")

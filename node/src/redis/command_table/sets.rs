@@ -6,6 +6,9 @@ use crate::redis::command::category::SET;
 use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys};
 use crate::redis::commands::sets::{add, members, pop, random, scan, union_inter_diff};
+use crate::redis::commands::short_requests::{
+    counted_inputs, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
+};
 
 const GROUP: &str = "set";
 
@@ -23,24 +26,29 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", cost::DIFFERENCE, "Lists the members of the first set that no other set has.")
         .keys(Keys::ALL)
         .tips(&[UNORDERED])
+        .short_if(|engine, args| subtracts_from_few(engine, args.without(1)))
         .run(union_inter_diff::sdiff),
     Command::new("sdiffstore", -3, WRITE | DENYOOM, SET)
         .doc(GROUP, "1.0.0", cost::DIFFERENCE, "Writes the result of SDIFF to a key.")
         .keys(Keys::ALL)
         .stores_result()
+        .short_if(|engine, args| replaces_few(engine, args) && subtracts_from_few(engine, args.without(2)))
         .run(union_inter_diff::sdiffstore),
     Command::new("sinter", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::INTERSECTION, "Lists the members that all the sets share.")
         .keys(Keys::ALL)
         .tips(&[UNORDERED])
+        .short_if(|engine, args| intersects_few(engine, args.without(1)))
         .run(union_inter_diff::sinter),
     Command::new("sintercard", -3, READONLY | MOVABLE_KEYS, SET)
         .doc(GROUP, "7.0.0", cost::INTERSECTION, "Counts the members that all the sets share.")
+        .short_if(|engine, args| intersects_few(engine, counted_inputs(args, 1)))
         .run(union_inter_diff::sintercard),
     Command::new("sinterstore", -3, WRITE | DENYOOM, SET)
         .doc(GROUP, "1.0.0", cost::INTERSECTION, "Writes the result of SINTER to a key.")
         .keys(Keys::ALL)
         .stores_result()
+        .short_if(|engine, args| replaces_few(engine, args) && intersects_few(engine, args.without(2)))
         .run(union_inter_diff::sinterstore),
     Command::new("sismember", 3, READONLY | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENT, "Checks whether a set has a member.")
@@ -80,6 +88,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", cost::RANDOM, "Picks set members at random.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
+        .short_if(picks_few)
         .run(random::srandmember),
     Command::new("srem", -3, WRITE | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENTS, "Removes set members and returns how many existed.")
@@ -89,6 +98,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "2.8.0", cost::SCAN, "Lists the members of a set page by page.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
+        .short_if(scans_few)
         .run(scan::sscan),
     Command::new("sunion", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::UNION, "Lists the members that are in any of the sets.")

@@ -4,7 +4,7 @@ use rumour_crdt::{Fields, Member, Payload};
 
 use crate::base::glob;
 use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError};
+use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::SCAN_COUNT_LIMIT;
 
 /// The number of keys that one `SCAN` examines without a `COUNT`.
@@ -49,6 +49,13 @@ pub(crate) fn walk<'a, P: Payload>(
     let (next, mut found) = fields.scan(cursor, options.count.max(SCAN_ELEMENTS_MIN), now_ms);
     found.retain(|member| glob::fits(options.pattern, &member.name()));
     (next, found)
+}
+
+/// Starts the reply with the next cursor. `len` strings must follow.
+pub(crate) fn start_page(reply: &mut Reply<'_>, next: u64, len: usize) {
+    reply.array(2);
+    reply.bulk(itoa::Buffer::new().format(next));
+    reply.array(len);
 }
 
 impl<'a> ScanOptions<'a> {

@@ -1,5 +1,7 @@
 //! Random selection of collection elements.
 
+use std::collections::BTreeSet;
+
 use rand::rngs::SmallRng;
 use rand::seq::index;
 use rand::{RngExt, SeedableRng};
@@ -9,8 +11,8 @@ use crate::redis::commands::arguments::element_count;
 use crate::redis::protocol::{Args, CommandError};
 use crate::redis::session::Session;
 
-/// The number of choices above which listing all elements once is faster than looking each up by index.
-const MANY_CHOICES: u64 = 1_000;
+/// The number of elements that can be listed in the time that it takes to look one up by its place.
+const LISTED_PER_LOOKUP: usize = 8;
 
 /// Returns a random generator for one command, so that other connections do not wait for the shared one.
 pub(crate) fn generator(session: &Session) -> SmallRng {
@@ -32,47 +34,38 @@ pub(crate) fn parse_count(args: Args<'_>, option: &[u8]) -> Result<(Option<i64>,
     Ok((count, with_pairs))
 }
 
-/// The elements of a collection, to choose from.
-pub(crate) struct Candidates<'a, P: Payload> {
+/// Returns `count` random elements that have not expired by `now_ms` (Unix milliseconds), but no more than there
+/// are.
+pub(crate) fn sample<'a, P: Payload>(
     fields: &'a Fields<P>,
     now_ms: u64,
-    /// The list of all elements. `None` if few are chosen and every index holds an element, in which case
-    /// they are looked up by index.
-    listed: Option<Vec<Member<'a, P>>>,
-}
-
-impl<'a, P: Payload> Candidates<'a, P> {
-    /// Collects the elements that have not expired by `now_ms` (Unix milliseconds). `choices` is the number
-    /// that will be chosen.
-    pub(crate) fn new(fields: &'a Fields<P>, now_ms: u64, choices: u64) -> Self {
-        let everywhere = !fields.has_expiries() && fields.len() == fields.places();
-        let listed = (!everywhere || choices > MANY_CHOICES).then(|| fields.members(now_ms).collect());
-        Self { fields, now_ms, listed }
+    count: usize,
+    may_repeat: bool,
+    rng: &mut impl RngExt,
+) -> Vec<Member<'a, P>> {
+    if count > fields.count(now_ms) / LISTED_PER_LOOKUP {
+        let listed: Vec<_> = fields.members(now_ms).collect();
+        #[cfg(test)]
+        tests::LISTED.set(tests::LISTED.get() + listed.len());
+        let count = count.min(listed.len());
+        if may_repeat {
+            return (0..count).map(|_| listed[rng.random_range(0..listed.len())]).collect();
+        }
+        return index::sample(rng, listed.len(), count).into_iter().map(|at| listed[at]).collect();
     }
 
-    /// Returns the number of candidates.
-    pub(crate) fn len(&self) -> usize {
-        self.listed.as_ref().map_or(self.fields.places(), Vec::len)
-    }
-
-    /// Returns one random element, or `None` if there are no candidates.
-    pub(crate) fn one(&self, rng: &mut impl RngExt) -> Option<Member<'a, P>> {
-        let len = self.len();
-        if len == 0 { None } else { self.get(rng.random_range(0..len)) }
-    }
-
-    /// Returns at most `count` distinct random elements, in no particular order.
-    pub(crate) fn several(&self, count: usize, rng: &mut impl RngExt) -> impl Iterator<Item = Member<'a, P>> {
-        let chosen = index::sample(rng, self.len(), count.min(self.len()));
-        chosen.into_iter().filter_map(|index| self.get(index))
-    }
-
-    fn get(&self, index: usize) -> Option<Member<'a, P>> {
-        match &self.listed {
-            Some(listed) => listed.get(index).copied(),
-            None => self.fields.member_at(index, self.now_ms),
+    // Drawing again after an expired or removed element keeps the choice uniform.
+    let mut chosen = Vec::with_capacity(count);
+    let mut taken = BTreeSet::new();
+    while chosen.len() < count {
+        let place = rng.random_range(0..fields.places());
+        if let Some(member) = fields.member_at(place, now_ms)
+            && (may_repeat || count == 1 || taken.insert(place))
+        {
+            chosen.push(member);
         }
     }
+    chosen
 }
 
 /// Copies of the chosen elements, so that the reply can be written without holding their shard's lock.
@@ -97,15 +90,11 @@ impl<T> ChosenElements<T> {
         rng: &mut impl RngExt,
         copy: impl Fn(Member<'_, P>) -> T,
     ) -> Self {
-        let candidates = Candidates::new(fields, now_ms, wanted.unsigned_abs());
         let count = usize::try_from(wanted.unsigned_abs()).unwrap_or(usize::MAX);
         let repeats = wanted < 0;
-        let chosen_later = (repeats && count > candidates.len()).then_some(count);
-        let items = if repeats && chosen_later.is_none() {
-            (0..count).filter_map(|_| candidates.one(rng)).map(copy).collect()
-        } else {
-            candidates.several(count, rng).map(copy).collect()
-        };
+        let chosen_later = (repeats && count > fields.count(now_ms)).then_some(count);
+        let chosen = sample(fields, now_ms, count, repeats && chosen_later.is_none(), rng);
+        let items = chosen.into_iter().map(copy).collect();
         Self { items, chosen_later }
     }
 
@@ -121,5 +110,46 @@ impl<T> ChosenElements<T> {
                 break;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use rumour_crdt::{ActorId, Hlc, Origin, Stamp};
+
+    use super::*;
+
+    thread_local! {
+        /// The number of elements that this thread has listed in order to choose from them.
+        pub(super) static LISTED: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn few_elements_are_chosen_among_expired_ones_without_a_listing() {
+        let mut fields = Fields::<()>::default();
+        for seq in 1..=1_000_u64 {
+            let stamp = Stamp { time: Hlc::from_bits(seq), actor: ActorId::new(1), seq };
+            fields.put_without_delta(&seq.to_le_bytes(), (), Some(seq), Origin { stamp, unbroken_since: 0 });
+        }
+        let mut rng = SmallRng::seed_from_u64(1);
+        let mut expiries = |count: usize| -> BTreeSet<u64> {
+            sample(&fields, 800, count, false, &mut rng)
+                .into_iter()
+                .filter_map(Member::expires_at_ms)
+                .collect()
+        };
+
+        LISTED.set(0);
+        let mut seen = BTreeSet::new();
+        for _ in 0..300 {
+            let chosen = expiries(20);
+            assert_eq!(chosen.len(), 20);
+            seen.extend(chosen);
+        }
+        assert_eq!(LISTED.get(), 0);
+        assert_eq!(seen, BTreeSet::from_iter(801..=1_000_u64));
+        assert_eq!(expiries(usize::MAX), seen);
     }
 }

@@ -460,11 +460,19 @@ impl Executor {
     /// Returns whether a command may take a millisecond or more.
     #[inline]
     pub(crate) fn takes_long(&self, command: &Command, args: Args<'_>) -> bool {
+        args.len() > MANY_ARGUMENTS
+            || command.may_read_all_elements() && self.visits_many_elements(command, args)
+    }
+
+    #[inline(never)]
+    fn visits_many_elements(&self, command: &Command, args: Args<'_>) -> bool {
         // A prepared outcome must be committed even if a peer has just shrunk the key.
-        let is_large = |key: &[u8]| {
-            self.session.prepared_store.is_some() || self.session.engine.elements(key) > MANY_ELEMENTS
-        };
-        args.len() > MANY_ARGUMENTS || command.may_read_all_elements() && command.key_args(args).any(is_large)
+        if self.session.prepared_store.is_some() {
+            return true;
+        }
+        let engine = &self.session.engine;
+        command.key_args(args).any(|key| engine.elements(key) > MANY_ELEMENTS)
+            && !(command.is_short)(engine, args)
     }
 
     /// Relays an owner's reply for `key` to the client. `is_hit` says whether the key existed.

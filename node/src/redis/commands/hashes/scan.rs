@@ -1,6 +1,6 @@
 //! `HSCAN`.
 
-use crate::redis::commands::collection_scan::{ScanOptions, Scanned, cursor, walk};
+use crate::redis::commands::collection_scan::{ScanOptions, Scanned, cursor, start_page, walk};
 use crate::redis::commands::hashes::fields::fields;
 use crate::redis::commands::hashes::get::{Parts, write_field};
 use crate::redis::protocol::{Args, CommandResult, Reply};
@@ -10,17 +10,13 @@ pub(crate) fn hscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     let cursor = cursor(args.at(2))?;
     session.engine.read(args.at(1), |view| {
         let Some((fields, now_ms)) = fields(view)? else {
-            reply.array(2);
-            reply.bulk("0");
-            reply.array(0);
+            start_page(reply, 0, 0);
             return Ok(());
         };
         let options = ScanOptions::parse(args, 3)?.only(Scanned::Hash)?;
         let (next, found) = walk(fields, cursor, &options, now_ms);
         let parts = if options.wants_only_names() { Parts::Names } else { Parts::Both };
-        reply.array(2);
-        reply.bulk(next.to_string());
-        reply.array(if options.wants_only_names() { found.len() } else { found.len() * 2 });
+        start_page(reply, next, if options.wants_only_names() { found.len() } else { found.len() * 2 });
         for field in found {
             write_field(reply, parts, field);
         }

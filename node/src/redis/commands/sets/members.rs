@@ -1,6 +1,6 @@
 //! `SMEMBERS`, `SISMEMBER`, `SMISMEMBER` and `SCARD`, and helpers shared by the set commands.
 
-use rumour_crdt::{Fields, Kind, OwnedName};
+use rumour_crdt::{Fields, Kind, Member, OwnedName};
 
 use crate::engine::View;
 use crate::redis::commands::single_elements::{of_kind, read_element};
@@ -29,9 +29,13 @@ pub(crate) fn names(session: &Session, key: &[u8]) -> Result<Vec<OwnedName>, Com
     })
 }
 
-/// Replies with a set of names.
-pub(crate) fn write_set(reply: &mut Reply<'_>, names: &[OwnedName]) {
-    reply.set(names.len());
+/// Replies with a set of `len` names.
+pub(crate) fn write_set(
+    reply: &mut Reply<'_>,
+    len: usize,
+    names: impl IntoIterator<Item = impl AsRef<[u8]>>,
+) {
+    reply.set(len);
     for name in names {
         reply.bulk(name);
         if reply.overflowed() {
@@ -41,8 +45,14 @@ pub(crate) fn write_set(reply: &mut Reply<'_>, names: &[OwnedName]) {
 }
 
 pub(crate) fn smembers(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    write_set(reply, &names(session, args.at(1))?);
-    Ok(())
+    session.engine.read(args.at(1), |view| {
+        let now_ms = view.map_or(0, |view| view.now_ms());
+        match members(view)? {
+            Some(fields) => write_set(reply, fields.count(now_ms), fields.members(now_ms).map(Member::name)),
+            None => reply.set(0),
+        }
+        Ok(())
+    })
 }
 
 pub(crate) fn sismember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

@@ -7,7 +7,7 @@ use crate::base::worker;
 use crate::engine::Writer;
 use crate::redis::commands::arguments::positive_count;
 use crate::redis::commands::multi_pop::MANY_POPPED;
-use crate::redis::commands::random_elements::{Candidates, generator};
+use crate::redis::commands::random_elements::{generator, sample};
 use crate::redis::commands::sets::members::{members, write_set};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
@@ -22,7 +22,7 @@ pub(crate) fn spop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let mut remove = || session.engine.write(args.at(1), |key| pop_up_to(key, limit, &mut rng));
     let popped = if limit > MANY_POPPED { worker::occupy(remove) } else { remove() }??;
     if count.is_some() {
-        write_set(reply, &popped);
+        write_set(reply, popped.len(), &popped);
     } else {
         reply.bulk_or_null(popped.first());
     }
@@ -32,8 +32,8 @@ pub(crate) fn spop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 fn pop_up_to(key: &mut Writer<'_>, limit: usize, rng: &mut SmallRng) -> Result<Vec<OwnedName>, CommandError> {
     let now_ms = key.now_ms();
     let Some(fields) = members(key.view())? else { return Ok(Vec::new()) };
-    let candidates = Candidates::new(fields, now_ms, limit as u64);
-    let popped: Vec<OwnedName> = candidates.several(limit, rng).map(|member| member.name().into()).collect();
+    let chosen = sample(fields, now_ms, limit, false, rng);
+    let popped: Vec<OwnedName> = chosen.into_iter().map(|member| member.name().into()).collect();
     if !popped.is_empty() {
         key.members()?.remove_all(popped.iter().map(|name| &name[..]));
     }

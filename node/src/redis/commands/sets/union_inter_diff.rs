@@ -7,6 +7,7 @@ use rumour_crdt::{Fields, OwnedName};
 
 use crate::engine::element_bytes;
 use crate::redis::commands::arguments::limit_option;
+use crate::redis::commands::intersection_size::intersection_size;
 use crate::redis::commands::sets::members::{contains, members, names, write_set};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
@@ -21,11 +22,7 @@ enum Operation {
 impl Operation {
     /// Returns the members of the result.
     fn of(self, session: &Session, keys: &[&[u8]]) -> Result<Vec<OwnedName>, CommandError> {
-        // All types are checked first, even if one key already decides the result.
-        let size = |key: &&[u8]| {
-            session.engine.read(key, |view| members(view).map(|fields| fields.map_or(0, Fields::len)))
-        };
-        let sizes = keys.iter().map(size).collect::<Result<Vec<_>, _>>()?;
+        let sizes = sizes_of(session, keys)?;
         match self {
             Self::Union => {
                 let mut all = Vec::new();
@@ -43,6 +40,14 @@ impl Operation {
             Self::Difference => filter_members(session, keys, 0, false),
         }
     }
+}
+
+/// Counts the members of each set. This checks all types, even if one key already decides the result.
+fn sizes_of(session: &Session, keys: &[&[u8]]) -> Result<Vec<usize>, CommandError> {
+    let size = |key: &&[u8]| {
+        session.engine.read(key, |view| members(view).map(|fields| fields.map_or(0, Fields::len)))
+    };
+    keys.iter().map(size).collect()
 }
 
 /// Returns the members of the set `keys[of]` that all other sets contain if `wanted` is true, or that none of
@@ -71,7 +76,8 @@ fn filter_members(
 
 fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: Operation) -> CommandResult {
     let keys: Vec<_> = args.from(1).collect();
-    write_set(reply, &operation.of(session, &keys)?);
+    let names = operation.of(session, &keys)?;
+    write_set(reply, names.len(), &names);
     Ok(())
 }
 
@@ -133,6 +139,7 @@ pub(crate) fn sintercard(session: &mut Session, args: Args<'_>, reply: &mut Repl
     }
     let limit = limit_option(args, 2 + count)?;
     let keys: Vec<_> = args.from(2).take(count).collect();
-    reply.count(Operation::Intersection.of(session, &keys)?.len().min(limit));
+    let sets = sizes_of(session, &keys)?.into_iter().zip(keys).collect();
+    reply.count(intersection_size(&session.engine, sets, limit));
     Ok(())
 }

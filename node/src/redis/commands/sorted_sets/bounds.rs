@@ -4,8 +4,9 @@ use std::ops::{Bound, Range, RangeBounds};
 
 use rumour_crdt::{Fields, Name, Score};
 
+use crate::engine::Engine;
 use crate::redis::commands::arguments::integer;
-use crate::redis::commands::sorted_sets::members::Scored;
+use crate::redis::commands::short_requests::FEW_ELEMENTS;
 use crate::redis::protocol::{CommandError, parse_score_bound};
 
 /// The bounds of a range.
@@ -52,9 +53,11 @@ impl<'a> Bounds<'a> {
             (Self::Nowhere, _) => visit(&mut std::iter::empty()),
             (Self::Score(min, max), false) => visit(&mut order.members_by_score(min, max)),
             (Self::Score(min, max), true) => visit(&mut order.members_by_score(min, max).rev()),
+            (Self::Name(min, max), _) if self.is_contiguous(fields) => {
+                let mut members = order.members_by_name(min, max);
+                if reverse { visit(&mut members.rev()) } else { visit(&mut members) }
+            }
             (Self::Name(min, max), _) => {
-                // If the members have different scores, names outside the bounds may be interleaved with
-                // them.
                 let within = |member: &(f64, Name<'_>)| self.has(&member.1);
                 let mut members = order.members_by_name(min, max).filter(within);
                 if reverse { visit(&mut members.rev()) } else { visit(&mut members) }
@@ -80,38 +83,58 @@ impl<'a> Bounds<'a> {
         }
     }
 
-    /// Returns the number of members in the range.
-    pub(crate) fn count(self, fields: &Fields<Score>) -> usize {
-        let order = fields.index();
-        let has_one_score =
-            || ends(order.members()).is_none_or(|(low, high)| low.0.total_cmp(&high.0).is_eq());
+    /// Returns whether all members between the ends of the range belong to it. If scores differ, names outside the
+    /// bounds may lie in between.
+    fn is_contiguous(self, fields: &Fields<Score>) -> bool {
+        !matches!(self, Self::Name(..))
+            || ends(fields.index().members()).is_none_or(|(low, high)| low.0.total_cmp(&high.0).is_eq())
+    }
+
+    /// Returns the number of members between the ends of the range, without visiting them.
+    fn span(self, fields: &Fields<Score>) -> usize {
         match self {
-            Self::Score(min, max) => order.members_by_score(min, max).count(),
-            // With several scores, names outside the bounds may lie within the range, so each must be checked.
-            Self::Name(min, max) if has_one_score() => order.members_by_name(min, max).count(),
-            other => other.visit(fields, false, |members| members.count()),
+            Self::Rank(start, stop) => ranks(start, stop, fields.len()).len(),
+            Self::Score(min, max) => fields.index().members_by_score(min, max).count(),
+            Self::Name(min, max) => fields.index().members_by_name(min, max).count(),
+            Self::Nowhere => 0,
         }
     }
 
-    /// Returns at most `limit` members of the range, after skipping the first `skip`.
-    pub(crate) fn select(
+    /// Returns the number of members in the range.
+    pub(crate) fn count(self, fields: &Fields<Score>) -> usize {
+        if self.is_contiguous(fields) {
+            self.span(fields)
+        } else {
+            self.visit(fields, false, |members| members.count())
+        }
+    }
+
+    /// Returns whether selecting at most `limit` members of a key visits few of them.
+    pub(crate) fn visits_few(self, engine: &Engine, key: &[u8], limit: usize) -> bool {
+        let visits_few = engine.peek_sorted(key, |fields| {
+            limit <= FEW_ELEMENTS && self.is_contiguous(fields) || self.span(fields) <= FEW_ELEMENTS
+        });
+        visits_few == Some(true)
+    }
+
+    /// Returns at most `limit` members of the range, after skipping the first `skip`. `N` is a borrowed or a copied
+    /// name.
+    pub(crate) fn select<'f, N: From<Name<'f>>>(
         self,
-        fields: &Fields<Score>,
+        fields: &'f Fields<Score>,
         reverse: bool,
         skip: usize,
         limit: usize,
-    ) -> Vec<Scored> {
-        self.visit(fields, reverse, |members| members.skip(skip).take(limit).map(scored).collect())
+    ) -> Vec<(N, f64)> {
+        self.visit(fields, reverse, |members| {
+            members.skip(skip).take(limit).map(|(score, name)| (N::from(name), score)).collect()
+        })
     }
 }
 
 fn ends<T: Copy>(mut members: impl DoubleEndedIterator<Item = T>) -> Option<(T, T)> {
     let first = members.next()?;
     Some((first, members.next_back().unwrap_or(first)))
-}
-
-fn scored((score, name): (f64, Name<'_>)) -> Scored {
-    (name.into(), score)
 }
 
 fn score_bound(end: &[u8]) -> Result<Bound<f64>, CommandError> {
@@ -176,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn counting_by_name_checks_no_member_unless_scores_differ() {
+    fn counting_and_skipping_by_name_check_no_member_unless_scores_differ() {
         let mut fields = Fields::<Score>::default();
         let bounds = Bounds::Name(Bound::Included(&b"100"[..]), Bound::Unbounded);
         let put = |fields: &mut Fields<Score>, seq: u64, score: f64| {
@@ -188,6 +211,8 @@ mod tests {
             put(&mut fields, seq, 0.0);
         }
         CHECKED_NAMES.set(0);
+        let page: Vec<(Name<'_>, f64)> = bounds.select(&fields, false, 150, 1);
+        assert_eq!(page[0].0.as_bytes(), b"250");
         assert_eq!((bounds.count(&fields), CHECKED_NAMES.get()), (200, 0));
         put(&mut fields, 300, 1.0);
         assert_eq!((bounds.count(&fields), CHECKED_NAMES.get()), (201, 201));

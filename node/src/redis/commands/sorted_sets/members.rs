@@ -47,10 +47,10 @@ pub(crate) fn replace(key: &mut Writer<'_>, members: &[Scored]) -> CommandResult
 }
 
 /// Replies with the members, including their scores if `scores` is set.
-pub(crate) fn write_members(reply: &mut Reply<'_>, members: &[Scored], scores: bool) {
+pub(crate) fn write_members(reply: &mut Reply<'_>, members: &[(impl AsRef<[u8]>, f64)], scores: bool) {
     reply.pairs(members.len(), scores);
     for (name, score) in members {
-        write_member(reply, name, scores.then_some(*score));
+        write_member(reply, name.as_ref(), scores.then_some(*score));
         if reply.overflowed() {
             break;
         }

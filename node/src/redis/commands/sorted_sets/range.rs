@@ -1,18 +1,44 @@
 //! `ZRANGE`, `ZCOUNT` and their variants.
 
+use rumour_crdt::Name;
+
+use crate::engine::Engine;
 use crate::redis::commands::arguments::integer;
+use crate::redis::commands::short_requests::replaces_few;
 use crate::redis::commands::sorted_sets::bounds::{Bounds, By};
-use crate::redis::commands::sorted_sets::members::{read, replace, write_members};
+use crate::redis::commands::sorted_sets::members::{Scored, read, replace, sorted, write_members};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The range settings implied by the command name. Options determine the rest.
-#[derive(Debug, Clone, Copy, Default)]
-struct Form {
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Form {
     by: Option<By>,
     reverse: Option<bool>,
     /// Whether the members are stored rather than returned, in which case `WITHSCORES` is not allowed.
     store: bool,
+}
+
+impl Form {
+    pub(crate) const RANGE: Self = Self { by: None, reverse: None, store: false };
+    pub(crate) const STORE: Self = Self { store: true, ..Self::RANGE };
+    pub(crate) const REVERSE: Self = Self::fixed(By::Rank, true);
+    pub(crate) const BY_SCORE: Self = Self::fixed(By::Score, false);
+    pub(crate) const REVERSE_BY_SCORE: Self = Self::fixed(By::Score, true);
+    pub(crate) const BY_NAME: Self = Self::fixed(By::Name, false);
+    pub(crate) const REVERSE_BY_NAME: Self = Self::fixed(By::Name, true);
+
+    const fn fixed(by: By, reverse: bool) -> Self {
+        Self { by: Some(by), reverse: Some(reverse), store: false }
+    }
+
+    /// Returns whether a request of this form visits few members.
+    pub(crate) fn visits_few(self, engine: &Engine, args: Args<'_>) -> bool {
+        let source_at = if self.store { 2 } else { 1 };
+        let Ok(request) = Request::parse(self, args, source_at + 1) else { return true };
+        request.bounds.visits_few(engine, args.at(source_at), request.limit)
+            && (!self.store || replaces_few(engine, args))
+    }
 }
 
 /// A parsed range request.
@@ -76,31 +102,26 @@ impl<'a> Request<'a> {
     }
 }
 
-fn answer(
-    session: &Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    by: Option<By>,
-    reverse: Option<bool>,
-) -> CommandResult {
-    let Request { bounds, reverse, scores, skip, limit } =
-        Request::parse(Form { by, reverse, store: false }, args, 2)?;
-    let members =
-        read(session, args.at(1), Vec::new(), |fields, _| bounds.select(fields, reverse, skip, limit))?;
-    write_members(reply, &members, scores);
-    Ok(())
+fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
+    let Request { bounds, reverse, scores, skip, limit } = Request::parse(form, args, 2)?;
+    session.engine.read(args.at(1), |view| {
+        let members: Vec<(Name<'_>, f64)> =
+            sorted(view)?.map_or_else(Vec::new, |fields| bounds.select(fields, reverse, skip, limit));
+        write_members(reply, &members, scores);
+        Ok(())
+    })
 }
 
 pub(crate) fn zrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, None, None)
+    answer(session, args, reply, Form::RANGE)
 }
 
 pub(crate) fn zrevrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Some(By::Rank), Some(true))
+    answer(session, args, reply, Form::REVERSE)
 }
 
 pub(crate) fn zrangebyscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Some(By::Score), Some(false))
+    answer(session, args, reply, Form::BY_SCORE)
 }
 
 pub(crate) fn zrevrangebyscore(
@@ -108,21 +129,20 @@ pub(crate) fn zrevrangebyscore(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> CommandResult {
-    answer(session, args, reply, Some(By::Score), Some(true))
+    answer(session, args, reply, Form::REVERSE_BY_SCORE)
 }
 
 pub(crate) fn zrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Some(By::Name), Some(false))
+    answer(session, args, reply, Form::BY_NAME)
 }
 
 pub(crate) fn zrevrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    answer(session, args, reply, Some(By::Name), Some(true))
+    answer(session, args, reply, Form::REVERSE_BY_NAME)
 }
 
 pub(crate) fn zrangestore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let Request { bounds, reverse, skip, limit, .. } =
-        Request::parse(Form { store: true, ..Form::default() }, args, 3)?;
-    let members =
+    let Request { bounds, reverse, skip, limit, .. } = Request::parse(Form::STORE, args, 3)?;
+    let members: Vec<Scored> =
         read(session, args.at(2), Vec::new(), |fields, _| bounds.select(fields, reverse, skip, limit))?;
     session.store_result(args.at(1), members.len(), |key| replace(key, &members))?;
     reply.count(members.len());

@@ -29,6 +29,12 @@ pub(crate) fn zremrangebylex(session: &mut Session, args: Args<'_>, reply: &mut 
     remove_by(session, args, reply, By::Name)
 }
 
+/// Returns whether a request removes a range of few members.
+pub(crate) fn removes_few(engine: &Engine, args: Args<'_>, by: By) -> bool {
+    Bounds::parse(by, args.at(2), args.at(3))
+        .is_ok_and(|bounds| bounds.visits_few(engine, args.at(1), usize::MAX))
+}
+
 fn remove_by(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     reply.count(remove_range(&session.engine, args.at(1), bounds, false, usize::MAX)?.len());
@@ -45,7 +51,7 @@ pub(super) fn remove_range(
 ) -> Result<Vec<Scored>, CommandError> {
     engine.write(key, |key| {
         let Some(fields) = sorted(key.view())? else { return Ok(Vec::new()) };
-        let removed = bounds.select(fields, reverse, 0, limit);
+        let removed: Vec<Scored> = bounds.select(fields, reverse, 0, limit);
         if !removed.is_empty() {
             key.sorted()?.remove_all(removed.iter().map(|(name, _)| &name[..]));
         }

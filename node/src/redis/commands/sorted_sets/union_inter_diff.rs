@@ -10,6 +10,7 @@ use rumour_crdt::{Fields, Kind, Member, OwnedName};
 
 use crate::engine::View;
 use crate::redis::commands::arguments::{integer, limit_option};
+use crate::redis::commands::intersection_size::intersection_size;
 use crate::redis::commands::sorted_sets::members::{Scored, replace, write_members};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
@@ -261,6 +262,7 @@ pub(crate) fn zdiffstore(session: &mut Session, args: Args<'_>, reply: &mut Repl
 pub(crate) fn zintercard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = Request::parse(session, Operation::Intersection, "zintercard", args, 1)?;
     let limit = limit_option(args, request.options)?;
-    reply.count(request.execute(session).len().min(limit));
+    let sets = request.sources.iter().map(|source| (source.members, source.key)).collect();
+    reply.count(intersection_size(&session.engine, sets, limit));
     Ok(())
 }
