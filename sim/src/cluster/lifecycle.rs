@@ -240,6 +240,7 @@ impl Cluster {
         let left = process.run(part(node)).await;
         process.kill();
         watch.end();
+        self.ledger().lock().stop(watch.label());
         // A stop of all nodes is no error, although their data ends with them.
         if left.is_err() || is_alone || self.running().is_empty() {
             self.lose_memory(&watch);

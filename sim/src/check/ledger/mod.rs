@@ -185,6 +185,11 @@ impl Ledger {
         entries.iter().for_each(|(key, entry)| self.history_mut(key).crash(entry));
     }
 
+    /// Records that a node has stopped, and so owns no key any more.
+    pub(crate) fn stop(&mut self, node: &str) {
+        self.histories.values_mut().for_each(|history| history.forget(node));
+    }
+
     /// Returns whether any node has lost its memory.
     pub(crate) fn has_crash(&self) -> bool {
         self.has_crash
