@@ -28,6 +28,7 @@ mod hash_expiry;
 mod hyperloglog;
 mod info;
 mod invalidation;
+mod isolation;
 mod large_keys;
 mod lcs;
 mod lists;

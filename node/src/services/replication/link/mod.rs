@@ -3,6 +3,8 @@
 mod acknowledgement;
 mod frame;
 mod gathering;
+#[cfg(test)]
+mod isolation_tests;
 mod large;
 mod pace;
 #[cfg(test)]

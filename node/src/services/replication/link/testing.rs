@@ -24,12 +24,14 @@ pub(crate) struct Wire<'a> {
     to: &'a Replica,
     link: u64,
     progress: ChannelProgress,
+    /// The number of frames for which the receiver has paused its commands.
+    pub(super) pauses: usize,
 }
 
 impl<'a> Wire<'a> {
     pub(crate) fn connect(from: &'a Replica, to: &'a Replica) -> Self {
         let link = from.link_queue(&from.fanout.queue(&to.node), to.incarnation);
-        Self { from, to, link, progress: ChannelProgress::default() }
+        Self { from, to, link, progress: ChannelProgress::default(), pauses: 0 }
     }
 
     /// Delivers the next frame, if there is one. Returns the number of bytes and pieces sent.
@@ -59,7 +61,8 @@ impl<'a> Wire<'a> {
             },
         };
         let (ack, wanted) =
-            apply(to, writer, incoming.expect("own bytes"), &mut self.progress, || ()).expect("own bytes");
+            apply(to, writer, incoming.expect("own bytes"), &mut self.progress, || self.pauses += 1)
+                .expect("own bytes");
         match ack {
             Some(ack) => acknowledge(from, &queue, self.link, peer, &ack, &wanted).expect("in order"),
             None => {
