@@ -12,7 +12,7 @@ const MANY: usize = 1_000;
 thread_local! {
     /// Number of live [`Unfreed`] guards on this thread.
     static GATHERING: Cell<usize> = const { Cell::new(0) };
-    /// Number of contents waiting to be freed.
+    /// The size in bytes of the contents that wait to be freed.
     static KEPT: Cell<usize> = const { Cell::new(0) };
     static CONTENTS: RefCell<Vec<Data>> = const { RefCell::new(Vec::new()) };
 }
@@ -27,32 +27,44 @@ pub struct Unfreed {
 
 impl Unfreed {
     /// Starts deferring the freeing of large contents on this thread.
+    #[inline]
     pub fn gather() -> Self {
         GATHERING.set(GATHERING.get() + 1);
         Self { thread: PhantomData }
     }
 
     /// Returns whether nothing is waiting to be freed, so that dropping the guard is cheap.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         KEPT.get() == 0
+    }
+
+    /// Takes the contents that wait on this thread, so that another thread can free them. Also returns their
+    /// approximate size in bytes.
+    pub fn take(&self) -> (Vec<Data>, usize) {
+        (CONTENTS.take(), KEPT.take())
     }
 }
 
 impl Drop for Unfreed {
+    #[inline]
     fn drop(&mut self) {
         GATHERING.set(GATHERING.get() - 1);
-        if GATHERING.get() == 0 && KEPT.take() > 0 {
-            drop(CONTENTS.take());
+        if !self.is_empty() && GATHERING.get() == 0 {
+            drop(self.take());
         }
     }
 }
 
-/// Defers freeing large `data` while a guard from [`Unfreed::gather`] is alive on this thread.
-pub(crate) fn free(data: &mut Data) {
-    if GATHERING.get() > 0 && data.len() >= MANY {
-        KEPT.set(KEPT.get() + 1);
-        CONTENTS.with_borrow_mut(|kept| kept.push(std::mem::replace(data, Data::new(Kind::String))));
-    }
+/// Returns whether `data` is large, and a guard from [`Unfreed::gather`] is alive on this thread.
+pub(crate) fn applies_to(data: &Data) -> bool {
+    GATHERING.get() > 0 && data.len() >= MANY
+}
+
+/// Leaves `data`, whose size is `bytes`, to this thread's guards.
+pub(crate) fn defer(data: &mut Data, bytes: usize) {
+    KEPT.set(KEPT.get().saturating_add(bytes));
+    CONTENTS.with_borrow_mut(|kept| kept.push(std::mem::replace(data, Data::new(Kind::String))));
 }
 
 #[cfg(test)]

@@ -59,7 +59,10 @@ impl PartialEq for Contents {
 
 impl Drop for Contents {
     fn drop(&mut self) {
-        deferred_drop::free(&mut self.data);
+        if deferred_drop::applies_to(&self.data) {
+            let bytes = self.payload_bytes();
+            deferred_drop::defer(&mut self.data, bytes);
+        }
     }
 }
 

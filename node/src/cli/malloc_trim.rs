@@ -16,6 +16,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between checks while the resident memory exceeds `--max-memory`. It is short because writes to a
 /// full cache can fragment the heap quickly.
 const FULL_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Below `--max-memory`, a trim is postponed while the entries shrink by this much between two checks. It locks the
+/// allocator while it visits every gap, and the gaps are most numerous in the middle of a mass removal.
+const SHRINKING_BYTES_MIN: u64 = 16 * 1024 * 1024;
+const SHRINKING_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Below the ceiling, compaction rests for this multiple of its duration, up to `RECHECK_INTERVAL`. Buffers that come
 /// and go would otherwise keep it running on a small, busy node.
 const REST_FACTOR: u32 = 50;
@@ -96,6 +100,7 @@ impl Drop for Watched {
 /// Trims the heap whenever enough memory has been freed, until the future is dropped.
 pub(super) async fn trim_loop(engine: Engine) {
     let Some(idle) = excess_of(&engine) else { return };
+    engine.set_trim_hook(trim);
     let ceiling = Mutex::new(Ceiling::new(engine.memory().max_bytes, idle));
     let heap = Watched(Arc::new(Heap { engine, ceiling, reached_ceiling: Notify::new() }));
     // Most writes reuse freed memory, so their allowance must also be renewed during a round of compaction.
@@ -118,26 +123,43 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
     let engine = &heap.engine;
     let mut known = Excess::default();
     let mut rests_until = Instant::now();
+    let mut used_before = 0;
     loop {
         // The measurement fails while the process has no file descriptor to spare.
         let before = excess_of(engine).unwrap_or(known.left);
-        let memory = engine.memory();
-        let is_full = memory.max_bytes > 0 && memory.used_bytes + before > memory.max_bytes;
+        let used = allocated_bytes(engine);
+        let max_bytes = engine.memory().max_bytes;
+        let is_full = max_bytes > 0 && used + before > max_bytes;
+        let is_shrinking = !is_full && used + SHRINKING_BYTES_MIN < used_before;
+        used_before = used;
         known.is(before);
+
         let began = Instant::now();
-        if !heap.renew_allowance() || began >= rests_until && known.is_worth_it(before, memory.used_bytes) {
+        let is_due = began >= rests_until && !is_shrinking && known.is_worth_it(before, used);
+        if !heap.renew_allowance() || is_due {
             let moved = Arc::clone(heap);
             let _ = tokio::task::spawn_blocking(move || moved.reclaim()).await;
-            known = Excess { left: excess_of(engine).unwrap_or(before), used: engine.memory().used_bytes };
+            known = Excess { left: excess_of(engine).unwrap_or(before), used: allocated_bytes(engine) };
             rests_until = Instant::now() + (began.elapsed() * REST_FACTOR).min(RECHECK_INTERVAL);
         }
-        let pause = if is_full { FULL_RECHECK_INTERVAL } else { RECHECK_INTERVAL };
+        let pause = if is_full {
+            FULL_RECHECK_INTERVAL
+        } else if is_shrinking {
+            SHRINKING_RECHECK_INTERVAL
+        } else {
+            RECHECK_INTERVAL
+        };
         let _ = timeout(pause, heap.reached_ceiling.notified()).await;
     }
 }
 
 fn excess_of(engine: &Engine) -> Option<u64> {
-    Some(resident_bytes()?.saturating_sub(engine.memory().used_bytes))
+    Some(resident_bytes()?.saturating_sub(allocated_bytes(engine)))
+}
+
+/// Returns the memory of the entries, including removed ones that no trim can return yet.
+fn allocated_bytes(engine: &Engine) -> u64 {
+    engine.memory().used_bytes + engine.unfreed_bytes()
 }
 
 impl Heap {
@@ -185,6 +207,20 @@ fn trim() {
 /// Does nothing: other C libraries return free memory automatically.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 fn trim() {}
+
+/// Makes the allocator merge small blocks when they are freed. By default it collects them without limit, and merges
+/// them all during some later allocation, which takes seconds after millions of keys were removed. Each thread's
+/// cache still serves short-lived blocks.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[expect(unsafe_code, reason = "no safe function of the C library does this")]
+pub(super) fn disable_fast_bins() {
+    // SAFETY: `mallopt` takes no pointers, and existing allocations stay valid.
+    unsafe { libc::mallopt(libc::M_MXFAST, 0) };
+}
+
+/// Does nothing: other C libraries have no fast bins.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub(super) fn disable_fast_bins() {}
 
 #[cfg(test)]
 mod tests {

@@ -210,6 +210,7 @@ fn without_secrets(error: &clap::Error) -> String {
 /// Runs `task` on a new runtime. Does not wait for blocking threads afterwards, because one may be stuck in a
 /// DNS lookup.
 fn run_nodes(task: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    malloc_trim::disable_fast_bins();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
     let outcome = runtime.block_on(task);

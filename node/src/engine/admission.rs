@@ -245,6 +245,18 @@ impl Engine {
         self.inner.store.compact()
     }
 
+    /// Returns the approximate size of the removed entries that still wait to be freed.
+    #[must_use]
+    pub fn unfreed_bytes(&self) -> u64 {
+        self.inner.store.garbage().bytes() as u64
+    }
+
+    /// Sets a function that returns free pages to the operating system. It is called repeatedly while the entries
+    /// of a large flush are freed, so that each call has little to do.
+    pub fn set_trim_hook(&self, trim: fn()) {
+        self.inner.store.garbage().set_trim_hook(trim);
+    }
+
     /// Makes writers wait once they have allocated this many further bytes, until the next call. `None` lets them
     /// run freely, as they do before the first call. No write waits for more than a second, and none fails.
     pub fn allow_growth(&self, bytes: Option<u64>) {

@@ -58,7 +58,7 @@ impl Replica {
     /// Completes the flushes of databases, so that the digests show them.
     pub(crate) fn sweep_flushed_databases(&self) {
         if self.store.invalidations().has_unswept_keys() {
-            self.store.sweep_databases(None, self.clock.due_ms());
+            self.store.sweep_databases(None, usize::MAX, self.clock.due_ms());
         }
     }
 }

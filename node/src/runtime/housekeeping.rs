@@ -1,9 +1,9 @@
-//! Periodic work: expiring keys and dropping foreign copies.
+//! Periodic work: expiring keys, freeing garbage and dropping foreign copies.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
 use crate::base::worker;
@@ -15,16 +15,13 @@ const EXPIRY_TICK: Duration = Duration::from_millis(100);
 const FOREIGN_COPIES_TICK: Duration = Duration::from_millis(500);
 /// Time between two checks of the memory use of namespaces.
 const NAMESPACE_LIMITS_TICK: Duration = Duration::from_secs(1);
-/// Maximum number of records examined per tick: a million in about five seconds.
-const RECORDS_PER_TICK: usize = 20_000;
 /// Records examined under one lock without yielding. This takes about 50 microseconds when all of them
 /// expire.
 const RECORDS_PER_LOCK: usize = 100;
-/// Records examined between pauses (about a millisecond of work), so that a mass expiry does not occupy a
-/// core for long.
-const RECORDS_PER_PAUSE: usize = 2_000;
-/// Length of an expiry pause. Ten pauses fit into a tick with time to spare.
-const PAUSE: Duration = Duration::from_millis(5);
+/// Records examined between pauses. Reading a record costs far less than expiring it, so a search for a few due keys
+/// mostly pauses, and a mass expiry mostly works.
+const RECORDS_PER_PAUSE: usize = 4_000;
+const PAUSE: Duration = Duration::from_millis(1);
 
 impl Runtime {
     /// Sends foreign copies to their owners and drops the copies that the owners have. Also drops abandoned
@@ -52,6 +49,11 @@ impl Runtime {
         }
     }
 
+    /// Frees flushed tables and large collections.
+    pub(super) async fn garbage_loop(self: Arc<Self>) {
+        self.replica.store.garbage().run().await;
+    }
+
     /// Expires keys that are not being read. Other keys expire when they are read.
     pub(super) async fn expiry_loop(self: Arc<Self>) {
         let mut tick = interval(EXPIRY_TICK);
@@ -64,7 +66,9 @@ impl Runtime {
             let mut looked = 0;
             let mut yield_at = RECORDS_PER_LOCK;
             let mut pause_at = RECORDS_PER_PAUSE;
-            while looked < RECORDS_PER_TICK {
+            let began = Instant::now();
+            // With a backlog, the next tick is due at once.
+            while began.elapsed() < EXPIRY_TICK {
                 let now_ms = self.replica.clock.due_ms();
                 let agreed_ms = self.replica.removable_until().millis().min(signalled_ms.unwrap_or(u64::MAX));
                 looked += self.replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);

@@ -283,7 +283,7 @@ impl Store {
             let records = shard.occupied().flat_map(|(_, slot)| slot.records());
             let is_counted =
                 *shard.counts() == shard.rebuilt_counts() && shard.usage().shares.agrees_with(records);
-            if shard.cell() != sum || !is_counted || !shard.knows_due_times() {
+            if shard.cell() != sum || !is_counted || !shard.knows_due_times() || !shard.knows_flush_bounds() {
                 stale.push(first as u16);
             }
         }

@@ -1,9 +1,11 @@
-//! Flushes of database 0. A flush acts like a delete of every key at one stamp, the watermark, and needs no tombstones.
+//! Flushes. In database 0, a flush acts like a delete of every key at one stamp, the watermark, and needs no
+//! tombstones. In the others, it invalidates the database's prefix.
 
 use rumour_crdt::{Entry, Stamp};
 
+use super::garbage::Garbage;
 use super::layout::shard::Shard;
-use super::{SHARDS, Store};
+use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::database_of;
 use crate::base::worker;
 
@@ -32,15 +34,47 @@ impl Store {
         if let Some(observer) = &self.observer {
             observer.flushed(&self.node, watermark);
         }
+        let mut garbage = Garbage::default();
         worker::occupy(|| {
             for index in 0..SHARDS {
                 let mut shard = self.lock(index);
-                for (slot, key) in shard.flush(&self.digest_key, watermark) {
+                for (slot, key) in shard.flush(&self.digest_key, watermark, &mut garbage) {
                     self.flush_partly(&mut shard, slot, &key, watermark);
                 }
             }
         });
+        self.memory.dispose(garbage);
         true
+    }
+
+    /// Turns the invalidated keys of one database, or of all databases except 0, into tombstones. Stops before it
+    /// would read more than `records_limit` records.
+    pub(crate) fn sweep_databases(&self, only: Option<u8>, records_limit: usize, now_ms: u64) {
+        let is_meant = |at: usize| only.is_none_or(|database| usize::from(database) == at + 1);
+        let mut records = 0;
+        for index in 0..SHARDS {
+            let shard = self.lock_shard_for_read(index);
+            if !shard
+                .counts()
+                .databases
+                .iter()
+                .enumerate()
+                .any(|(at, counts)| counts.keys > 0 && is_meant(at))
+            {
+                continue;
+            }
+            let slots = shard.occupied().filter(|(at, _)| shard.flush_bounds[*at].may_have_other_databases());
+            let sizes = Vec::from_iter(slots.map(|(at, slot)| (at, slot.records.len())));
+            drop(shard);
+
+            for (at, size) in sizes {
+                records += size;
+                if records > records_limit {
+                    return;
+                }
+                self.sweep_slot(index * SLOTS_PER_SHARD + at, now_ms);
+            }
+        }
     }
 
     /// Flushes a counter or collection that was written after the watermark, by a node that had not received it.

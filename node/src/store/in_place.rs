@@ -3,7 +3,7 @@
 //! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
 //! this path changes nothing, and the caller falls back to them.
 
-use rumour_crdt::{ActorId, Draft, Entry, Merged, Stamp, Tags, WriteRecord};
+use rumour_crdt::{ActorId, Draft, Entry, Hlc, Merged, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
 use super::layout::record::{Authorship, SmallRecord, VALUE_BYTES_LIMIT};
@@ -21,6 +21,9 @@ pub(crate) trait InPlaceChange {
 
     /// Makes the change in `draft`. Returns `false` if a draft cannot express it, so that it needs an [`Entry`].
     fn try_draft<'d>(&mut self, draft: &mut Draft<'d>, input: &'d Self::Input) -> bool;
+
+    /// Returns a time that no stamp of the finished change exceeds.
+    fn written_at(&self, input: &Self::Input) -> Hlc;
 }
 
 /// The merge of a record that its writer has replicated.
@@ -53,6 +56,11 @@ impl<'a> InPlaceChange for RecordMerge<'a> {
         let has_merged = |write| self.store.progress.has_merged(self.slot, write);
         self.merged = draft.merge(record, (self.now_ms, self.store.contributed_until()), &has_merged);
         self.merged.is_some()
+    }
+
+    #[inline]
+    fn written_at(&self, record: &WriteRecord<'a>) -> Hlc {
+        record.newest().time
     }
 }
 
@@ -143,7 +151,7 @@ impl Store {
                 })
             })
         });
-        rewritten.unwrap_or_else(|| {
+        let is_made = rewritten.unwrap_or_else(|| {
             shard.slot_mut(&self.digest_key, target.slot).create(
                 hash,
                 key,
@@ -152,7 +160,9 @@ impl Store {
                 input,
                 &mut |draft, input| change.try_draft(draft, input),
             )
-        })
+        });
+        shard.flush_bounds[target.slot].note_write(change.written_at(input));
+        is_made
     }
 
     /// Returns whether a whole key of this epoch needs no comparison with what this node may have evicted.

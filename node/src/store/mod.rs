@@ -14,6 +14,7 @@ mod eviction;
 mod expiry;
 mod flush;
 mod foreign_copies;
+mod garbage;
 mod held_expiry;
 mod in_place;
 mod inspection;
@@ -45,7 +46,6 @@ use crate::base::fault_points::FaultPoints;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
 use crate::base::slot_locks::SlotLocks;
 use crate::base::standstill::Standstill;
-use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::{SLOTS, SLOTS_PER_SHARD, slot_of};
 use crate::progress::{OpenWrites, Progress};
@@ -71,6 +71,7 @@ use eviction::newcomers::{NewcomerCounts, Newcomers};
 pub(crate) use expiry::ExpiryCursor;
 pub(crate) use flush::apply_flush;
 use foreign_copies::Marked;
+use garbage::Garbage;
 pub(crate) use in_place::InPlaceChange;
 pub(crate) use large_keys::LargeKey;
 use layout::actors::Actors;
@@ -139,13 +140,15 @@ pub(crate) struct Store {
 struct ShardGuard<'a> {
     shard: RankedGuard<'a, Shard>,
     before: Summands,
-    memory: &'a Memory,
     /// Dropped last, after the shard's lock is released.
-    _freed: Freed,
+    freed: Freed<'a>,
 }
 
 /// The contents of large collections that were removed, to be freed outside the lock.
-struct Freed(Option<Unfreed>);
+struct Freed<'a> {
+    unfreed: Unfreed,
+    memory: &'a Memory,
+}
 
 impl Store {
     pub(crate) fn new(
@@ -332,19 +335,6 @@ impl Store {
         })
     }
 
-    /// Turns the invalidated keys of one database, or of all databases except 0, into tombstones.
-    pub(crate) fn sweep_databases(&self, only: Option<u8>, now_ms: u64) {
-        for index in 0..SHARDS {
-            let databases = self.lock_shard_for_read(index).counts().databases;
-            let is_meant = |at: usize| only.is_none_or(|database| usize::from(database) == at + 1);
-            if databases.iter().enumerate().any(|(at, counts)| counts.keys > 0 && is_meant(at)) {
-                for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
-                    self.sweep_slot(slot, now_ms);
-                }
-            }
-        }
-    }
-
     /// How many keys have a value in each database, and how many of those expire.
     #[cfg(feature = "redis")]
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
@@ -440,7 +430,7 @@ impl Store {
         let mut shard = self.lock_shard_for_read(index);
         let before = Summands::of(shard.counts());
         shard.tidy(&self.digest_key);
-        ShardGuard { before, shard, memory: &self.memory, _freed: Freed(Some(Unfreed::gather())) }
+        ShardGuard { before, shard, freed: Freed { unfreed: Unfreed::gather(), memory: &self.memory } }
     }
 
     /// Locks the shard of a slot for reading.
@@ -471,14 +461,23 @@ impl DerefMut for ShardGuard<'_> {
 
 impl Drop for ShardGuard<'_> {
     fn drop(&mut self) {
-        self.memory.moved(&self.before, self.shard.counts());
+        self.freed.memory.moved(&self.before, self.shard.counts());
     }
 }
 
-impl Drop for Freed {
+impl Freed<'_> {
+    #[cold]
+    fn dispose(&self) {
+        let (collections, bytes) = self.unfreed.take();
+        self.memory.dispose(Garbage { collections, bytes, ..Garbage::default() });
+    }
+}
+
+impl Drop for Freed<'_> {
+    #[inline]
     fn drop(&mut self) {
-        if self.0.as_ref().is_some_and(|unfreed| !unfreed.is_empty()) {
-            worker::occupy(|| self.0 = None);
+        if !self.unfreed.is_empty() {
+            self.dispose();
         }
     }
 }

@@ -67,7 +67,10 @@ pub(super) fn get(store: &Store, key: &[u8], now_ms: u64) -> Option<Bytes> {
     store.with_entry(key, now_ms, |entry| entry.live_value(now_ms)).flatten()
 }
 
-struct WithoutShortcut<'a, 'w>(&'a mut Rewrite<'w, [u8]>);
+struct WithoutShortcut<'a, 'w> {
+    write: &'a mut Rewrite<'w, [u8]>,
+    written_at: Hlc,
+}
 
 impl InPlaceChange for WithoutShortcut<'_, '_> {
     type Input = [u8];
@@ -77,7 +80,13 @@ impl InPlaceChange for WithoutShortcut<'_, '_> {
     }
 
     fn try_draft<'d>(&mut self, draft: &mut rumour_crdt::Draft<'d>, value: &'d [u8]) -> bool {
-        self.0(draft, value)
+        let is_covered = (self.write)(draft, value);
+        self.written_at = draft.newest().time;
+        is_covered
+    }
+
+    fn written_at(&self, _: &[u8]) -> Hlc {
+        self.written_at
     }
 }
 
@@ -90,7 +99,7 @@ impl Store {
         now_ms: u64,
         write: &mut Rewrite<'_, [u8]>,
     ) -> Option<u16> {
-        self.rewrite(key, value, is_blind, now_ms, &mut WithoutShortcut(write))
+        self.rewrite(key, value, is_blind, now_ms, &mut WithoutShortcut { write, written_at: Hlc::ZERO })
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Engine, KEY_BYTES_LIMIT, SetOptions};
 use crate::base::consistency::Consistency;
 use crate::base::database::{RESERVED, database_prefix};
-use crate::base::{glob, worker};
+use crate::base::glob;
 use crate::caching::namespace::KeyRules;
 use crate::engine::{Condition, SetExpiry};
 use crate::error::CacheError;
@@ -128,14 +128,17 @@ impl Engine {
         self.services().invalidation.await_connected().await;
     }
 
-    /// Removes the keys of one database, or of all databases except 0. They are removed here immediately, and
+    /// Removes the keys of one database, or of all databases except 0. They are hidden here immediately, and
     /// on other members when the invalidation arrives.
     pub(super) fn drop_databases(&self, only: Option<u8>) {
+        // The sweeper reclaims the rest of a larger database, so that the caller waits only for milliseconds.
+        const SWEPT_RECORDS_LIMIT: usize = 10_000;
+
         let beginning = only.map_or_else(|| RESERVED.into(), |database| database_prefix(database).into());
         let stamp = self.inner.clock.mint(None);
         self.inner.note_database_flush();
         self.inner.apply_local_invalidations(&[Invalidation::new(Scope::Prefix(beginning), stamp)]);
-        worker::occupy(|| self.inner.store.sweep_databases(only, self.inner.clock.due_ms()));
+        self.inner.store.sweep_databases(only, SWEPT_RECORDS_LIMIT, self.inner.clock.due_ms());
     }
 
     /// Like [`set`](Self::set), for a value with tags or parent keys.

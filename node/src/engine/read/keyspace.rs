@@ -90,6 +90,18 @@ impl Engine {
         self.inner.store.databases()
     }
 
+    /// Returns the number of local keys with a value in one database. Flushed keys count until they are swept, so
+    /// this first completes that sweep.
+    #[cfg(feature = "redis")]
+    pub(crate) fn database_len(&self, database: u8) -> usize {
+        let store = &self.inner.store;
+        if database != 0 && store.invalidations().has_unswept_flush(database) {
+            let now_ms = self.inner.clock.due_ms();
+            crate::base::worker::occupy(|| store.sweep_databases(Some(database), usize::MAX, now_ms));
+        }
+        self.databases()[usize::from(database)].0
+    }
+
     /// Returns the number of local keys with a value. Expired values may be counted for a moment longer.
     #[must_use]
     pub fn len(&self) -> usize {

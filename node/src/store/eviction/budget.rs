@@ -13,6 +13,7 @@ use super::newcomers::NewcomerCounts;
 use super::shares::ShareTable;
 use crate::caching::tracked_keys::Cause;
 use crate::store::disk::DiskTier;
+use crate::store::garbage::GarbageQueue;
 use crate::store::layout::counts::ShardCounts;
 use crate::store::{MemoryStatus, SHARDS, Store};
 
@@ -49,6 +50,7 @@ pub(in crate::store) struct Memory {
     pub(in crate::store) limit: MemoryLimit,
     used: AtomicUsize,
     growth: Growth,
+    pub(in crate::store) garbage: GarbageQueue,
     dead_bytes: AtomicUsize,
     /// Number of dead records, and of those that the latest removal had to keep.
     pub(in crate::store) dead: AtomicUsize,

@@ -272,6 +272,15 @@ impl Invalidations {
             || prefixes.chain(patterns).any(|(scope, noted)| noted.hard < noted.stamp || is_flush(scope))
     }
 
+    /// Whether a database other than 0 has been flushed, and no pass has covered that yet.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_unswept_flush(&self, database: u8) -> bool {
+        let table = self.table.read();
+        let is_pending =
+            |prefix: &[u8]| table.keys.prefixes.get(prefix).is_some_and(|noted| noted.number > table.swept);
+        is_pending(RESERVED) || is_pending(&crate::base::database::database_prefix(database))
+    }
+
     /// Records that the store holds nothing that the tags up to this number hide.
     pub(crate) fn tags_swept(&self, number: u64, now: Hlc) {
         let mut table = self.table.write();

@@ -5,6 +5,7 @@ pub(super) mod compaction;
 pub(super) mod copies;
 pub(super) mod counts;
 pub(super) mod due;
+pub(super) mod flush_bound;
 pub(super) mod order;
 pub(super) mod originals;
 pub(super) mod prefetch;

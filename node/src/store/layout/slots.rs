@@ -6,16 +6,16 @@ use std::hint::black_box;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry as TableEntry, VacantEntry};
-use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
+use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc};
 
 use super::actors::Actors;
 use super::counts::ShardCounts;
 use super::due::{DueTime, DueTimes};
+use super::flush_bound::FlushBound;
 use super::order::SlotOrders;
 use super::originals::ShardCut;
 use super::record::Record;
 use super::table_place::TablePlace;
-use crate::base::database::database_of;
 use crate::store::coherence::last_writes::LastWrites;
 use crate::store::disk_index::{DiskIndex, OnDisk};
 use crate::store::eviction::access::Usage;
@@ -48,6 +48,7 @@ pub(in crate::store) struct SlotMut<'a> {
     pub(in crate::store) usage: &'a mut Usage,
     pub(in crate::store) tags: &'a ShardTags,
     pub(in crate::store) due: &'a mut DueTimes,
+    pub(in crate::store) flush_bound: &'a mut FlushBound,
     pub(in crate::store) cut: Option<&'a mut ShardCut>,
     /// The writer of the next change, and the time up to which all writes are confirmed.
     pub(in crate::store) change: Option<(ActorId, Hlc)>,
@@ -116,6 +117,7 @@ impl SlotMut<'_> {
             tags: self.tags,
             tags_before,
             due: self.due,
+            flush_bound: self.flush_bound,
             now_ms,
             tombstone_queue: self.tombstone_queue,
             cell: &mut self.slot.cell,
@@ -191,37 +193,6 @@ impl SlotMut<'_> {
             removed.push((record.key().into(), record.take(actors).0));
         }
         removed
-    }
-
-    /// Removes everything stamped below the flush watermark, except keys with later contributions, which are passed
-    /// to `survives`.
-    pub(in crate::store) fn remove_up_to(&mut self, watermark: Stamp, mut survives: impl FnMut(&[u8])) {
-        if let Some(cut) = &mut self.cut {
-            for record in self.slot.records().filter(|record| database_of(record.key()) == 0) {
-                let hash = self.digest_key.key_hash(record.key());
-                cut.keep(self.index, self.slot, hash, self.digest_key, self.actors);
-            }
-        }
-        self.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
-        let Self { slot, digest_key, counts, actors, usage, tags, index, .. } = self;
-        let cell = &mut slot.cell;
-        slot.records.retain(|record| {
-            if record.stamp(actors) >= watermark || database_of(record.key()) != 0 {
-                return true;
-            }
-            let keep =
-                record.newest(actors) > watermark && record.read(actors, |entry| entry.outlives(watermark));
-            if keep {
-                survives(record.key());
-            } else {
-                let hash = digest_key.key_hash(record.key());
-                counts.take(record);
-                usage.shares.remove(*index, hash, record);
-                tags.replace(*index, hash, &listed(record.tags()), &[]);
-                cell.remove(digest_key, hash, record.version(actors));
-            }
-            keep
-        });
     }
 
     /// Removes and returns the record with this hash if `may_go` allows it.
@@ -336,6 +307,7 @@ struct Open<'a> {
     tags: &'a ShardTags,
     tags_before: Vec<u64>,
     due: &'a mut DueTimes,
+    flush_bound: &'a mut FlushBound,
     now_ms: u64,
     cell: &'a mut Cell,
     on_disk: &'a mut DiskIndex,
@@ -376,12 +348,14 @@ impl Drop for Open<'_> {
             None => self.usage.created(self.slot, self.hash, records, self.now_ms),
         };
         let writes = std::mem::take(&mut self.writes);
+        let written = entry.newest().time.max(entry.stamp().time);
         let mut record = Record::new(self.key, entry, writes, access, self.actors, self.spare.take());
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
         let weight = self.usage.shares.weight(&record);
         self.usage.shares.reweigh(self.slot, self.hash, self.key, self.weight_before, weight);
         self.due.note_record(self.slot, &record);
+        self.flush_bound.include(FlushBound::written_at(&record, written));
         place.insert(record);
     }
 }

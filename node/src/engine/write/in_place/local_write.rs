@@ -1,6 +1,6 @@
 //! Makes one local write in place, by a shortcut or through a draft, and encodes its record for the other owners.
 
-use rumour_crdt::{Draft, PayloadRef, SoleWriter, Stamp, WriteRecord};
+use rumour_crdt::{Draft, Hlc, PayloadRef, SoleWriter, Stamp, WriteRecord};
 
 use super::RECORD;
 use crate::engine::Engine;
@@ -37,6 +37,7 @@ struct LocalWrite<'a, 'w> {
     out: Option<&'a mut Vec<u8>>,
     record: Option<WriteRecord<'a>>,
     outcome: Rewritten,
+    written_at: Hlc,
 }
 
 impl Engine {
@@ -63,6 +64,7 @@ impl Engine {
             out,
             record: None,
             outcome: Rewritten::ByShortcut(0),
+            written_at: Hlc::ZERO,
         };
         let slot = replica.store.rewrite(key, value, is_blind, now_ms, &mut local);
 
@@ -104,9 +106,15 @@ impl InPlaceChange for LocalWrite<'_, '_> {
             draft.start_recording();
         }
         let is_covered = (self.write)(draft, value);
+        self.written_at = draft.newest().time;
         self.outcome = Rewritten::ByDraft { was_visible, has_changed: draft.has_changed() };
         self.record = self.out.take().and_then(|out| draft.record(out));
         is_covered
+    }
+
+    #[inline]
+    fn written_at(&self, _: &[u8]) -> Hlc {
+        self.written_at
     }
 }
 
@@ -155,7 +163,9 @@ impl LocalWrite<'_, '_> {
     }
 
     #[inline]
-    fn mint(&self, above: Stamp) -> Stamp {
-        self.replica.clock.mint_at(self.now_ms, Some(above))
+    fn mint(&mut self, above: Stamp) -> Stamp {
+        let stamp = self.replica.clock.mint_at(self.now_ms, Some(above));
+        self.written_at = stamp.time;
+        stamp
     }
 }

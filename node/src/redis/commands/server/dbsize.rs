@@ -4,6 +4,6 @@ use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn dbsize(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.count(session.engine.databases()[usize::from(session.database)].0);
+    reply.count(session.engine.database_len(session.database));
     Ok(())
 }

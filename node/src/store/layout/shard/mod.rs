@@ -3,6 +3,7 @@
 //! Every change goes through [`Shard::slot_mut`] or [`Shard::rewrite`].
 
 mod expiry;
+mod flush;
 mod sampling;
 
 use std::sync::Arc;
@@ -12,11 +13,13 @@ use rumour_crdt::{Cell, DigestKey, Stamp};
 use super::actors::Actors;
 use super::counts::ShardCounts;
 use super::due::DueTimes;
+use super::flush_bound::FlushBound;
 use super::order::SlotOrders;
 use super::originals::ShardCut;
 use super::record::Held;
 use super::slots::{Slot, SlotMut};
 use super::table_place::TablePlace;
+use crate::cluster::slot::SLOTS_PER_SHARD;
 use crate::progress::RecentEvictions;
 use crate::store::eviction::access::Usage;
 use crate::store::removal::tombstone_queue::TombstoneQueue;
@@ -55,6 +58,7 @@ pub(in crate::store) struct Shard {
     hand: ScanPlace,
     /// The slot whose disk index is trimmed next.
     version_hand: usize,
+    pub(in crate::store) flush_bounds: [FlushBound; SLOTS_PER_SHARD],
 }
 
 /// A position in a shard's tables. Use it to resume a scan, not to find a record: records move when a table
@@ -103,6 +107,7 @@ impl Shard {
             reserved: [None; RESERVED_LIMIT],
             hand: ScanPlace::default(),
             version_hand: 0,
+            flush_bounds: [FlushBound::default(); SLOTS_PER_SHARD],
         }
     }
 
@@ -190,6 +195,7 @@ impl Shard {
             usage: &mut self.usage,
             tags: &self.tags,
             due: &mut self.due,
+            flush_bound: &mut self.flush_bounds[index],
             cut: self.cut.as_deref_mut(),
             change: None,
         }
@@ -221,29 +227,6 @@ impl Shard {
             record.set_access(used);
         }
         Ok(Some(record.look(&self.actors, read)))
-    }
-
-    /// Drops the records that a flush covers entirely, also from the disk index. Returns the slots and keys of those
-    /// that it covers in part.
-    pub(in crate::store) fn flush(
-        &mut self,
-        digest_key: &DigestKey,
-        watermark: Stamp,
-    ) -> Vec<(usize, Box<[u8]>)> {
-        let mut survivors = Vec::new();
-        self.flushed = self.flushed.max(watermark);
-        let mut from = 0;
-        while let Some(slot) = self.next_occupied(from) {
-            self.slot_mut(digest_key, slot).remove_up_to(watermark, |key| survivors.push((slot, key.into())));
-            from = slot + 1;
-        }
-        self.prune_tombstones(digest_key);
-        if self.counts.live + self.counts.dead == 0 {
-            let bytes = self.actors.bytes();
-            self.actors.clear();
-            self.counts.bytes -= bytes;
-        }
-        survivors
     }
 
     /// Drops the queued tombstones of rewritten keys if the queue is full, and settles excess newcomers.
@@ -281,7 +264,11 @@ impl Shard {
         let before = self.tombstone_queue.bytes();
         let slots = &self.slots;
         let actors = &self.actors;
+        let has_dead = self.counts.dead > 0;
         self.tombstone_queue.prune(|queued| {
+            if !has_dead {
+                return false;
+            }
             let mut records = slots[usize::from(queued.slot)].find_hash(digest_key, queued.hash);
             records.any(|record| !record.is_live() && record.version(actors) == queued.version)
         });

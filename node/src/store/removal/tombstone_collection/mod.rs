@@ -9,6 +9,7 @@ use rumour_crdt::{Body, Entry, Hlc};
 
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
 use crate::base::env::Removal;
+use crate::base::worker;
 use crate::store::coherence::horizon::LossCause;
 use crate::store::eviction::DEAD_SHARE;
 use crate::store::layout::actors::Actors;
@@ -339,7 +340,8 @@ impl Store {
         let dead = self.tombstones();
         if self.evicts_any() && dead > limit {
             // Evict an extra tenth of the limit, so that it is not exceeded again immediately.
-            (0..dead - limit + limit / 10).map_while(|_| self.evict_dead().then_some(())).for_each(drop);
+            let excess = dead - limit + limit / 10;
+            worker::occupy(|| (0..excess).map_while(|_| self.evict_dead().then_some(())).for_each(drop));
         }
     }
 
