@@ -184,7 +184,10 @@ impl Heap {
             trim();
             let Some(resident) = resident_bytes() else { return };
             let used = self.engine.memory().used_bytes;
-            if let Some(ceiling) = self.ceiling.lock().as_mut() {
+            // Memory that is about to be freed is no reason to raise the ceiling.
+            if self.engine.unfreed_bytes() == 0
+                && let Some(ceiling) = self.ceiling.lock().as_mut()
+            {
                 ceiling.handle_round(resident, can_compact, Instant::now());
             }
             let is_held = !self.renew_allowance();
