@@ -48,11 +48,14 @@ impl Block {
 
     /// Returns the shorter encoding.
     pub(super) fn encode(&self) -> Bytes {
-        let used = || (0..=u8::MAX).zip(self.0).filter(|(_, value)| *value > 0);
-        let sparse_bytes = 2 * used().count();
+        // A narrow sum lets each vector instruction count many registers.
+        let used: u16 = self.0.iter().map(|value| u16::from(*value > 0)).sum();
+        let sparse_bytes = 2 * usize::from(used);
         let mut encoded = Vec::with_capacity(sparse_bytes.min(DENSE_BYTES));
         if sparse_bytes < DENSE_BYTES {
-            encoded.extend(used().flat_map(<[u8; 2]>::from));
+            for (register, value) in self.0.iter().enumerate().filter(|(_, value)| **value > 0) {
+                encoded.extend_from_slice(&[register as u8, *value]);
+            }
         } else {
             self.write_dense(&mut encoded);
         }
@@ -60,11 +63,20 @@ impl Block {
     }
 
     pub(super) fn write_dense(&self, out: &mut Vec<u8>) {
-        for group in self.0.as_chunks::<4>().0 {
-            let bits = group.iter().rev().fold(0, |bits, value| bits << REGISTER_BITS | u32::from(*value));
-            out.extend_from_slice(&bits.to_le_bytes()[..3]);
+        for registers in self.0.as_chunks::<8>().0 {
+            out.extend_from_slice(&pack(*registers));
         }
     }
+}
+
+/// Moves eight registers into six bits each, by joining their eighths, quarters and halves.
+fn pack(registers: [u8; 8]) -> [u8; 6] {
+    let bits = u64::from_le_bytes(registers);
+    let bits = (bits & 0x003f_003f_003f_003f) | ((bits >> 2) & 0x0fc0_0fc0_0fc0_0fc0);
+    let bits = (bits & 0x0000_0fff_0000_0fff) | ((bits >> 4) & 0x00ff_f000_00ff_f000);
+    let bits = (bits & 0x0000_0000_00ff_ffff) | ((bits >> 8) & 0x0000_ffff_ff00_0000);
+    let [packed @ .., _, _] = bits.to_le_bytes();
+    packed
 }
 
 /// Moves eight registers of six bits into a byte each, by separating their halves, quarters and eighths.
@@ -76,4 +88,21 @@ fn unpack(packed: [u8; 6]) -> [u8; 8] {
     let bits = (bits & 0x0000_0fff_0000_0fff) | ((bits & 0x00ff_f000_00ff_f000) << 4);
     let bits = (bits & 0x003f_003f_003f_003f) | ((bits & 0x0fc0_0fc0_0fc0_0fc0) << 2);
     bits.to_le_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_bit_of_a_register_has_its_place_in_the_dense_encoding() {
+        for bit in 0..8 * REGISTER_BITS {
+            let mut registers = [0_u8; 8];
+            registers[bit / REGISTER_BITS] = 1 << (bit % REGISTER_BITS);
+            let mut packed = [0_u8; 6];
+            packed[bit / 8] = 1 << (bit % 8);
+            assert_eq!(pack(registers), packed);
+            assert_eq!(unpack(packed), registers);
+        }
+    }
 }

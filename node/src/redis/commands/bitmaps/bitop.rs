@@ -27,19 +27,27 @@ impl Operation {
 
     /// Combines `result` with a further source. The shorter of the two counts as padded with zeros.
     fn apply(self, result: &mut Vec<u8>, source: &[u8]) {
-        result.resize(result.len().max(source.len()), 0);
-        let (overlap, rest) = result.split_at_mut(source.len());
-        let pairs = overlap.iter_mut().zip(source);
         match self {
             Self::And => {
-                pairs.for_each(|(byte, other)| *byte &= other);
-                rest.fill(0);
+                combine(result, source, |ours, theirs| ours & theirs);
+                result[source.len()..].fill(0);
             }
-            Self::Or => pairs.for_each(|(byte, other)| *byte |= other),
-            Self::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
-            Self::Not => pairs.for_each(|(byte, other)| *byte = !other),
+            Self::Or => combine(result, source, |ours, theirs| ours | theirs),
+            Self::Xor => combine(result, source, |ours, theirs| ours ^ theirs),
+            Self::Not => combine(result, source, |_, theirs| !theirs),
         }
     }
+}
+
+/// Combines each byte of `source` with that of `result`, or with zero beyond its end. Each byte is written once, by
+/// loops without branches, which compile to vector instructions.
+fn combine(result: &mut Vec<u8>, source: &[u8], operation: impl Fn(u8, u8) -> u8) {
+    let (overlap, rest) = source.split_at(result.len().min(source.len()));
+    for (ours, theirs) in result.iter_mut().zip(overlap) {
+        *ours = operation(*ours, *theirs);
+    }
+    result.reserve_exact(rest.len());
+    result.extend(rest.iter().map(|theirs| operation(0, *theirs)));
 }
 
 pub(crate) fn bitop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

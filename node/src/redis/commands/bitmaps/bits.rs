@@ -9,7 +9,7 @@ use crate::engine::Writer;
 use crate::redis::protocol::{CommandError, CommandResult, parse_i64};
 
 /// The length above which one pass over a string may take a millisecond or more.
-const LONG_BYTES: usize = 512 * 1024;
+const LONG_BYTES: usize = 2 * 1024 * 1024;
 
 /// Parses an offset that is counted in units of `unit` bits. As in Redis, it must be below 2^32 bits.
 pub(super) fn parse_offset(argument: &[u8], unit: u32) -> Result<u64, CommandError> {

@@ -74,16 +74,47 @@ fn split(value: &[u8], Range { start, end }: Range<usize>) -> (Range<usize>, &[u
 fn count_ones(value: &[u8], range: Range<usize>) -> usize {
     let (head, whole, tail) = split(value, range);
     let (words, bytes) = whole.as_chunks::<8>();
-    let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-    let in_whole: u32 = words.chain(bytes.iter().map(|byte| byte.count_ones())).sum();
-    in_whole as usize + head.chain(tail).filter(|offset| bits::get(value, *offset as u64)).count()
+    // A plain sum that is as wide as its words compiles to vector instructions.
+    let in_words: usize = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize).sum();
+    let in_bytes: usize = bytes.iter().map(|byte| byte.count_ones() as usize).sum();
+    let in_bits = head.chain(tail).filter(|offset| bits::get(value, *offset as u64)).count();
+    in_words + in_bytes + in_bits
 }
 
 /// Returns the first offset in `range` that holds `bit`.
 fn find(value: &[u8], range: Range<usize>, bit: bool) -> Option<usize> {
     let (head, whole, tail) = split(value, range);
     let other = if bit { 0 } else { u8::MAX };
-    let skipped_words = whole.as_chunks::<8>().0.iter().take_while(|word| **word == [other; 8]).count();
-    let rest = head.end + skipped_words * 64..tail.end;
+    // A loop that may end at any word is not vectorised, but the comparison of a block is.
+    let mut skipped_bytes = run_bytes::<512>(whole, other);
+    skipped_bytes += run_bytes::<8>(&whole[skipped_bytes..], other);
+    let rest = head.end + skipped_bytes * 8..tail.end;
     head.chain(rest).find(|offset| bits::get(value, *offset as u64) == bit)
+}
+
+/// Returns how often `byte` is repeated at the start of `value`, rounded down to a multiple of `STEP`.
+fn run_bytes<const STEP: usize>(value: &[u8], byte: u8) -> usize {
+    let run = [byte; STEP];
+    STEP * value.as_chunks::<STEP>().0.iter().take_while(|block| **block == run).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_bit_is_found_and_counted_at_the_edges_of_words_and_blocks() {
+        for offset in [0_usize, 7, 63, 64, 4_095, 4_096, 4_103, 4_104, 8_191, 8_192, 8_790, 8_799] {
+            let mut value = [0_u8; 1_100];
+            bits::set(&mut value, offset as u64, true);
+            let inverted = value.map(|byte| !byte);
+            for range in [0..8_800_usize, 3..8_797, 64..4_096] {
+                let expected = range.contains(&offset).then_some(offset);
+                assert_eq!(find(&value, range.clone(), true), expected);
+                assert_eq!(find(&inverted, range.clone(), false), expected);
+                let ones = range.len() - usize::from(expected.is_some());
+                assert_eq!(count_ones(&inverted, range), ones);
+            }
+        }
+    }
 }
