@@ -235,11 +235,13 @@ impl Store {
         applied
     }
 
-    /// Returns whether a patch reaches the merge with a stored state. It must not be discarded, which may keep it.
+    /// Returns whether a patch will be merged into a stored state. Discarding or fencing it would treat its edits as
+    /// a value.
     fn admits_patch(&self, shard: &Shard, at: Located<'_>, patch: &Entry) -> bool {
         self.held.contains(at.slot)
             && shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_some()
             && !self.replaces_fresh_start(shard, at, patch.stamp())
+            && !self.progress.has_merged(at.slot, patch.stamp())
     }
 
     /// Returns whether merging a delta would make it look like a complete key. The rest of the key may be
