@@ -356,6 +356,12 @@ impl Store {
         databases
     }
 
+    /// Returns the number of keys that have a value in one database.
+    #[cfg(feature = "redis")]
+    pub(crate) fn database_len(&self, database: u8) -> usize {
+        (0..SHARDS).map(|index| self.lock_shard_for_read(index).counts().live_in(database)).sum()
+    }
+
     /// How many keys have a value. Values that are due but not yet expired count.
     pub(crate) fn len(&self) -> usize {
         (0..SHARDS).map(|index| self.lock_shard_for_read(index).counts().shown()).sum()

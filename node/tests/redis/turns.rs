@@ -97,6 +97,49 @@ fn burst_serves_more_workers_than_have_turns_in_order() {
     }
 }
 
+/// Returns the jobs that a blocked worker receives before an element that is not a number.
+fn take_jobs(mut worker: Client) -> Vec<usize> {
+    let mut jobs = Vec::new();
+    while let Ok(job) = last_text(&worker.reply()).parse() {
+        jobs.push(job);
+        worker.send(b"BLPOP k 0\r\n");
+    }
+    jobs
+}
+
+#[test]
+fn looping_workers_at_a_follower_receive_each_job_of_a_burst_once() {
+    const WORKERS: usize = 100;
+    const JOBS: usize = 3 * WORKERS;
+    let nodes = Nodes::start(2, |node| node);
+    await_first_primary(&nodes);
+    let workers = Vec::from_iter((1..=WORKERS).map(|count| block(nodes[1].addr, "BLPOP k 0", count)));
+
+    let jobs = Vec::from_iter((0..JOBS).map(|job| job.to_string()));
+    nodes[0].client().say(&format!("RPUSH k {}{}", jobs.join(" "), " stop".repeat(WORKERS)));
+    let threads = Vec::from_iter(workers.into_iter().map(|worker| std::thread::spawn(|| take_jobs(worker))));
+
+    let mut received = Vec::from_iter(threads.into_iter().flat_map(|thread| thread.join().unwrap()));
+    received.sort_unstable();
+    assert_eq!(received, Vec::from_iter(0..JOBS));
+}
+
+#[test]
+fn pipelined_blocking_pops_do_not_overtake_a_waiter() {
+    let nodes = Nodes::start(2, |node| node);
+    await_first_primary(&nodes);
+    for (waiting, writing) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let mut waiter = block(nodes[waiting].addr, "BLPOP k 0", 1);
+        let mut writer = nodes[writing].client();
+        writer.send(b"RPUSH k a b c\r\nBLPOP k 0\r\nBLPOP k 0\r\nBLPOP k 0.01\r\n");
+        assert_eq!(last_text(&waiter.reply()), "a");
+        assert_eq!(writer.reply().number(), Some(3));
+        assert_eq!(last_text(&writer.reply()), "b");
+        assert_eq!(last_text(&writer.reply()), "c");
+        assert_eq!(writer.reply(), line("*-1"));
+    }
+}
+
 #[test]
 fn a_timeout_waits_neither_for_a_stopping_node_nor_for_a_failover() {
     let mut nodes = Nodes::start(3, |node| node);

@@ -99,7 +99,7 @@ impl Engine {
             let now_ms = self.inner.clock.due_ms();
             crate::base::worker::occupy(|| store.sweep_databases(Some(database), usize::MAX, now_ms));
         }
-        self.databases()[usize::from(database)].0
+        store.database_len(database)
     }
 
     /// Returns the number of local keys with a value. Expired values may be counted for a moment longer.

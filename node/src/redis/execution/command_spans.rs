@@ -11,7 +11,7 @@ use crate::redis::session::Session;
 pub(super) struct CommandSpans {
     until_next: u64,
     /// The span of the next command to execute.
-    next: Option<OpenSpan>,
+    next: Option<Box<OpenSpan>>,
     /// The spans of executed commands whose replies have not been sent yet, each with the offset of its reply.
     executed: Vec<(usize, OpenSpan)>,
 }
@@ -45,7 +45,7 @@ impl CommandSpans {
         self.until_next = tracer.map_or(u64::MAX, Tracer::commands_until_next);
         let command = COMMANDS.named(args).filter(|_| session.authenticated);
         self.next = tracer.zip(command).map(|(tracer, command)| {
-            tracer.operation(command.name, command.has(flag::WRITE), None, command.key_args(args))
+            Box::new(tracer.operation(command.name, command.has(flag::WRITE), None, command.key_args(args)))
         });
     }
 
@@ -56,7 +56,7 @@ impl CommandSpans {
             self.next
                 .iter_mut()
                 .for_each(|span| span.set_error(output[start..].strip_prefix(b"-").map(code)));
-            self.executed.extend(self.next.take().map(|span| (start, span)));
+            self.executed.extend(self.next.take().map(|span| (start, *span)));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::redis::session::Session;
 /// Counts of one connection since they were last [settled](Self::settle).
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionStats {
-    /// Every command that the connection has used, in the order of first use.
+    /// Every command that the connection has used since it was last idle, in the order of first use.
     commands: Vec<Counted>,
     /// The index of the latest command, cached because most requests repeat the previous command.
     latest: usize,
@@ -114,6 +114,14 @@ impl ConnectionStats {
             *self.errors.entry(code.to_owned()).or_default() += 1;
             self.faults.push((self.group, fault_of(code)));
         }
+    }
+
+    /// Frees the memory of the counts that are settled.
+    pub(crate) fn shrink(&mut self) {
+        self.commands.retain(|counted| counted.calls != Calls::default());
+        self.commands.shrink_to_fit();
+        self.unanswered.shrink_to_fit();
+        self.faults.shrink_to_fit();
     }
 
     pub(crate) fn received(&mut self, bytes: usize) {

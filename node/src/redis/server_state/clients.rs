@@ -115,8 +115,11 @@ impl Clients {
     pub(crate) fn wake_idle(&self, now: Instant) {
         for client in self.open.lock().values() {
             // The first wait is the one that follows this wake-up.
-            if client.waits.load(Ordering::Relaxed) > 1 && client.details.lock().last_at + IDLE_TIME <= now {
-                client.waits.store(0, Ordering::Relaxed);
+            if client.waits.load(Ordering::Relaxed) <= 1 || client.details.lock().last_at + IDLE_TIME > now {
+                continue;
+            }
+            // A connection that was not busy has freed its buffers already.
+            if client.waits.swap(0, Ordering::Relaxed) >= BUSY_WAITS {
                 client.inbox.arrive();
             }
         }

@@ -243,6 +243,26 @@ mod tests {
     }
 
     #[test]
+    fn calls_of_a_burst_are_forgotten_so_that_waiters_check_their_keys_again() {
+        let mut roster = Roster::default();
+        let wait =
+            Wait { interest: Interest::Take, sources: vec![("k".into(), 0)], destination: None, group: None };
+        for _ in 0..200 {
+            let number = roster.add(wait.clone(), Arc::default());
+            roster.place(number, |_| Host::Node(1), false);
+            assert!(!roster.members[&number].is_queued());
+            exchange(&mut roster, &[]);
+            assert!(roster.members[&number].is_queued());
+            roster.handle_call(1, number);
+        }
+        assert_eq!(roster.recent_calls.get(&b"k"[..]), Some(&200));
+        for _ in 0..8 {
+            roster.fade_calls();
+        }
+        assert!(roster.recent_calls.is_empty());
+    }
+
+    #[test]
     fn waiter_follows_the_primary_and_joins_again_after_a_refusal() {
         let mut roster = Roster::default();
         let wait =

@@ -143,8 +143,9 @@ impl Pipeline {
         session.write_pushes(&mut Reply::new(output, session.protocol));
     }
 
-    /// Frees the memory that earlier routed and forwarded requests have left behind.
+    /// Frees the memory that earlier requests have left behind.
     pub(crate) fn shrink(&mut self) {
+        self.executor.stats.shrink();
         self.routing.held.shrink_to_fit();
         self.unconfirmed.shrink_to_fit();
         if !self.window.is_open() {
