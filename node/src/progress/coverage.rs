@@ -157,6 +157,9 @@ impl WriterCoverage {
         if is_later {
             self.earlier_agreement = (agreed, clock);
         }
+        self.refused.retain(|_, time| *time > agreed);
+        // A later agreement must cover the same writes in the slots that this one skips. New writers need room too.
+        let keeps_sightings = !self.refused.is_empty() && self.sighted.len() < SIGHTED_LIMIT / 2;
         let mut dots = DotSet::default();
         if agreed > self.changed {
             self.sighted.retain(|writer, [oldest, latest]| {
@@ -172,10 +175,9 @@ impl WriterCoverage {
                 };
                 dots.insert_range(*writer, 1, covered.seq);
                 *oldest = *latest;
-                covered.seq < latest.seq
+                keeps_sightings || covered.seq < latest.seq
             });
         }
-        self.refused.retain(|_, time| *time > agreed);
         Layer { slots: &self.holds & &self.accepted_slots(agreed), dots }
     }
 }
@@ -200,5 +202,19 @@ mod tests {
                 assert!(layer.slots.contains(8));
             }
         }
+    }
+
+    #[test]
+    fn later_agreement_covers_the_writes_of_a_skipped_slot() {
+        let at = Hlc::from_bits;
+        let mut coverage = WriterCoverage::default();
+        coverage.sight(Dot { actor: ActorId::new(1), seq: 5 }, at(10));
+        coverage.note_refused(7, at(100));
+        coverage.agreed(at(99), at(200), |_| true);
+
+        let layer = coverage.agreed(at(100), at(201), |_| true);
+        assert!(layer.slots.contains(7));
+        assert!(!layer.dots.is_empty());
+        assert!(coverage.sighted.is_empty());
     }
 }

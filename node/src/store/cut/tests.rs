@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::engine::testing::engines;
 use crate::store::EntrySender;
+use crate::store::layout::order::PART_RECORDS_MAX;
 
 type Versions = BTreeMap<Bytes, u64>;
 
@@ -50,6 +51,31 @@ fn cut_shows_no_later_change() {
     });
     assert_eq!(read, expected);
     assert_eq!(cut.flushed, Stamp::ZERO);
+}
+
+#[test]
+fn cut_of_a_slot_with_several_parts_loses_no_key() {
+    const KEYS: usize = 3 * PART_RECORDS_MAX;
+    let tagged = |number: usize| format!("{{tag}}{number}");
+    let [replica] = engines();
+    let engine = replica.engine();
+    let slot = replica.store.position(b"{tag}").slot;
+    (100..KEYS).for_each(|number| engine.set_plain(tagged(number), "old"));
+    // The cut uses the order that this abandoned listing leaves behind.
+    assert!(replica.store.versions(slot, 0, 0).next().is_some());
+    (0..50).for_each(|number| engine.set_plain(tagged(number), "old"));
+    (50..100).for_each(|number| engine.add_members(tagged(number), 0..2));
+    let expected = stored(&replica.store);
+
+    let mut cut = replica.store.cut(&SlotSet::all());
+    let read = read_beside(&mut cut, |step| match step % 8 {
+        // A listing that reaches the end drops the order.
+        _ if step == KEYS / 2 => assert!(replica.store.versions(slot, 0, 0).count() > PART_RECORDS_MAX),
+        0 => engine.set_plain(tagged(step), "new"),
+        1 => _ = engine.delete(tagged(step).as_bytes()).unwrap(),
+        _ => engine.set_plain(tagged(KEYS + step), "created"),
+    });
+    assert_eq!(read, expected);
 }
 
 #[test]

@@ -81,6 +81,18 @@ fn scan_lists_keys_that_were_created_after_another_scan_began() {
 }
 
 #[test]
+fn versions_list_a_slot_that_was_refilled_after_an_abandoned_scan() {
+    let [replica] = engines();
+    let engine = replica.engine();
+    (0..KEYS).for_each(|number| engine.set_plain(tagged(number), "v"));
+    page(&replica.store, 0, 0..CURSORS_END, 10);
+
+    assert!(engine.flush().is_ok());
+    (1..KEYS).for_each(|number| engine.set_plain(tagged(KEYS + number), "v"));
+    assert_eq!(replica.store.versions(slot_of(b"{tag}"), 0, 1).count(), KEYS - 1);
+}
+
+#[test]
 fn listings_merge_memory_and_disk_in_hash_order() {
     let store = store_with_one_slot();
     let slot = slot_of(b"{tag}");
