@@ -68,3 +68,27 @@ impl Writer<'_> {
         Ok(changes)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::engines;
+    use crate::services::replication::testing::Wire;
+
+    #[test]
+    fn estimate_follows_local_writes_merges_and_deletes() {
+        const KEY: &[u8] = b"visitors";
+        let [a, b] = engines();
+        let mut wire = Wire::connect(&a, &b);
+        for (count, name) in [(1, "ada"), (2, "bob"), (3, "eve")] {
+            let added = Registers::of([name]);
+            assert_eq!(a.engine().write(KEY, |key| key.join_registers(&added)), Ok(Ok(true)));
+            wire.carry();
+            assert_eq!(a.engine().estimate_distinct(KEY), Ok(Some(count)));
+            assert_eq!(b.engine().estimate_distinct(KEY), Ok(Some(count)));
+        }
+        a.engine().delete(KEY).expect("it serves the key");
+        wire.carry();
+        assert_eq!(b.engine().estimate_distinct(KEY), Ok(None));
+    }
+}
