@@ -7,10 +7,12 @@
 //! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
 //! releases it. The writes made under the exclusive lock are one unit.
 //!
-//! A write of one key that must stay in order with its receipt or its notifications shares the lock, and also
+//! A write of one key that must stay in order with its receipt shares the lock, and also
 //! [locks its slot](super::slot_locks).
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -54,6 +56,9 @@ pub(crate) struct ExecutionLock {
     merges: RwLock<()>,
     buffers: Arc<dyn WriteBuffers>,
     exclusive_ns: Counter,
+    /// Whether slots can be locked. It is set under the exclusive lock, because a batch that began before the node
+    /// took part in routing may have unlogged writes that nothing counts.
+    may_lock_slots: AtomicBool,
 }
 
 /// Adds the time until it is dropped to a counter.
@@ -87,7 +92,13 @@ pub(crate) struct ExecutionGuard<'a> {
 
 impl ExecutionLock {
     pub(crate) fn new(buffers: Arc<dyn WriteBuffers>) -> Self {
-        Self { lock: RwLock::default(), merges: RwLock::default(), buffers, exclusive_ns: Counter::default() }
+        Self {
+            lock: RwLock::default(),
+            merges: RwLock::default(),
+            buffers,
+            exclusive_ns: Counter::default(),
+            may_lock_slots: AtomicBool::new(false),
+        }
     }
 
     /// Returns the total time for which the lock has been held exclusively.
@@ -131,12 +142,17 @@ impl ExecutionLock {
 
     /// Like `exclusive`, for commands that each use only one of `keys`. Usually only the writers of their slots wait.
     pub(crate) fn for_keys(&self, keys: &[&[u8]]) -> ExecutionGuard<'_> {
-        let mut guard = self.shared();
-        if guard.lock_keys(keys) {
-            return guard;
+        if self.may_lock_slots.load(SeqCst) {
+            let shared = Some(worker::read(&self.lock));
+            if let Some(slots) = self.buffers.lock_keys(keys) {
+                let isolation = Some(Isolation::Slots { _held: slots });
+                let before = self.buffers.set_buffering(Buffering::Unit);
+                return ExecutionGuard { lock: self, shared, isolation, before };
+            }
         }
-        drop(guard);
-        self.exclusive()
+        let guard = self.exclusive();
+        self.may_lock_slots.store(self.buffers.lock_keys(&[]).is_some(), SeqCst);
+        guard
     }
 
     /// Returns a guard for the merge of a peer's unit. It keeps commands from running, unless a long command or script
@@ -155,24 +171,10 @@ impl ExecutionLock {
 }
 
 impl ExecutionGuard<'_> {
-    /// Begins a unit, and returns whether the slots of its keys could be locked.
-    fn lock_keys(&mut self, keys: &[&[u8]]) -> bool {
-        let lock = self.lock;
-        lock.buffers.set_buffering(Buffering::Unit);
-        self.isolation = lock.buffers.lock_keys(keys).map(|slots| Isolation::Slots { _held: slots });
-        self.isolation.is_some()
-    }
-
-    /// Calls `run` as a unit, while no other thread writes `key`.
-    #[cfg(feature = "redis")]
-    pub(crate) fn with_key<R>(&mut self, key: &[u8], run: impl FnOnce() -> R) -> R {
-        if self.isolation.is_some() || !self.lock_keys(&[key]) {
-            return self.exclusive(run);
-        }
-        let result = run();
-        self.lock.buffers.set_buffering(Buffering::Batch);
-        self.isolation = None;
-        result
+    /// Returns whether this guard has locked slots. It then cannot become exclusive.
+    #[cfg(any(test, feature = "redis"))]
+    pub(crate) fn has_slots(&self) -> bool {
+        matches!(self.isolation, Some(Isolation::Slots { .. }))
     }
 
     /// Releases a shared lock during slow work on snapshots. A command that waited to take the lock exclusively would

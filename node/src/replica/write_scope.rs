@@ -34,8 +34,6 @@ const CAPTURED_AGE_MS_MAX: u64 = 500;
 const YIELDS: usize = 32;
 /// How often a thread that has locked slots looks again for unlogged writes. That outlasts a short write.
 const SPINS: usize = 256;
-/// An expiry that is further away than this does not become due during a write.
-const NEAR_EXPIRY_MS: u64 = 2_000;
 
 thread_local! {
     static SCOPE: RefCell<ScopeState> = RefCell::default();
@@ -102,20 +100,12 @@ impl WriteBuffers for Replica {
                 std::hint::spin_loop();
             }
         }
-        // Time stands still for a write with notifications. It could renew a key that a reader has found expired.
-        let may_revive = self.signals.is_notifying() && keys.iter().any(|key| self.expires_soon(key));
-        (!may_revive).then_some(locked)
+        // Expiry pauses for a write with notifications, which could renew a key that a reader has found expired.
+        (!self.signals.is_notifying()).then_some(locked)
     }
 }
 
 impl Replica {
-    fn expires_soon(&self, key: &[u8]) -> bool {
-        let Some(at_ms) = self.store.peek(key, 0, |entry| entry.expiry().at_ms).flatten() else {
-            return false;
-        };
-        at_ms.checked_sub(self.clock.data_ms()).is_some_and(|left_ms| left_ms < NEAR_EXPIRY_MS)
-    }
-
     /// Logs a local write for the other owners. Call it under the write's [guard](crate::store::Store::changing), and
     /// not under a shard's lock. `tracker` is notified of their acknowledgements.
     #[inline]

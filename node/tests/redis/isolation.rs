@@ -38,15 +38,12 @@ fn is_exclusive(observed: &Door, client: &mut Client, request: &str) -> bool {
 }
 
 #[test]
-fn routed_and_notifying_writes_of_one_key_share_the_lock() {
+fn routed_writes_of_one_key_share_the_lock() {
     let nodes = Nodes::start(2, |node| node.route(Route::All));
-    for events in ["", "KEA"] {
-        assert_eq!(nodes[0].client().call(&["CONFIG", "SET", "notify-keyspace-events", events]), line("+OK"));
-        for mut client in nodes.iter().map(Door::client) {
-            for observed in &*nodes {
-                eventually("SET shares the lock", || !is_exclusive(observed, &mut client, "SET key 1"));
-                eventually("MSET is exclusive", || is_exclusive(observed, &mut client, "MSET a 1 b 1"));
-            }
+    for mut client in nodes.iter().map(Door::client) {
+        for observed in &*nodes {
+            eventually("SET shares the lock", || !is_exclusive(observed, &mut client, "SET key 1"));
+            eventually("MSET is exclusive", || is_exclusive(observed, &mut client, "MSET a 1 b 1"));
         }
     }
 }
@@ -56,6 +53,12 @@ fn no_node_shows_a_part_of_a_transaction_or_move() {
     let nodes = Nodes::start(2, |node| node);
     assert_eq!(nodes[0].client().say("RPUSH left a b c"), line(":3"));
     nodes[1].client().wait_reply("LLEN left", &line(":3"));
+    // A merge does not wait for a command that an overloaded machine has stalled, which can spoil a run.
+    assert!((0..5).any(|_| receiver_shows_whole_units(&nodes)));
+}
+
+/// Reads at both nodes while the first executes units. Panics if the first shows a part of one.
+fn receiver_shows_whole_units(nodes: &Nodes) -> bool {
     let doors = [&nodes[0], &nodes[0], &nodes[0], &nodes[1], &nodes[1]];
     let are_torn = in_parallel(&doors, |number, client| {
         if number == 0 {
@@ -69,16 +72,30 @@ fn no_node_shows_a_part_of_a_transaction_or_move() {
     });
     let (at_writer, at_receiver) = are_torn.split_at(3 * ROUNDS);
     assert!(!at_writer.contains(&true));
-    // A merge does not wait for a command that an overloaded machine has stalled.
-    assert!(at_receiver.iter().filter(|is_torn| **is_torn).count() <= 1);
+    !at_receiver.contains(&true)
 }
 
 /// The pipelines name their keys in opposite orders, which must not cause a deadlock.
 #[test]
 fn routed_pipelines_and_local_writes_each_get_their_own_number() {
+    check_numbers(&[]);
+}
+
+#[test]
+fn notifications_can_be_switched_during_routed_writes() {
+    check_numbers(&["KEA", ""]);
+}
+
+/// Increments counters through both nodes, while one client keeps applying these settings of notifications.
+fn check_numbers(settings: &[&str]) {
     let nodes = Nodes::start(2, |node| node.route(Route::All));
     let doors = [&nodes[0], &nodes[0], &nodes[1], &nodes[1], &nodes[1], &nodes[1]];
     let mut numbers = in_parallel(&doors, |number, client| {
+        if number == 0 {
+            for &events in settings {
+                assert_eq!(client.call(&["CONFIG", "SET", "notify-keyspace-events", events]), line("+OK"));
+            }
+        }
         let mut requests = ["INCR a", "INCR b"];
         requests.swap(0, number % 2);
         let replies = client.say_all(&requests);

@@ -157,7 +157,7 @@ impl Executor {
             reply.simple("QUEUED");
             return Ok(());
         }
-        // Monitors and subscribers see the true order only if no other reported command runs before a write's report.
+        // Monitors and subscribers see the true order only if no other command runs between a write and its report.
         let is_monitored_write = command.has(flag::WRITE)
             && (self.session.server.monitors.has_any() || self.session.engine.notifies());
         let may_have_several_keys = command.keys.last != 1 || command.has(flag::MOVABLE_KEYS);
@@ -172,13 +172,23 @@ impl Executor {
             command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key));
             return self.read_snapshots(command, args, reply, guard);
         }
-        self.run(command, args, reply)
+        self.run_shared(command, args, reply)
     }
 
-    /// Returns whether monitors or subscribers see reads, which must then wait for writes to be reported.
-    pub(super) fn reports_reads(&self) -> bool {
-        let Session { server, engine, .. } = &self.session;
-        server.monitors.has_any() || engine.notifies() && engine.pubsub().events().has('m')
+    /// Like `run`, while other commands run. A write finds notifications on only if it began before they were turned
+    /// on. It must not pause expiry, or it could renew a key that a reader has found expired.
+    #[inline]
+    fn run_shared(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> CommandResult {
+        if self.session.engine.notifies() {
+            self.run_and_notify(command, args, reply)
+        } else {
+            self.run_silently(command, args, reply)
+        }
     }
 
     /// Tracking begins in `run`, and would miss the changes since earlier snapshots.
@@ -216,6 +226,10 @@ impl Executor {
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
     ) -> CommandResult {
+        // Notifications or a monitor have started during this batch, whose commands have one key each.
+        if guard.has_slots() {
+            return self.run_shared(command, args, reply);
+        }
         // Other connections need not wait for the cache misses.
         if uses_several_keys(command, args) {
             self.session.engine.prefetch(command.key_args(args));
@@ -229,10 +243,7 @@ impl Executor {
             return self.write_from_snapshots(command, args, reply, guard);
         }
         if !uses_snapshots || self.is_tracked() {
-            return match sole_key(command, args).filter(|_| !self.reports_reads()) {
-                Some(key) => guard.with_key(key, || self.run(command, args, reply)),
-                None => guard.exclusive(|| self.run(command, args, reply)),
-            };
+            return guard.exclusive(|| self.run(command, args, reply));
         }
         guard.exclusive(|| command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key)));
         self.read_snapshots(command, args, reply, guard)
@@ -324,7 +335,6 @@ impl Executor {
             return self.run_and_notify(command, args, reply);
         }
         // Expiry pauses here. Otherwise the new value could expire first, and the write's events would be lost or late.
-        // Only one thread at a time can pause it, so the events of all keys have the order of their writes.
         Engine::at_standstill(self, |it| &mut it.session.engine, |it| it.run_and_notify(command, args, reply))
     }
 

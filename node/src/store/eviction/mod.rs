@@ -143,7 +143,7 @@ impl Store {
 
     #[cold]
     fn wait_for_slot(&self, slot: u16, changes: &AtomicUsize) {
-        // A write stops the time without its slot if notifications have just been turned on. The holder may wait for it.
+        // A command that reads snapshots may pause expiry outside the execution lock. The holder may wait for it.
         if !self.standstill.is_own() {
             changes.fetch_sub(1, SeqCst);
             self.slot_locks.wait(slot, || changes.fetch_add(1, SeqCst));
@@ -151,9 +151,10 @@ impl Store {
     }
 
     /// Keeps other threads from beginning to [change](Self::changing) these keys. Returns `None` unless changes are
-    /// [counted](Self::counts_changes).
+    /// [always counted](Self::count_unqueued_changes).
     pub(crate) fn lock_slots_of(&self, keys: &[&[u8]]) -> Option<LockedSlots<'_>> {
-        self.counts_changes().then(|| self.slot_locks.lock(keys.iter().copied().map(slot_of)))
+        let are_counted = self.memory.counts_unqueued.load(SeqCst);
+        are_counted.then(|| self.slot_locks.lock(keys.iter().copied().map(slot_of)))
     }
 
     /// Like [`changing`](Self::changing), for a write that stores nothing, so that there is nothing to spare.

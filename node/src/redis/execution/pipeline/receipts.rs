@@ -90,9 +90,7 @@ impl Pipeline {
     /// Returns the key of each unanswered request, or `None` if the batch needs the exclusive lock.
     fn sole_keys(&self) -> Option<Vec<&[u8]>> {
         let unanswered = self.routing.held.len() + usize::from(self.pending.is_some());
-        // With notifications, a key that expires soon needs the exclusive lock, and any request may set an expiry.
-        let limit = if self.executor.session.engine.notifies() { 1 } else { LOCKED_REQUESTS_LIMIT };
-        if unanswered > limit || self.executor.reports_reads() {
+        if unanswered > LOCKED_REQUESTS_LIMIT || self.executor.session.server.monitors.has_any() {
             return None;
         }
         let requests = self.pending.iter().map(|pending| &pending.args).chain(&self.routing.held);

@@ -18,6 +18,8 @@ fn locked_key_holds_up_only_its_writers_until_the_unit_is_logged() {
     let engine = a.engine();
     let lock = engine.execution_lock();
     a.store.count_unqueued_changes();
+    // The first unit is exclusive.
+    drop(lock.for_keys(&[KEY]));
     let (sender, steps) = mpsc::channel();
 
     thread::scope(|scope| {
@@ -59,22 +61,17 @@ fn key_with_an_unlogged_write_needs_the_exclusive_lock() {
 }
 
 #[test]
-fn key_that_expires_soon_needs_the_exclusive_lock_under_notifications() {
+fn slots_are_locked_only_after_uncounted_writes_have_ended_and_without_notifications() {
     let [replica] = engines();
-    let engine = replica.engine();
+    let lock = replica.engine().execution_lock();
+    let lock_twice = || [(); 2].map(|()| lock.for_keys(&[KEY]).has_slots());
+    assert_eq!(lock_twice(), [false, false]);
     replica.store.count_unqueued_changes();
-    for (key, lifetime_ms) in [(KEY, 1_900), (OTHER, 600_000)] {
-        engine.put_at(
-            key,
-            Some("value".into()),
-            Some(engine.now_ms() + lifetime_ms),
-            replica.clock.mint(None),
-        );
-    }
-    assert!(replica.lock_keys(&[KEY]).is_some());
+    assert_eq!(lock_twice(), [false, true]);
     replica.signals.set_notifying(true);
-    assert!(replica.lock_keys(&[KEY]).is_none());
-    assert!(replica.lock_keys(&[OTHER]).is_some());
+    assert_eq!(lock_twice(), [false, false]);
+    replica.signals.set_notifying(false);
+    assert_eq!(lock_twice(), [false, true]);
 }
 
 #[tokio::test(start_paused = true)]
