@@ -140,7 +140,8 @@ impl Fleet {
     pub(crate) fn start_rumour(binary: &Path, size: Size, args: &[&str]) -> Result<Self> {
         let Size { nodes, replicas, .. } = size;
         let limit = size.limit_bytes.map(|bytes| (bytes * replicas as u64 / nodes as u64).to_string());
-        let replicas = replicas.to_string();
+        // The preset refuses a number, even that of all nodes.
+        let replicas = if args.contains(&"--preset") { "all".to_owned() } else { replicas.to_string() };
         let mut args = [&["--replicas", &replicas], args].concat();
         args.extend(limit.iter().flat_map(|limit| ["--max-memory", limit]));
         Cluster::start_binary(binary, nodes, &args).map(Self::Rumour)
