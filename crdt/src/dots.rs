@@ -118,6 +118,17 @@ impl DotSet {
         grew
     }
 
+    /// Joins many sets. Their runs are inserted in order, so that no insertion moves others.
+    pub(crate) fn union(sets: Vec<Self>) -> Self {
+        let mut runs: Vec<Run> = sets.into_iter().flat_map(|set| set.runs).collect();
+        runs.sort_unstable();
+        let mut all = Self::default();
+        for run in runs {
+            all.insert_run(run);
+        }
+        all
+    }
+
     /// Adds an actor's dots from `first` to `last`, inclusive. Sequence number 0 is ignored.
     pub fn insert_range(&mut self, actor: ActorId, first: u64, last: u64) {
         if first.max(1) <= last {

@@ -67,8 +67,8 @@ pub use entry::{
 };
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{
-    Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score, ScoreOrder,
-    Selection, SpentShares,
+    DeferredDots, Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score,
+    ScoreOrder, Selection, SpentShares,
 };
 pub use hlc::{Clock, FutureTime, Hlc};
 pub use hyperloglog::{InvalidHyperLogLog, Registers};

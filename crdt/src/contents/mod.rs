@@ -176,8 +176,13 @@ impl Contents {
     /// Removes the elements that have expired by `now_ms` (Unix milliseconds). Returns whether there were
     /// any.
     pub fn purge(&mut self, now_ms: u64) -> bool {
+        self.purge_at_most(usize::MAX, now_ms)
+    }
+
+    /// Like [`purge`](Self::purge), for only the `limit` elements that expired first.
+    pub fn purge_at_most(&mut self, limit: usize, now_ms: u64) -> bool {
         match &mut self.data {
-            Data::Map(fields) => fields.purge(now_ms) > 0,
+            Data::Map(fields) => fields.purge_at_most(limit, now_ms) > 0,
             Data::Counter(_) | Data::Values(_) | Data::Set(_) | Data::SortedSet(_) => false,
         }
     }

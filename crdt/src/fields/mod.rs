@@ -7,6 +7,7 @@
 
 pub(crate) mod borrowed;
 mod compact;
+mod deferred_dots;
 mod field;
 pub(crate) mod in_place;
 mod index;
@@ -38,6 +39,7 @@ use tree::Tree;
 
 use crate::sequence::Sequence;
 use crate::{Amount, Counter, Dot, DotSet, Expiry, Lattice, Origin, Stamp};
+pub use deferred_dots::DeferredDots;
 pub use field::{Field, Put};
 pub use index::{Index, Score, ScoreOrder};
 pub use member::Member;
@@ -266,10 +268,16 @@ impl<P: Payload> Fields<P> {
     /// counters. Counter shares started after the expiry, by a node that had already purged the element,
     /// survive. Every node purges independently, so there is no delta. Returns the number of elements purged.
     pub fn purge(&mut self, now_ms: u64) -> usize {
+        self.purge_at_most(usize::MAX, now_ms)
+    }
+
+    /// Like [`purge`](Self::purge), for only the `limit` elements that expired first.
+    pub fn purge_at_most(&mut self, limit: usize, now_ms: u64) -> usize {
         if !self.may_be_due(now_ms) {
             return 0;
         }
-        let due = self.ends.between(0..self.due(now_ms), |end| (end.key(), OwnedName::from(end.name())));
+        let count = self.due(now_ms).min(limit);
+        let due = self.ends.between(0..count, |end| (end.key(), OwnedName::from(end.name())));
         let due: Vec<_> = due.collect();
         for (at_ms, name) in &due {
             self.purge_element(name, *at_ms);

@@ -115,14 +115,13 @@ impl Engine {
         self.inner.store.elements(key)
     }
 
-    /// Calls `read` with the local sorted set under `key`. This counts as no use of the key.
+    /// Calls `read` with the local value of `key`, if it has one. This counts as no lookup or use of the key.
     #[cfg(feature = "redis")]
-    pub(crate) fn peek_sorted<R>(
-        &self,
-        key: &[u8],
-        read: impl FnOnce(&rumour_crdt::Fields<rumour_crdt::Score>) -> R,
-    ) -> Option<R> {
-        self.inner.store.peek(key, self.now_ms(), |entry| entry.sorted().map(read)).flatten()
+    pub(crate) fn peek<R>(&self, key: &[u8], read: impl FnOnce(View<'_>) -> Option<R>) -> Option<R> {
+        let now_ms = self.now_ms();
+        self.inner
+            .store
+            .peek(key, now_ms, |entry| read(View::of(crate::store::Held::Entry(entry), now_ms)?))?
     }
 
     /// Returns when a key expires.

@@ -132,26 +132,6 @@ impl Editor<'_, '_> {
         Ok(())
     }
 
-    /// Removes several elements, and returns how many of them existed.
-    #[cfg(feature = "redis")]
-    pub(crate) fn remove_all<'n>(
-        &mut self,
-        mut names: impl Iterator<Item = &'n [u8]> + Clone,
-    ) -> Result<usize, CacheError> {
-        // A writer would create a missing key.
-        if matches!(self, Self::Writer { .. }) && !names.clone().any(|name| self.contains(name)) {
-            return Ok(0);
-        }
-        match self {
-            Self::Draft { .. } => {
-                names.try_fold(0, |removed, name| Ok(removed + usize::from(self.remove(name)?)))
-            }
-            Self::Writer { writer, kind: Kind::Set } => Ok(writer.members()?.remove_all(names)),
-            Self::Writer { writer, kind: Kind::SortedSet } => Ok(writer.sorted()?.remove_all(names)),
-            Self::Writer { writer, .. } => Ok(writer.map()?.remove_all(names)),
-        }
-    }
-
     /// Removes an element, and returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, CacheError> {
         Ok(self.contains(name)

@@ -1,7 +1,9 @@
 //! Changes to the elements of a collection.
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Contents, Data, Fields, Kind, Member, Origin, Payload, Score, Selection, Stamp};
+use rumour_crdt::{
+    Amount, Contents, Data, DeferredDots, Fields, Kind, Member, Origin, Payload, Score, Selection, Stamp,
+};
 
 use crate::replica::clock::NodeClock;
 
@@ -18,7 +20,7 @@ pub struct Elements<'a, P: Payload> {
 /// Where [`Elements`] records its changes for peers.
 pub(crate) enum ChangeRecord<'a> {
     /// The delta of the changes so far, if any.
-    Delta(&'a mut Option<Contents>),
+    Delta(&'a mut Option<Contents>, &'a mut DeferredDots),
     /// The flag that peers must be sent the whole key.
     Whole(&'a mut bool),
 }
@@ -99,23 +101,18 @@ impl<'a, P: Payload> Elements<'a, P> {
         removed.is_some()
     }
 
-    /// Removes several elements, and returns how many of them existed. If there are many, the runtime moves other
-    /// tasks off this thread.
+    /// Removes several elements. If there are many, the runtime moves other tasks off this thread.
     #[cfg(feature = "redis")]
-    pub(crate) fn remove_all<'n>(&mut self, names: impl Iterator<Item = &'n [u8]> + Clone) -> usize {
+    pub(crate) fn remove_all<'n>(&mut self, names: impl ExactSizeIterator<Item = &'n [u8]>) {
         /// The number of removals that take about a millisecond.
         const MANY: usize = 250;
-        if names.clone().count() <= MANY {
-            return names.filter(|name| self.remove(name)).count();
-        }
-        crate::base::worker::occupy(|| {
-            let mut names: Vec<_> = names.collect();
-            if matches!(self.record, ChangeRecord::Delta(_)) {
-                // The delta keeps the removed dots in a sorted array, so any other order takes quadratic time.
-                names.sort_by_cached_key(|name| self.present(name)?.field().top().map(|put| put.stamp.dot()));
+        let takes_long = names.len() > MANY;
+        let remove = || {
+            for name in names {
+                self.remove(name);
             }
-            names.into_iter().filter(|name| self.remove(name)).count()
-        })
+        };
+        if takes_long { crate::base::worker::occupy(remove) } else { remove() }
     }
 
     /// Sets the expiry time of an element that was put, in milliseconds since the Unix epoch. `None` removes
@@ -148,14 +145,16 @@ impl<'a, P: Payload> Elements<'a, P> {
         let stamp = self.clock.mint_at(self.now_ms, Some(self.above));
         let origin = Origin { stamp, unbroken_since: self.contents.unbroken_since() };
         let fields = (self.projection.of_mut)(self.contents.data_mut(stamp))?;
-        let delta = match &mut self.record {
-            ChangeRecord::Delta(delta) => delta.get_or_insert_with(|| Contents::delta(self.projection.kind)),
+        let (delta, deferred_dots) = match &mut self.record {
+            ChangeRecord::Delta(delta, deferred_dots) => (delta, deferred_dots),
             ChangeRecord::Whole(whole) => {
                 **whole = true;
                 return Some(change(fields, origin, None));
             }
         };
+        let delta = delta.get_or_insert_with(|| Contents::delta(self.projection.kind));
         let delta = (self.projection.of_mut)(delta.data_mut(stamp))?;
+        deferred_dots.take_from(delta);
         Some(change(fields, origin, Some(delta)))
     }
 }
@@ -221,6 +220,7 @@ mod tests {
 
     use crate::engine::Writer;
     use crate::engine::testing::engine_at;
+    use crate::replica::outbox::OutboundChange;
 
     #[test]
     fn no_op_element_change_writes_nothing() {
@@ -251,5 +251,26 @@ mod tests {
         }
         let (changed, is_sent, removed) = write(|key| key.map().expect("a map").remove(b"counted"));
         assert!(changed && is_sent && removed.newest() > counted.newest());
+    }
+
+    #[test]
+    fn scattered_changes_insert_among_few_dots_and_replicate_all_of_them() {
+        const NOW_MS: u64 = 1_000_000;
+        let replica = engine_at(1, NOW_MS);
+        replica.engine().add_members("k", 0..6_000);
+        let mut copy = replica.store.peek(b"k", NOW_MS, rumour_crdt::Entry::clone).unwrap();
+        let mut state = Some(copy.clone());
+
+        let mut key = Writer::new(b"k", &mut state, &replica, KeyRules::default(), NOW_MS, false);
+        let mut set = key.members().unwrap();
+        for number in (0..1_500).rev() {
+            set.put(format!("member-{:09}", 4 * number).as_bytes(), (), None);
+            assert!(set.remove(format!("member-{:09}", 4 * number + 2).as_bytes()));
+        }
+        assert!(set.change(|_, _, delta| delta.seen().runs()).unwrap() < 1_000);
+
+        let Some(OutboundChange::Delta(delta)) = key.finish() else { panic!("a delta is sent") };
+        let _ = copy.merge(&delta);
+        assert_eq!(copy.members(), state.as_ref().unwrap().members());
     }
 }

@@ -7,7 +7,7 @@ use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys};
 use crate::redis::commands::sets::{add, members, pop, random, scan, union_inter_diff};
 use crate::redis::commands::short_requests::{
-    counted_inputs, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
+    counts_few, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
 };
 
 const GROUP: &str = "set";
@@ -42,7 +42,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(union_inter_diff::sinter),
     Command::new("sintercard", -3, READONLY | MOVABLE_KEYS, SET)
         .doc(GROUP, "7.0.0", cost::INTERSECTION, "Counts the members that all the sets share.")
-        .short_if(|engine, args| intersects_few(engine, counted_inputs(args, 1)))
+        .short_if(counts_few)
         .run(union_inter_diff::sintercard),
     Command::new("sinterstore", -3, WRITE | DENYOOM, SET)
         .doc(GROUP, "1.0.0", cost::INTERSECTION, "Writes the result of SINTER to a key.")

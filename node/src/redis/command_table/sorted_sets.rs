@@ -6,7 +6,7 @@ use crate::redis::command::category::SORTED_SET;
 use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys, counted_keys};
 use crate::redis::commands::short_requests::{
-    counted_inputs, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
+    counted_inputs, counts_few, intersects_few, picks_few, replaces_few, scans_few, subtracts_from_few,
 };
 use crate::redis::commands::sorted_sets::bounds::By;
 use crate::redis::commands::sorted_sets::range::Form;
@@ -96,7 +96,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(union_inter_diff::zinter),
     Command::new("zintercard", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "7.0.0", cost::INTERSECTION, "Counts the members that all the sorted sets share.")
-        .short_if(|engine, args| intersects_few(engine, counted_inputs(args, 1)))
+        .short_if(counts_few)
         .run(union_inter_diff::zintercard),
     Command::new("zinterstore", -4, WRITE | DENYOOM | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::INTERSECTION, "Writes the result of ZINTER to a key.")
@@ -241,6 +241,15 @@ mod tests {
             }
         });
         filled.unwrap();
+        engine.add_members("a", 0..2_000);
+        engine.add_members("b", 0..3_000);
+        let filled = engine.write(b"expired", |key| {
+            let mut map = key.map().unwrap();
+            for number in 0..2_000_u32 {
+                map.put(&number.to_be_bytes(), "v".into(), (number > 0).then_some(1));
+            }
+        });
+        filled.unwrap();
         let is_short = |request: &str| {
             let request = OwnedArgs::of(&Vec::from_iter(request.split(' ')));
             (COMMANDS.named(request.args()).unwrap().is_short)(&engine, request.args())
@@ -255,6 +264,11 @@ mod tests {
             ("ZRANDMEMBER z", "ZRANDMEMBER z -5000"),
             ("ZSCAN z 0", "ZSCAN z 0 COUNT 5000"),
             ("ZINTER 2 z few", "ZINTER 2 z z WITHSCORES"),
+            ("SINTERCARD 2 a b LIMIT 10", "SINTERCARD 2 a b"),
+            ("ZINTERCARD 2 b a LIMIT 1", "ZINTERCARD 2 a z LIMIT 1"),
+            ("SINTERSTORE new a few", "SINTERSTORE b a few"),
+            ("SRANDMEMBER a", "HRANDFIELD expired"),
+            ("SSCAN a 0", "HSCAN expired 0"),
             ("ZDIFF 2 few z", "ZDIFF 2 z few"),
             ("ZINTERSTORE new 2 z few", "ZINTERSTORE new 2 z z"),
         ] {

@@ -3,9 +3,12 @@
 use rumour_crdt::{Fields, OwnedName, Payload};
 
 use crate::engine::{Engine, View};
+use crate::redis::protocol::Args;
 
 /// The maximum number of members that are copied at a time.
 const PAGE_LEN_LIMIT: usize = 1_024;
+/// The maximum number of members that a trial reads, so that it costs less than the change of thread that it avoids.
+const TRIAL_READS_LIMIT: usize = 128;
 
 /// Returns the size of an intersection, but at most `limit`. Each key comes with its number of members.
 ///
@@ -31,6 +34,35 @@ pub(crate) fn intersection_size(engine: &Engine, mut sets: Vec<(usize, &[u8])>, 
         cursor = next;
         page_len = (2 * page_len).min(PAGE_LEN_LIMIT);
     }
+}
+
+/// Returns whether [`intersection_size`] would reach `limit` within its first few members. This is a trial, which
+/// counts as no use of the keys.
+pub(crate) fn reaches_limit_early(engine: &Engine, keys: Args<'_>, limit: usize) -> bool {
+    let Some(smallest) = keys.from(0).min_by_key(|key| engine.elements(key)) else { return false };
+    let mut members_left = TRIAL_READS_LIMIT / keys.len();
+    let mut missing = limit;
+    let mut cursor = 0;
+    let mut page_len = limit;
+    while missing > 0 && missing <= members_left {
+        let (next, mut names) =
+            engine.peek(smallest, |view| page(view, cursor, page_len)).unwrap_or_default();
+        for key in keys.from(0).filter(|key| *key != smallest) {
+            let common = engine.peek(key, |view| {
+                names.retain(|name| contains(view, name));
+                Some(names)
+            });
+            names = common.unwrap_or_default();
+        }
+        missing = missing.saturating_sub(names.len());
+        if next == 0 {
+            break;
+        }
+        cursor = next;
+        members_left -= page_len;
+        page_len = members_left.min(2 * page_len);
+    }
+    missing == 0
 }
 
 /// Returns the next cursor, and about `len` members from `cursor` on.

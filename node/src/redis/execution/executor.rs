@@ -260,7 +260,10 @@ impl Executor {
     ) -> CommandResult {
         let result = guard.unlocked(|| self.run(command, args, reply));
         // Snapshots are dropped in any case, because the next command must read the present values.
-        worker::occupy(|| drop(self.session.engine.drop_snapshots()));
+        let snapshots = self.session.engine.drop_snapshots();
+        if !snapshots.is_empty() {
+            worker::occupy(|| drop(snapshots));
+        }
         result
     }
 

@@ -9,7 +9,8 @@ use crate::caching::tracked_keys::Cause;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ExpiryCursor {
     shard: usize,
-    place: ScanPlace,
+    /// `None` until the scan has entered the shard.
+    place: Option<ScanPlace>,
 }
 
 impl Store {
@@ -25,9 +26,7 @@ impl Store {
         agreed_ms: u64,
     ) -> usize {
         let now = DueTime { local_ms: now_ms, agreed_ms: agreed_ms.min(now_ms) };
-        while cursor.place == ScanPlace::default()
-            && !self.lock_shard_for_read(cursor.shard).due.is_any_reached(now)
-        {
+        while cursor.place.is_none() && !self.lock_shard_for_read(cursor.shard).due.is_any_reached(now) {
             cursor.shard = (cursor.shard + 1) % SHARDS;
             if cursor.is_at_start() {
                 return 0;
@@ -36,16 +35,16 @@ impl Store {
         let mut shard = self.lock(cursor.shard);
         let (next, looked) = shard.expire_from(
             &self.digest_key,
-            cursor.place,
+            cursor.place.unwrap_or_default(),
             looks,
             now,
             |key, entry| self.expire(key, entry, now_ms),
             |key| self.notify_ended(key, Cause::Expired, None),
         );
-        *cursor = match next {
-            Some(place) => ExpiryCursor { place, ..*cursor },
-            None => ExpiryCursor { shard: (cursor.shard + 1) % SHARDS, place: ScanPlace::default() },
-        };
+        cursor.place = next;
+        if next.is_none() {
+            cursor.shard = (cursor.shard + 1) % SHARDS;
+        }
         drop(shard);
         self.keep_within_limit();
         looked

@@ -96,6 +96,31 @@ fn expired_fields_are_reported_once_and_not_read_again_until_owners_agree() {
     let step = |now_ms, agreed_ms| (pass(&store, now_ms, agreed_ms), reports.try_iter().count());
     let steps = [1_000_999, 1_001_000, 1_001_999, 1_002_000, HOUR_MS].map(|now_ms| step(now_ms, 1_000_000));
     assert_eq!(steps, [(0, 0), (1, 1), (0, 0), (1, 1), (0, 0)]);
-    assert_eq!([step(HOUR_MS, 1_004_000), step(HOUR_MS, HOUR_MS)], [(1, 0), (0, 0)]);
+    assert_eq!([step(HOUR_MS, 1_004_000), step(HOUR_MS, HOUR_MS)], [(2, 0), (0, 0)]);
     assert_eq!(store.peek(b"hash", 0, |entry| entry.map().map(|fields| fields.count(0))), Some(Some(1)));
+}
+
+#[test]
+fn many_expired_fields_are_removed_in_short_steps_of_one_pass() {
+    let replica = engine_at(1, 1_000_000);
+    let put = replica.engine().write(b"hash", |key| {
+        let mut map = key.map().expect("a map");
+        map.put(b"kept", Bytes::new(), None);
+        for number in 0..1_200_u32 {
+            map.put(&number.to_be_bytes(), Bytes::new(), Some(1_001_000));
+        }
+    });
+    put.expect("it serves");
+
+    let store = &replica.store;
+    let mut cursor = ExpiryCursor::default();
+    for left in [701, 201, 1] {
+        store.expire_some(&mut cursor, 100, HOUR_MS, HOUR_MS);
+        assert_eq!(
+            store.peek(b"hash", 0, |entry| entry.map().map(|fields| fields.count(0))),
+            Some(Some(left))
+        );
+        assert!(left == 1 || !cursor.is_at_start());
+    }
+    assert_eq!(store.stale_cells(), Vec::<u16>::new());
 }

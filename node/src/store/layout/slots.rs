@@ -166,9 +166,13 @@ impl SlotMut<'_> {
         record.is_some_and(|record| record.report_expired_fields(now_ms))
     }
 
-    /// Drops the elements of a key that were due by `due_ms`.
-    pub(in crate::store) fn purge(&mut self, hash: u64, key: &[u8], due_ms: u64, now_ms: u64) {
-        self.modify(hash, key, now_ms, |entry| entry.iter_mut().for_each(|entry| _ = entry.purge(due_ms)));
+    /// Drops at most `limit` elements of a key that were due by `due_ms`.
+    pub(in crate::store) fn purge(&mut self, hash: u64, key: &[u8], limit: usize, due_ms: u64, now_ms: u64) {
+        self.modify(hash, key, now_ms, |entry| {
+            if let Some(contents) = entry.as_mut().and_then(Entry::contents_mut) {
+                contents.purge_at_most(limit, due_ms);
+            }
+        });
     }
 
     /// Removes and returns the records with this key hash for which `which` returns `true`.

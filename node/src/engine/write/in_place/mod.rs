@@ -175,7 +175,7 @@ impl Engine {
         names: &(impl Iterator<Item = &'n [u8]> + Clone),
     ) -> Result<usize, CacheError> {
         self.edit(key, Edit::of(kind, names.clone().map(|name| (name, 0))), |elements| {
-            elements.remove_all(names.clone())
+            names.clone().try_fold(0, |removed, name| Ok(removed + usize::from(elements.remove(name)?)))
         })?
     }
 

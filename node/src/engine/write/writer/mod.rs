@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 #[cfg(feature = "redis")]
 use bytes::BytesMut;
-use rumour_crdt::{ActorId, Body, Contents, Entry, Kind, Stamp, Tags, ValueEdits, ValueType};
+use rumour_crdt::{ActorId, Body, Contents, DeferredDots, Entry, Kind, Stamp, Tags, ValueEdits, ValueType};
 
 use super::elements::{ChangeRecord, Elements, Projection};
 use crate::base::database::database_of;
@@ -46,6 +46,8 @@ pub struct Writer<'a> {
     omits_delta: bool,
     /// The contributions made.
     delta: Option<Contents>,
+    /// The dots that `delta` lacks until the change is finished.
+    deferred_dots: DeferredDots,
     /// The changed ranges of the value, or `None` if no patch can stand for the whole state.
     edits: Option<ValueEdits>,
 }
@@ -83,6 +85,7 @@ impl<'a> Writer<'a> {
             whole,
             omits_delta,
             delta,
+            deferred_dots: DeferredDots::default(),
             edits,
         }
     }
@@ -96,6 +99,9 @@ impl<'a> Writer<'a> {
 
     /// Returns the change to send to peers, or `None` if nothing changed.
     pub(crate) fn finish(mut self) -> Option<OutboundChange> {
+        if let Some(delta) = &mut self.delta {
+            self.deferred_dots.return_to(delta);
+        }
         self.drop_own_shares();
         if self.needs_end && self.kind().is_some() {
             self.set_expiry(None);
@@ -289,11 +295,16 @@ impl<'a> Writer<'a> {
         written
     }
 
+    fn discard_delta(&mut self) {
+        self.delta = None;
+        self.deferred_dots = DeferredDots::default();
+    }
+
     fn replace_by(&mut self, entry: Entry) {
         self.store.replace_entry(self.key, self.state, entry);
         self.whole = true;
         self.edits = None;
-        self.delta = None;
+        self.discard_delta();
     }
 
     /// Sets the key's expiry time, in milliseconds since the Unix epoch. `None` removes the expiry, and a
@@ -395,7 +406,7 @@ impl<'a> Writer<'a> {
         let record = if self.whole || self.omits_delta {
             ChangeRecord::Whole(&mut self.whole)
         } else {
-            ChangeRecord::Delta(&mut self.delta)
+            ChangeRecord::Delta(&mut self.delta, &mut self.deferred_dots)
         };
         Ok(Elements::new(contents, record, projection, self.clock, above, self.now_ms))
     }
@@ -453,7 +464,7 @@ impl<'a> Writer<'a> {
         let mut grounded = Entry::grounded(present, kind, floor);
         // Contributions made in this operation to an epoch that has ended are dropped with that epoch.
         if epoch.is_some_and(|epoch| epoch != grounded.stamp()) {
-            self.delta = None;
+            self.discard_delta();
         }
         self.store.note_replaced(self.key, replaced, &grounded);
         if contributed != Some(grounded.stamp())

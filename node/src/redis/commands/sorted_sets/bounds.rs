@@ -111,8 +111,9 @@ impl<'a> Bounds<'a> {
 
     /// Returns whether selecting at most `limit` members of a key visits few of them.
     pub(crate) fn visits_few(self, engine: &Engine, key: &[u8], limit: usize) -> bool {
-        let visits_few = engine.peek_sorted(key, |fields| {
-            limit <= FEW_ELEMENTS && self.is_contiguous(fields) || self.span(fields) <= FEW_ELEMENTS
+        let visits_few = engine.peek(key, |view| {
+            let fields = view.sorted()?;
+            Some(limit <= FEW_ELEMENTS && self.is_contiguous(fields) || self.span(fields) <= FEW_ELEMENTS)
         });
         visits_few == Some(true)
     }

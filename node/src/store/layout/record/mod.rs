@@ -318,6 +318,12 @@ impl Record {
         self.contents().is_some_and(|contents| contents.may_be_due(now_ms))
     }
 
+    /// Returns the number of hash fields that have expired and are still stored.
+    pub(in crate::store) fn expired_fields(&self, now_ms: u64) -> usize {
+        let Self::Whole(whole) = self else { return 0 };
+        whole.expired_fields(now_ms) as usize
+    }
+
     /// Returns the earliest expiry of a hash field that is not before `from_ms`.
     pub(in crate::store) fn next_field_expiry(&self, from_ms: u64) -> Option<u64> {
         let Self::Whole(whole) = self else { return None };

@@ -9,11 +9,13 @@ use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
 
 /// Number of records that expiry reads in the time that it takes to expire one.
 const READS_PER_EXPIRY: usize = 8;
+/// Maximum number of expired fields that one step removes from a hash.
+const FIELDS_PER_STEP: usize = 500;
 
 impl Shard {
     /// Applies due expiries, starting at `from` and examining about `looks` records, or more to finish a slot in
     /// which few are due. Returns the position to resume from (`None` at the end of the shard) and the number of
-    /// records examined.
+    /// records examined, in which a hash counts once for each field that it loses.
     ///
     /// Entries on disk that had expired by the agreed time are dropped, because no node holds any part of them by
     /// then. Elements that had expired by then are removed periodically. Before that time, another node may have
@@ -59,6 +61,13 @@ impl Shard {
                 }
                 if is_due || record.has_due_elements(elements_ms) {
                     due.push((Box::<[u8]>::from(record.key()), is_due));
+                    let fields = if is_due { 0 } else { record.expired_fields(elements_ms) };
+                    seen += fields.min(FIELDS_PER_STEP).saturating_sub(1);
+                    if fields > FIELDS_PER_STEP {
+                        // The next step continues with this hash, because its replicas differ until all have finished.
+                        at.bucket -= 1;
+                        break;
+                    }
                 } else {
                     self.due.note_found(DueTime::of(record, now_ms.saturating_add(1)));
                 }
@@ -73,7 +82,7 @@ impl Shard {
                 if is_due {
                     slot.expire_if_due(hash, &key, now_ms, &mut expire);
                 } else {
-                    slot.purge(hash, &key, elements_ms, now_ms);
+                    slot.purge(hash, &key, FIELDS_PER_STEP, elements_ms, now_ms);
                 }
             }
             if !is_read {
