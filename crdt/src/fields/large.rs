@@ -4,6 +4,7 @@ use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::increments::LatestIncrements;
 use super::small::Small;
 use super::spent::SpentIndex;
 use super::tree::{Attachment, Contents, NAME_BYTES_LIMIT, Record, Stored, TAIL_BYTES_LIMIT, Tree};
@@ -24,6 +25,7 @@ pub(super) struct Large<P> {
     /// more than [`ORDERED_LIMIT`], or two equal ones.
     order: Option<Vec<u64>>,
     spent: SpentIndex,
+    increments: LatestIncrements,
     /// An empty buffer for encoding, kept for its capacity.
     scratch: Vec<u8>,
 }
@@ -49,6 +51,7 @@ impl<P: Payload> From<Small<P>> for Large<P> {
             base,
             order: Some(Vec::new()),
             spent: SpentIndex::default(),
+            increments: LatestIncrements::default(),
             scratch: Vec::new(),
         };
         for (name, field) in small.into_elements() {
@@ -73,6 +76,10 @@ impl<P: Payload> Large<P> {
 
     pub(super) fn spent(&self) -> &SpentIndex {
         &self.spent
+    }
+
+    pub(super) fn increments(&self) -> &LatestIncrements {
+        &self.increments
     }
 
     pub(super) fn member(&self, name: &[u8]) -> Option<Member<'_, P>> {
@@ -127,12 +134,14 @@ impl<P: Payload> Large<P> {
             let (shared, mut field) = decode(record, name, &self.base);
             let name = shared.as_ref().map_or(name, Name::from);
             let spent_before = SpentIndex::keys(&field);
+            self.increments.remove(&field);
             let (changed, stays) = change(name, &mut field);
             result = Some(changed);
             self.spent.replace(name, &spent_before, &SpentIndex::keys(&field));
             if !stays {
                 return None;
             }
+            self.increments.insert(&field);
             Some(encode(name, field, &mut self.base, &mut self.scratch))
         });
         self.scratch.clear();

@@ -10,6 +10,7 @@ mod compact;
 mod deferred_dots;
 mod field;
 pub(crate) mod in_place;
+mod increments;
 mod index;
 mod large;
 mod member;
@@ -451,9 +452,10 @@ impl<P: Payload> Fields<P> {
 
     /// Returns the dot of each actor's latest contribution. An actor may appear more than once.
     pub fn tops(&self) -> impl Iterator<Item = Dot> {
-        let counted = if self.counted == 0 { 0 } else { self.fields.len() };
+        let known = self.fields.large().and_then(|large| large.increments().beyond(&self.seen));
+        let counted = if self.counted == 0 || known.is_some() { 0 } else { self.fields.len() };
         let counted = self.fields.members().take(counted).filter(|member| member.has_counter());
-        self.seen.tops().chain(counted.flat_map(|member| {
+        self.seen.tops().chain(known.into_iter().flatten()).chain(counted.flat_map(|member| {
             member.field().counter().into_iter().flat_map(Counter::tops).collect::<SmallVec<[_; 4]>>()
         }))
     }

@@ -19,6 +19,10 @@ const FULL_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Below `--max-memory`, a trim is postponed while the entries shrink by this much between two checks. It locks the
 /// allocator while it visits every gap, and the gaps are most numerous in the middle of a mass removal.
 const SHRINKING_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// It is also postponed while this many dead records await their removal, because they still divide the gaps.
+const REMOVABLE_RECORDS_MIN: usize = 100_000;
+/// The most checks in a row that postpone a trim, because some loads delete keys all the time.
+const POSTPONED_CHECKS_LIMIT: u32 = 30;
 const SHRINKING_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Below the ceiling, compaction rests for this multiple of its duration, up to `RECHECK_INTERVAL`. Buffers that come
 /// and go would otherwise keep it running on a small, busy node.
@@ -52,6 +56,25 @@ impl Excess {
     /// Records the current excess, which may have shrunk without a trim.
     fn is(&mut self, excess: u64) {
         self.left = self.left.min(excess);
+    }
+}
+
+/// Recognises a mass removal, whose end a trim should await.
+#[derive(Debug, Default)]
+struct MassRemoval {
+    used_before: u64,
+    postponed_checks: u32,
+}
+
+impl MassRemoval {
+    /// Records a check, and returns whether to postpone the trim.
+    fn handle_check(&mut self, used: u64, removable_records: usize) -> bool {
+        let has_shrunk = used + SHRINKING_BYTES_MIN < self.used_before;
+        let is_running = has_shrunk || removable_records >= REMOVABLE_RECORDS_MIN;
+        let postpones = is_running && self.postponed_checks < POSTPONED_CHECKS_LIMIT;
+        self.used_before = used;
+        self.postponed_checks = if postpones { self.postponed_checks + 1 } else { 0 };
+        postpones
     }
 }
 
@@ -123,15 +146,14 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
     let engine = &heap.engine;
     let mut known = Excess::default();
     let mut rests_until = Instant::now();
-    let mut used_before = 0;
+    let mut removal = MassRemoval::default();
     loop {
         // The measurement fails while the process has no file descriptor to spare.
         let before = excess_of(engine).unwrap_or(known.left);
         let used = allocated_bytes(engine);
         let max_bytes = engine.memory().max_bytes;
         let is_full = max_bytes > 0 && used + before > max_bytes;
-        let is_shrinking = !is_full && used + SHRINKING_BYTES_MIN < used_before;
-        used_before = used;
+        let is_shrinking = removal.handle_check(used, engine.removable_records()) && !is_full;
         known.is(before);
 
         let began = Instant::now();
@@ -238,6 +260,15 @@ mod tests {
             (0..8).all(|round| progress.is_worth_a_round((200 - 5 * round) * MB, (120 - 10 * round) * MB))
         );
         assert_eq!([(); 3].map(|()| progress.is_worth_a_round(165 * MB, 50 * MB)), [true, true, false]);
+    }
+
+    #[test]
+    fn trim_awaits_the_removal_of_expired_entries_but_not_for_ever() {
+        let mut removal = MassRemoval::default();
+        let checks = [(900, 0), (500, 5_000_000), (500, 5_000_000), (10, 0), (10, 0)];
+        let postponed = checks.map(|(used, dead)| removal.handle_check(used * MB, dead));
+        assert_eq!(postponed, [false, true, true, true, false]);
+        assert!((0..=POSTPONED_CHECKS_LIMIT).any(|_| !removal.handle_check(10 * MB, 200_000)));
     }
 
     #[test]

@@ -251,6 +251,12 @@ impl Engine {
         self.inner.store.garbage().bytes() as u64
     }
 
+    /// Returns the number of tombstones and expired entries whose removal waits for no absent member.
+    #[must_use]
+    pub fn removable_records(&self) -> usize {
+        self.inner.store.tombstones().saturating_sub(self.inner.store.kept_tombstones())
+    }
+
     /// Sets a function that returns free pages to the operating system. It is called repeatedly while the entries
     /// of a large flush are freed, so that each call has little to do.
     pub fn set_trim_hook(&self, trim: fn()) {

@@ -7,6 +7,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
 use crate::base::worker;
+use crate::replica::Replica;
 use crate::store::ExpiryCursor;
 
 /// Time between two steps of active expiry.
@@ -56,34 +57,65 @@ impl Runtime {
 
     /// Expires keys that are not being read. Other keys expire when they are read.
     pub(super) async fn expiry_loop(self: Arc<Self>) {
-        let mut tick = interval(EXPIRY_TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut cursor = ExpiryCursor::default();
-        let mut signalled_ms = None;
-        loop {
-            tick.tick().await;
-            self.replica.signal_expiries_on_disk(&mut signalled_ms).await;
-            let mut looked = 0;
-            let mut yield_at = RECORDS_PER_LOCK;
-            let mut pause_at = RECORDS_PER_PAUSE;
-            let began = Instant::now();
-            // With a backlog, the next tick is due at once.
-            while began.elapsed() < EXPIRY_TICK {
-                let now_ms = self.replica.clock.due_ms();
-                let agreed_ms = self.replica.removable_until().millis().min(signalled_ms.unwrap_or(u64::MAX));
-                looked += self.replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);
-                if cursor.is_at_start() {
-                    break;
-                }
-                if looked >= yield_at {
-                    yield_at = looked + RECORDS_PER_LOCK;
-                    worker::yield_between_steps().await;
-                }
-                if looked >= pause_at {
-                    pause_at += RECORDS_PER_PAUSE;
-                    sleep(PAUSE).await;
-                }
+        expire_keys(&self.replica).await;
+    }
+}
+
+async fn expire_keys(replica: &Replica) {
+    let mut tick = interval(EXPIRY_TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut cursor = ExpiryCursor::default();
+    let mut signalled_ms = None;
+    loop {
+        tick.tick().await;
+        replica.signal_expiries_on_disk(&mut signalled_ms).await;
+        let mut looked = 0;
+        let mut yield_at = RECORDS_PER_LOCK;
+        let mut pause_at = RECORDS_PER_PAUSE;
+        let began = Instant::now();
+        // With a backlog, the next tick is due at once.
+        while began.elapsed() < EXPIRY_TICK {
+            let now_ms = replica.clock.due_ms();
+            let agreed_ms = replica.removable_until().millis().min(signalled_ms.unwrap_or(u64::MAX));
+            looked += replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);
+            if cursor.is_at_start() {
+                break;
+            }
+            if looked >= yield_at {
+                yield_at = looked + RECORDS_PER_LOCK;
+                worker::yield_between_steps().await;
+            }
+            if looked >= pause_at {
+                pause_at += RECORDS_PER_PAUSE;
+                sleep(PAUSE).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use rumour_crdt::Entry;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::engine::testing::engine_at;
+
+    #[tokio::test(start_paused = true)]
+    async fn mass_expiry_pauses_but_does_not_wait_for_the_next_tick() {
+        const KEYS: usize = 50_000;
+
+        let replica = engine_at(1, 1_000_000);
+        for number in 0..KEYS {
+            let entry = Entry::value("v".into(), Some(2_000), replica.clock.mint(None), None);
+            replica.store.modify(number.to_string().as_bytes(), 1_000, |state, _| *state = Some(entry));
+        }
+        let mut expiry = pin!(expire_keys(&replica));
+        assert!(timeout(PAUSE * 3, &mut expiry).await.is_err());
+        assert!((1..KEYS).contains(&replica.store.len()));
+        assert!(timeout(EXPIRY_TICK / 2, &mut expiry).await.is_err());
+        assert_eq!(replica.store.len(), 0);
     }
 }

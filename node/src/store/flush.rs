@@ -41,6 +41,7 @@ impl Store {
                 for (slot, key) in shard.flush(&self.digest_key, watermark, &mut garbage) {
                     self.flush_partly(&mut shard, slot, &key, watermark);
                 }
+                garbage.remaining_records += shard.counts().live + shard.counts().dead;
             }
         });
         self.memory.dispose(garbage);
@@ -75,6 +76,32 @@ impl Store {
                 self.sweep_slot(index * SLOTS_PER_SHARD + at, now_ms);
             }
         }
+    }
+
+    /// Counts the keys of a database other than 0 that survive its flush, before the sweep has removed the rest.
+    /// Reads only the slots with later writes. The sweep's tombstones have the very time of the flush, so another
+    /// node's write with that time may be omitted until the sweep ends.
+    #[cfg(feature = "redis")]
+    pub(crate) fn count_survivors(&self, database: u8, flush: Stamp) -> usize {
+        let mut survivors = 0;
+        for index in 0..SHARDS {
+            let shard = self.lock_shard_for_read(index);
+            if shard.counts().live_in(database) == 0 {
+                continue;
+            }
+            let slots = shard.occupied().filter(|(at, _)| {
+                let bound = shard.flush_bounds[*at];
+                bound.may_have_other_databases() && bound.may_have_writes_after(flush.time)
+            });
+            let actors = shard.actors();
+            survivors += slots
+                .flat_map(|(_, slot)| slot.records())
+                .filter(|record| record.is_live() && database_of(record.key()) == database)
+                .filter(|record| record.newest(actors) >= flush)
+                .filter(|record| record.read(actors, |entry| entry.outlives(flush)))
+                .count();
+        }
+        survivors
     }
 
     /// Flushes a counter or collection that was written after the watermark, by a node that had not received it.

@@ -7,13 +7,17 @@ use rumour_crdt::{Entry, Stamp, Tags};
 use super::layout::actors::Actors;
 use super::layout::record::Record;
 use super::layout::shard::Shard;
+use super::layout::slots::BUCKETS_PER_STEP;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;
 use crate::store::invalidations::{Hidden, Invalidations, ScopeFilter, SweepWork};
 
 /// Number of keys of one tag that are swept before yielding.
 const KEYS_PER_STEP: usize = 256;
+/// A table with more buckets than this is swept in steps.
+const LARGE_TABLE_BUCKETS: usize = 4 * BUCKETS_PER_STEP;
 
 impl Store {
     /// Returns the invalidations that this node knows.
@@ -134,14 +138,37 @@ impl Store {
     ) -> Option<usize> {
         let slot = self.next_occupied(from..SLOTS);
         work.looked += (slot.map_or(SLOTS, |slot| slot + 1) - from) as u64;
-        let index = slot? % SLOTS_PER_SHARD;
-        let mut shard = self.lock(slot? / SLOTS_PER_SHARD);
-        let hidden =
-            self.hidden_among(filter.select(shard.slot(index).records(), Record::key), shard.actors());
+        let slot = slot?;
+        let index = slot % SLOTS_PER_SHARD;
+        let buckets = self.shard(slot).slot(index).records.num_buckets();
+        if buckets > LARGE_TABLE_BUCKETS {
+            work.reclaimed += worker::occupy(|| self.sweep_in_steps(slot, buckets, filter, now_ms));
+        }
+
+        // Only a pass under one lock is sure to see every record.
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         work.looked += shard.slot(index).records.len() as u64;
-        work.reclaimed += hidden.len() as u64;
-        self.reclaim(&mut shard, index, &hidden, now_ms);
-        Some(slot? + 1)
+        if shard.counts().live > 0 {
+            let selected = filter.select(shard.slot(index).records(), Record::key);
+            let hidden = self.hidden_among(selected, shard.actors());
+            work.reclaimed += hidden.len() as u64;
+            self.reclaim(&mut shard, index, &hidden, now_ms);
+        }
+        Some(slot + 1)
+    }
+
+    /// Sweeps nearly all of a large slot, and releases the lock between steps. Returns the number of reclaimed keys.
+    fn sweep_in_steps(&self, slot: usize, buckets: usize, filter: &ScopeFilter, now_ms: u64) -> u64 {
+        let index = slot % SLOTS_PER_SHARD;
+        let mut reclaimed = 0;
+        for first_bucket in (0..buckets).step_by(BUCKETS_PER_STEP) {
+            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+            let selected = filter.select(shard.slot(index).records_of_step(first_bucket), Record::key);
+            let hidden = self.hidden_among(selected, shard.actors());
+            reclaimed += hidden.len() as u64;
+            self.reclaim(&mut shard, index, &hidden, now_ms);
+        }
+        reclaimed
     }
 
     /// Turns the invalidated values of a slot into tombstones.
@@ -246,6 +273,20 @@ mod tests {
             store.invalidate_if(b"b1", 2, |_| is_meant);
             assert_eq!(get(&store, b"b1", 2).is_none(), is_meant);
         }
+    }
+
+    #[test]
+    fn steps_cover_a_large_slot_and_spare_later_writes() {
+        let (store, mut minter) = limited(EvictionPolicy::NoEviction, 100_000_000);
+        for number in 0..10_000 {
+            write(&store, &mut minter, format!("{{a}}{number}").as_bytes(), Some(b"v"), 1);
+        }
+        let scope = Scope::Prefix("{a}".into());
+        let filter = ScopeFilter::new(std::slice::from_ref(&scope));
+        invalidate(&store, scope, minter.mint(2, None));
+        write(&store, &mut minter, b"{a}later", Some(b"v"), 3);
+        assert_eq!(store.sweep_in_steps(store.locate(b"{a}").0, 16_384, &filter, 3), 10_000);
+        assert_eq!((store.len(), store.stale_cells()), (1, vec![]));
     }
 
     #[test]

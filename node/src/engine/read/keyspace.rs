@@ -90,14 +90,14 @@ impl Engine {
         self.inner.store.databases()
     }
 
-    /// Returns the number of local keys with a value in one database. Flushed keys count until they are swept, so
-    /// this first completes that sweep.
+    /// Returns the number of local keys with a value in one database. It omits flushed keys that await their sweep.
     #[cfg(feature = "redis")]
     pub(crate) fn database_len(&self, database: u8) -> usize {
         let store = &self.inner.store;
-        if database != 0 && store.invalidations().has_unswept_flush(database) {
-            let now_ms = self.inner.clock.due_ms();
-            crate::base::worker::occupy(|| store.sweep_databases(Some(database), usize::MAX, now_ms));
+        if database != 0
+            && let Some(flush) = store.invalidations().unswept_flush(database)
+        {
+            return crate::base::worker::occupy(|| store.count_survivors(database, flush));
         }
         store.database_len(database)
     }

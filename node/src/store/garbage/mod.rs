@@ -22,6 +22,8 @@ const BACKLOG_BYTES_MAX: usize = 1024 * 1024 * 1024;
 const BACKLOG_SHARE: usize = 8;
 /// The bytes of records that are freed between two calls of the trim hook.
 const BYTES_PER_TRIM: usize = 32 * 1024 * 1024;
+/// The hook is not called if more records than this remain. Each may end a gap, and each trim visits all gaps again.
+const REMAINING_RECORDS_MAX: usize = 100_000;
 
 /// The memory that one change has removed from the store. It no longer counts as used.
 #[derive(Default)]
@@ -30,6 +32,8 @@ pub(super) struct Garbage {
     pub(super) records: Vec<Record>,
     pub(super) collections: Vec<Data>,
     pub(super) bytes: usize,
+    /// The number of records that a flush has left in the store.
+    pub(super) remaining_records: usize,
 }
 
 /// The garbage that waits to be freed.
@@ -49,6 +53,7 @@ impl Garbage {
     /// Frees records and tables in the order of their addresses. The allocator then extends one gap instead of
     /// tracking millions, which is several times faster, and whole pages become free from the start.
     fn free(self, trim: Option<fn()>) {
+        let trim = trim.filter(|_| self.remaining_records <= REMAINING_RECORDS_MAX);
         let Self { tables, mut records, collections, .. } = self;
         drop(collections);
 

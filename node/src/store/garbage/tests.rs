@@ -85,4 +85,9 @@ async fn large_database_looks_empty_before_its_flush_is_swept() {
     assert!(replica.store.tombstones() < 11_000);
     assert!((0..100).all(|number| !engine.exists(&key(number))));
     assert_eq!(engine.database_len(3), 0);
+    (0..50).for_each(|number| engine.set_plain(key(number), "new"));
+    assert_eq!(engine.database_len(3), 50);
+    assert!(replica.store.tombstones() < 11_000, "counting sweeps nothing");
+    assert!(engine.flush_database(0).is_ok());
+    assert_eq!((engine.database_len(3), replica.store.stale_cells()), (50, vec![]));
 }

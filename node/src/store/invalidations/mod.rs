@@ -272,13 +272,15 @@ impl Invalidations {
             || prefixes.chain(patterns).any(|(scope, noted)| noted.hard < noted.stamp || is_flush(scope))
     }
 
-    /// Whether a database other than 0 has been flushed, and no pass has covered that yet.
+    /// Returns the stamp of the latest flush of a database other than 0, if a flush of it awaits its pass.
     #[cfg(feature = "redis")]
-    pub(crate) fn has_unswept_flush(&self, database: u8) -> bool {
+    pub(crate) fn unswept_flush(&self, database: u8) -> Option<Stamp> {
         let table = self.table.read();
-        let is_pending =
-            |prefix: &[u8]| table.keys.prefixes.get(prefix).is_some_and(|noted| noted.number > table.swept);
-        is_pending(RESERVED) || is_pending(&crate::base::database::database_prefix(database))
+        let pending = |prefix: &[u8]| {
+            let noted = table.keys.prefixes.get(prefix)?;
+            (noted.number > table.swept).then_some(noted.stamp)
+        };
+        pending(RESERVED).max(pending(&crate::base::database::database_prefix(database)))
     }
 
     /// Records that the store holds nothing that the tags up to this number hide.

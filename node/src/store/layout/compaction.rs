@@ -9,7 +9,7 @@ use std::ops::Range;
 use hashbrown::HashTable;
 
 use super::record::Record;
-use super::slots::{Slot, SlotMut};
+use super::slots::{BUCKETS_PER_STEP, Slot, SlotMut};
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 const REGION_BYTES: usize = 64 * 1024;
@@ -128,17 +128,19 @@ impl Regions {
     }
 
     fn has_table_of(&self, slot: &Slot) -> bool {
-        table_addr(slot).is_some_and(|addr| self.contains(addr))
+        slot.table_bytes() < REGION_BYTES && table_addr(slot).is_some_and(|addr| self.contains(addr))
     }
 }
 
 impl CompactionRound {
-    fn has_work(&self, slot: &Slot) -> bool {
-        self.regions.has_table_of(slot) || slot.records().any(|record| self.regions.has_part_of(record))
+    fn has_work(&self, slot: &Slot, first_bucket: usize) -> bool {
+        self.regions.has_table_of(slot)
+            || slot.records_of_step(first_bucket).any(|record| self.regions.has_part_of(record))
     }
 
-    fn empty(&mut self, open: &mut SlotMut<'_>) {
-        for record in &mut open.slot.records {
+    fn empty(&mut self, open: &mut SlotMut<'_>, first_bucket: usize) {
+        for bucket in open.slot.buckets_of_step(first_bucket) {
+            let Some(record) = open.slot.records.get_bucket_mut(bucket) else { continue };
             for _ in 0..ATTEMPTS_LIMIT {
                 if !self.regions.has_part_of(record) {
                     break;
@@ -167,28 +169,38 @@ impl CompactionRound {
 
 impl Store {
     /// Runs one round of compaction, and returns the number of allocations that it moved. Blocks while it reads
-    /// all tables twice, but locks only one slot at a time.
+    /// all tables twice, but locks only one slot, or part of a large one, at a time.
     pub(crate) fn compact(&self) -> usize {
         let budget = (self.memory_use().used_bytes as usize / ROUNDS_PER_STORE).max(REGION_BYTES);
         let regions = self.regions().emptiest(budget);
         let mut round = CompactionRound { regions, records: Vec::new(), tables: Vec::new() };
-        for slot in 0..SHARDS * SLOTS_PER_SHARD {
+        for (slot, first_bucket) in self.compaction_steps() {
             let mut shard = self.lock(slot / SLOTS_PER_SHARD);
             let index = slot % SLOTS_PER_SHARD;
-            if round.has_work(shard.slot(index)) {
-                round.empty(&mut shard.slot_mut(&self.digest_key, index));
+            if round.has_work(shard.slot(index), first_bucket) {
+                round.empty(&mut shard.slot_mut(&self.digest_key, index), first_bucket);
             }
         }
         round.records.len() + round.tables.len()
     }
 
+    /// Returns the slot and the first bucket of each step. No shard may be locked while the iterator advances.
+    fn compaction_steps(&self) -> impl Iterator<Item = (usize, usize)> {
+        (0..SHARDS * SLOTS_PER_SHARD).flat_map(move |slot| {
+            let buckets = self.shard(slot).slot(slot % SLOTS_PER_SHARD).records.num_buckets();
+            (0..buckets).step_by(BUCKETS_PER_STEP).map(move |first_bucket| (slot, first_bucket))
+        })
+    }
+
     fn regions(&self) -> Regions {
         let mut regions = Regions::default();
-        for slot in 0..SHARDS * SLOTS_PER_SHARD {
+        for (slot, first_bucket) in self.compaction_steps() {
             let shard = self.shard(slot);
             let slot = shard.slot(slot % SLOTS_PER_SHARD);
-            slot.records().for_each(|record| regions.add(record));
-            if let Some(addr) = table_addr(slot) {
+            slot.records_of_step(first_bucket).for_each(|record| regions.add(record));
+            if first_bucket == 0
+                && let Some(addr) = table_addr(slot)
+            {
                 regions.at(addr).movable += slot.table_bytes();
             }
         }

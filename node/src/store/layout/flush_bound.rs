@@ -6,15 +6,20 @@ use super::actors::Actors;
 use super::record::Record;
 use crate::base::database::database_of;
 
-/// A time that no write in a slot's records exceeds. Only a flush lowers it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::store) struct FlushBound(Hlc);
+const DATABASE_0: u8 = 1;
+const OTHER_DATABASES: u8 = 2;
+const TAGGED: u8 = 4;
+
+/// A summary that covers all records of a slot. It is lowered only by a flush, or when the slot becomes vacant.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::store) struct FlushBound {
+    /// No write is later than this.
+    time: Hlc,
+    /// The kinds of keys that the slot may have, as bits.
+    kinds: u8,
+}
 
 impl FlushBound {
-    /// The bound of records that every flush must read. The watermark does not apply to other databases than 0,
-    /// and tagged keys must leave the tag index.
-    pub(super) const NEVER: Self = Self(Hlc::MAX);
-
     pub(super) fn of(record: &Record, actors: &Actors) -> Self {
         Self::written_at(record, record.newest(actors).time.max(record.stamp(actors).time))
     }
@@ -22,24 +27,46 @@ impl FlushBound {
     /// Like [`of`](Self::of), for a caller that knows the time of the record's latest write.
     #[inline]
     pub(super) fn written_at(record: &Record, time: Hlc) -> Self {
-        if database_of(record.key()) == 0 && record.tags().is_empty() { Self(time) } else { Self::NEVER }
+        let mut bound = Self { time, kinds: if record.tags().is_empty() { 0 } else { TAGGED } };
+        bound.note_key(record.key());
+        bound
     }
 
     #[inline]
     pub(super) fn include(&mut self, other: Self) {
-        self.note_write(other.0);
+        self.note_write(other.time);
+        self.kinds |= other.kinds;
+    }
+
+    #[inline]
+    pub(super) fn note_key(&mut self, key: &[u8]) {
+        self.kinds |= if database_of(key) == 0 { DATABASE_0 } else { OTHER_DATABASES };
     }
 
     #[inline]
     pub(in crate::store) fn note_write(&mut self, time: Hlc) {
-        self.0 = Hlc::from_bits(self.0.bits().max(time.bits()));
+        self.time = Hlc::from_bits(self.time.bits().max(time.bits()));
     }
 
+    pub(super) fn covers(self, other: Self) -> bool {
+        self.time >= other.time && other.kinds & !self.kinds == 0
+    }
+
+    /// Returns whether a flush may drop all records unread. Tagged keys must first leave the tag index.
     pub(super) fn is_below(self, watermark: Stamp) -> bool {
-        self.0 < watermark.time
+        self.kinds == DATABASE_0 && self.time < watermark.time
+    }
+
+    #[cfg(feature = "redis")]
+    pub(in crate::store) fn may_have_writes_after(self, time: Hlc) -> bool {
+        self.time > time
+    }
+
+    pub(super) fn may_have_database_0(self) -> bool {
+        self.kinds & DATABASE_0 != 0
     }
 
     pub(in crate::store) fn may_have_other_databases(self) -> bool {
-        self == Self::NEVER
+        self.kinds & OTHER_DATABASES != 0
     }
 }

@@ -1,14 +1,12 @@
 //! Keeps a slot's cell and its shard's counts up to date while a record is changed in place. The caller must note the
-//! time of the write in the slot's [`FlushBound`].
+//! time of the write in the slot's [`FlushBound`](super::flush_bound::FlushBound).
 
 use rumour_crdt::{Cell, DigestKey};
 
 use super::actors::Actors;
-use super::flush_bound::FlushBound;
 use super::record::{Authorship, Record, Rewrite};
 use super::shard::{Shard, Target};
 use super::slots::SlotMut;
-use crate::base::database::database_of;
 
 impl Shard {
     /// Calls `change` with a key's record and its version, unless its expiry is due. `change` returns the new version,
@@ -94,9 +92,7 @@ impl SlotMut<'_> {
         self.counts.add(&record);
         self.usage.shares.add(self.index, hash, &record);
         self.due.note_record(self.index, &record);
-        if database_of(key) != 0 {
-            *self.flush_bound = FlushBound::NEVER;
-        }
+        self.flush_bound.note_key(key);
         self.orders.note_insertion(self.index, hash);
         self.slot.records.insert_unique(hash, record, |record| digest_key.key_hash(record.key()));
         true

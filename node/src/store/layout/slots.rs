@@ -3,6 +3,7 @@
 //! Every change of a table goes through [`SlotMut`], which keeps the cells and the counts up to date.
 
 use std::hint::black_box;
+use std::ops::Range;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry as TableEntry, VacantEntry};
@@ -21,6 +22,13 @@ use crate::store::disk_index::{DiskIndex, OnDisk};
 use crate::store::eviction::access::Usage;
 use crate::store::removal::tombstone_queue::TombstoneQueue;
 use crate::store::tag_index::{ShardTags, listed};
+
+/// The number of a table's buckets that background work reads under one lock.
+pub(in crate::store) const BUCKETS_PER_STEP: usize = 2048;
+/// Shrinking a table reads all its keys under the lock. With more records than this, it waits until they fill less
+/// than `1 / LARGE_TABLE_SHARE` of the table, so that a mass removal pays only for the last few.
+const SHRUNK_RECORDS_MAX: usize = 128 * 1024;
+const LARGE_TABLE_SHARE: usize = 32;
 
 /// A slot: its records, its disk index, and the sum of the versions in both. Fits in one CPU cache line.
 #[derive(Default)]
@@ -261,7 +269,9 @@ impl SlotMut<'_> {
     fn shrink(&mut self) {
         let digest_key = self.digest_key;
         let records = &mut self.slot.records;
-        if records.len() * 4 < records.capacity() {
+        if records.len() * 4 < records.capacity()
+            && records.len() <= SHRUNK_RECORDS_MAX.max(records.capacity() / LARGE_TABLE_SHARE)
+        {
             records.shrink_to(records.len() * 2, |record| digest_key.key_hash(record.key()));
             self.orders.remove(self.index);
         }
@@ -280,6 +290,7 @@ impl Drop for SlotMut<'_> {
         let bit = 1 << self.index;
         if self.slot.is_vacant() {
             *self.occupied &= !bit;
+            *self.flush_bound = FlushBound::default();
         } else {
             *self.occupied |= bit;
         }
@@ -384,6 +395,15 @@ impl Slot {
 
     pub(in crate::store) fn records(&self) -> impl Iterator<Item = &Record> {
         self.records.iter()
+    }
+
+    /// Returns the records in [`BUCKETS_PER_STEP`] buckets. Records may move between two steps, and so be missed.
+    pub(in crate::store) fn records_of_step(&self, first_bucket: usize) -> impl Iterator<Item = &Record> {
+        self.buckets_of_step(first_bucket).filter_map(|bucket| self.records.get_bucket(bucket))
+    }
+
+    pub(in crate::store) fn buckets_of_step(&self, first_bucket: usize) -> Range<usize> {
+        first_bucket..self.records.num_buckets().min(first_bucket + BUCKETS_PER_STEP)
     }
 
     /// Returns the records whose key has this hash, with occasional false positives.

@@ -28,15 +28,18 @@ impl Shard {
         let mut survivors = Vec::new();
         let mut from = 0;
         while let Some(index) = self.next_occupied(from) {
+            from = index + 1;
             let mut open = self.slot_mut(digest_key, index);
             open.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
+            if !open.flush_bound.may_have_database_0() {
+                continue;
+            }
             let bound = std::mem::take(&mut *open.flush_bound);
             if may_take_tables && bound.is_below(watermark) {
                 open.take_table(garbage);
             } else {
                 open.take_records(watermark, garbage, |key| survivors.push((index, key.into())));
             }
-            from = index + 1;
         }
         if garbage.tables.len() > tables_before {
             self.counts = self.rebuilt_counts();
@@ -55,7 +58,7 @@ impl Shard {
     /// Returns whether each slot's bound covers its records, which it does unless there is a bug.
     pub(in crate::store) fn knows_flush_bounds(&self) -> bool {
         self.occupied().all(|(index, slot)| {
-            slot.records().all(|record| FlushBound::of(record, &self.actors) <= self.flush_bounds[index])
+            slot.records().all(|record| self.flush_bounds[index].covers(FlushBound::of(record, &self.actors)))
         })
     }
 }

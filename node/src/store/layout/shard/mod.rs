@@ -28,6 +28,8 @@ use crate::store::tag_index::ShardTags;
 /// Maximum number of reserved keys. A reservation lasts microseconds, so this only has to cover the threads
 /// that work in one shard at the same time.
 const RESERVED_LIMIT: usize = 4;
+/// Pruning looks up more queued tombstones than this only if at least a fifth of them is outdated.
+const LONG_QUEUE_LEN: usize = 16 * 1024;
 
 /// Consecutive slots behind one lock. The fields that every change uses come first, and are prefetched together.
 #[repr(C)]
@@ -265,9 +267,14 @@ impl Shard {
         let slots = &self.slots;
         let actors = &self.actors;
         let has_dead = self.counts.dead > 0;
+        let len = self.tombstone_queue.len() + self.tombstone_queue.kept();
+        let keeps_all = len > LONG_QUEUE_LEN && len - len / 5 < self.counts.dead;
         self.tombstone_queue.prune(|queued| {
             if !has_dead {
                 return false;
+            }
+            if keeps_all {
+                return true;
             }
             let mut records = slots[usize::from(queued.slot)].find_hash(digest_key, queued.hash);
             records.any(|record| !record.is_live() && record.version(actors) == queued.version)
