@@ -34,9 +34,9 @@ pub(crate) struct WriterCoverage {
     earlier_agreement: (Hlc, Hlc),
     /// For each peer, its merged writes at a time by its clock, until this node has pulled all that it had then.
     offered: BTreeMap<ActorId, (Hlc, Vec<Layer>)>,
-    /// For each slot, the latest time of an entry that sync has refused as too far in the future. The entry's older
+    /// For each peer and slot, the latest time of an entry that sync has refused as too far in the future. Its older
     /// writes were refused with it, so evidence from before that time does not count in the slot.
-    refused: BTreeMap<u16, Hlc>,
+    refused: BTreeMap<(ActorId, u16), Hlc>,
 }
 
 /// This node knew of a writer's write `seq` at the local time `at`.
@@ -90,6 +90,7 @@ impl WriterCoverage {
     pub(crate) fn retain(&mut self, is_owner: impl Fn(&ActorId) -> bool) {
         self.held.retain(|writer, _| is_owner(writer));
         self.offered.retain(|peer, _| is_owner(peer));
+        self.refused.retain(|(peer, _), _| is_owner(peer));
     }
 
     /// Records that a writer had minted nothing after `minted` at some moment after the latest change of slots.
@@ -127,14 +128,14 @@ impl WriterCoverage {
     }
 
     /// Records that sync has refused an entry whose latest write has this time.
-    pub(crate) fn note_refused(&mut self, slot: u16, time: Hlc) {
-        let latest = self.refused.entry(slot).or_default();
+    pub(crate) fn note_refused(&mut self, peer: ActorId, slot: u16, time: Hlc) {
+        let latest = self.refused.entry((peer, slot)).or_default();
         *latest = time.max(*latest);
     }
 
     /// Returns the slots in which sessions that reach `until` cannot have refused an entry.
     fn accepted_slots(&self, until: Hlc) -> SlotSet {
-        let refused = self.refused.iter().filter(|(_, time)| **time > until).map(|(slot, _)| *slot);
+        let refused = self.refused.iter().filter(|(_, time)| **time > until).map(|((_, slot), _)| *slot);
         !&SlotSet::from_iter(refused)
     }
 
@@ -187,11 +188,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn refusal_ends_when_its_sender_leaves() {
+        let mut coverage = WriterCoverage::default();
+        coverage.note_refused(ActorId::new(1), 7, Hlc::MAX);
+        for is_owner in [true, false] {
+            coverage.retain(|_| is_owner);
+            assert_eq!(coverage.accepted_slots(Hlc::ZERO).contains(7), !is_owner);
+        }
+    }
+
+    #[test]
     fn slot_of_a_refused_entry_is_covered_only_once_sync_has_passed_its_time() {
         let at = Hlc::from_bits;
         let peer = ActorId::new(1);
         let mut coverage = WriterCoverage::default();
-        coverage.note_refused(7, at(100));
+        coverage.note_refused(ActorId::new(1), 7, at(100));
         for (until, is_covered) in [(99, false), (100, true)] {
             let offer = vec![run(SlotSet::all(), peer, 0, 5)];
             let mut layers = coverage.pulled(peer, at(50), offer, at(until));
@@ -209,7 +220,7 @@ mod tests {
         let at = Hlc::from_bits;
         let mut coverage = WriterCoverage::default();
         coverage.sight(Dot { actor: ActorId::new(1), seq: 5 }, at(10));
-        coverage.note_refused(7, at(100));
+        coverage.note_refused(ActorId::new(1), 7, at(100));
         coverage.agreed(at(99), at(200), |_| true);
 
         let layer = coverage.agreed(at(100), at(201), |_| true);

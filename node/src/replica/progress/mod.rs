@@ -180,8 +180,8 @@ impl Replica {
     }
 
     /// Keeps the older writes of an entry from counting as merged, after sync has refused it for its latest `time`.
-    pub(crate) fn note_refused_entry(&self, slot: u16, time: Hlc) {
-        self.removals.state.lock().coverage.note_refused(slot, time);
+    pub(crate) fn note_refused_entry(&self, peer: ActorId, slot: u16, time: Hlc) {
+        self.removals.state.lock().coverage.note_refused(peer, slot, time);
     }
 
     /// Returns whether this node has removed records without a member, which has not synced with it since.

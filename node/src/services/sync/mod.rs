@@ -223,7 +223,7 @@ fn merge_with(
                     | Applied::NeedsWhole,
                 ) => {}
                 None => {
-                    replica.note_refused_entry(slot_of(&key), newest.time);
+                    replica.note_refused_entry(sender.actor, slot_of(&key), newest.time);
                     taken.refused = Some(taken.refused.map_or(newest.time, |lowest| lowest.min(newest.time)));
                 }
             }
