@@ -63,6 +63,30 @@ impl SlotSet {
         })
     }
 
+    /// Counts for each slot how many of `sets` contain it, 64 slots at a time, and returns the lowest count. Returns
+    /// `None` if there are no slots.
+    pub(crate) fn lowest_count_in(&self, sets: &[Self]) -> Option<usize> {
+        // Layer `n` has the slots of one word that are in more than `n` sets.
+        let mut layers = Vec::<u64>::new();
+        let words = self.0.iter().copied().enumerate().filter(|(_, word)| *word != 0);
+        let counts = words.map(|(index, word)| {
+            layers.clear();
+            for set in sets {
+                let mut carry = set.0[index] & word;
+                for layer in &mut layers {
+                    let repeated = *layer & carry;
+                    *layer |= carry;
+                    carry = repeated;
+                }
+                if carry != 0 {
+                    layers.push(carry);
+                }
+            }
+            layers.iter().take_while(|layer| **layer == word).count()
+        });
+        counts.min()
+    }
+
     fn zip(&self, other: &Self, join: impl Fn(u64, u64) -> u64) -> Self {
         let mut joined = Self::none();
         let words = self.0.iter().zip(other.0.iter());

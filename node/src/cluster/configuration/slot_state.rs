@@ -171,6 +171,15 @@ impl ClusterConfig {
         of_slot.filter(|owner| nodes.contains(owner)).count()
     }
 
+    /// Returns the minimum of [`owners_among`](Self::owners_among) over `slots`, or `None` if there are none. It
+    /// compares bitmaps, because `WAIT` asks after each acknowledgement about all slots that its client has written.
+    pub(crate) fn fewest_owners_among(&self, slots: &SlotSet, nodes: &[NodeId]) -> Option<usize> {
+        let Some(owners) = &self.owners else { return slots.lowest_count_in(&[]) };
+        let members = owners.configuration().members().iter().filter(|member| nodes.contains(&member.node));
+        let sets = Vec::from_iter(members.map(|member| owners.slots_of(member.incarnation)));
+        slots.lowest_count_in(&sets)
+    }
+
     /// Returns whether each node holds only the slots that it owns, rather than all slots.
     pub(crate) fn is_partial(&self) -> bool {
         self.partial().is_some()

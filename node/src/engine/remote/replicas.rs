@@ -114,10 +114,8 @@ impl Engine {
 
     fn holders(&self, others: &Others<'_>) -> usize {
         let nodes = others.up_to_date();
-        let written = self.written_slots();
-        let cluster = self.inner.cluster.lock();
-        let owners = written.iter().flat_map(SlotSet::iter).map(|slot| cluster.owners_among(slot, &nodes));
-        owners.min().unwrap_or(nodes.len())
+        let Some(written) = self.written_slots() else { return nodes.len() };
+        self.inner.cluster.lock().fewest_owners_among(&written, &nodes).unwrap_or(nodes.len())
     }
 
     /// Waits until `members` other members hold all earlier writes of this node, or until the optional

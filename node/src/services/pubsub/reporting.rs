@@ -12,7 +12,8 @@ use super::keyspace::notifications;
 use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::timeouts::FAILOVER_PATIENCE;
 use crate::caching::key_signals::Signal;
-use crate::cluster::slot::{SLOTS, slot_of};
+use crate::cluster::slot::slot_of;
+use crate::cluster::slot_set::SlotSet;
 use crate::services::routing::Primary;
 
 /// The time within which all members notice a crash. Until then, the first to notice it finds a relay to the primary.
@@ -171,7 +172,7 @@ impl PubSubService {
         let mut nodes = Vec::from_iter(self.peers.connected().iter().map(|peer| peer.node().clone()));
         nodes.push(self.peers.me.node.clone());
         let cluster = replica.cluster.lock();
-        let lacks_owner = (0..SLOTS as u16).any(|slot| cluster.owners_among(slot, &nodes) == 0);
+        let lacks_owner = cluster.fewest_owners_among(&SlotSet::all(), &nodes) == Some(0);
         drop(cluster);
         if lacks_owner {
             self.subscribers.disconnect_notified();

@@ -95,6 +95,22 @@ fn progress_and_coverage_follow_the_move() {
 }
 
 #[test]
+fn fewest_owners_match_a_count_of_each_slot() {
+    for replicas in [copies(1), copies(3), Replicas::All] {
+        let cluster = after_join(replicas);
+        for subset in 0..16_u8 {
+            let chosen =
+                [0, 1, 2, 3].map(name).into_iter().enumerate().filter(|(at, _)| subset & (1 << at) != 0);
+            let nodes = Vec::from_iter(chosen.map(|(_, node)| node));
+            for slots in [0..0, 7..8, 7..9, 63..66, 0..SLOTS as u16] {
+                let expected = slots.clone().map(|slot| cluster.owners_among(slot, &nodes)).min();
+                assert_eq!(cluster.fewest_owners_among(&slots.collect(), &nodes), expected, "{nodes:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn owner_is_unknown_while_it_is_neither_connected_nor_down_nor_dead() {
     let mut cluster = after_join(copies(2));
     let slot = given_slot(&cluster);
