@@ -30,10 +30,10 @@ pub(crate) struct Args {
     /// Number of keys in the flush, expiry, delete and keys rows. The scan row has a hundredth as many.
     #[arg(long, default_value_t = 5_000_000, value_parser = value_parser!(u64).range(1_000..100_000_000))]
     keys: u64,
-    /// Number of elements of a key in the delete and turnover rows.
+    /// Number of elements of a key in the delete, copy and turnover rows.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u64).range(1_000..100_000_000))]
     elements: u64,
-    /// Deletes only keys of these types [default: all]
+    /// Deletes and copies only keys of these types [default: all]
     #[arg(long, value_delimiter = ',')]
     types: Vec<Collection>,
     /// Number of blocked workers.
@@ -47,6 +47,12 @@ pub(crate) struct Args {
     turnover: u64,
     #[command(flatten)]
     rumour: Binary,
+}
+
+impl Args {
+    fn collections(&self) -> &[Collection] {
+        if self.types.is_empty() { Collection::value_variants() } else { &self.types }
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -67,6 +73,8 @@ enum Scenario {
     Expiry,
     /// DEL of a large key of each type
     Delete,
+    /// COPY and RENAME of a large key of each type, and ZUNIONSTORE
+    Copy,
     /// The memory of a list after many pushes and pops
     Turnover,
 }
@@ -95,6 +103,7 @@ impl Scenario {
             Self::FlushAsync => stalls::flush(fleet, args.keys, "FLUSHALL ASYNC", stalls::WAIT_GOAL),
             Self::Expiry => stalls::expire(fleet, args.keys),
             Self::Delete => stalls::delete(fleet, args),
+            Self::Copy => stalls::copy(fleet, args),
             Self::Turnover => costs::turnover(fleet, args.elements, args.turnover),
         }
     }

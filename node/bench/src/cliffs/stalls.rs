@@ -56,12 +56,38 @@ pub(super) fn keys(fleet: &Fleet, keys: u64) -> Result<Vec<Figure>> {
 
 pub(super) fn delete(fleet: &Fleet, args: &Args) -> Result<Vec<Figure>> {
     write_strings(fleet, args.keys)?;
-    let types = if args.types.is_empty() { Collection::value_variants() } else { &args.types };
     let mut figures = Vec::new();
-    for collection in types {
+    for collection in args.collections() {
         send_numbered(fleet, args.elements, |_| collection.addition())?;
         for figure in during_command(fleet, "DEL large", &Reply::Number(1), WAIT_GOAL)? {
             figures.push(Figure { label: format!("{}: {}", name(collection), figure.label), ..figure });
+        }
+    }
+    Ok(figures)
+}
+
+/// Measures commands that store a large result. They may be slow, but other clients must not wait for them.
+pub(super) fn copy(fleet: &Fleet, args: &Args) -> Result<Vec<Figure>> {
+    let mut figures = Vec::new();
+    for collection in args.collections() {
+        send_numbered(fleet, args.elements, |_| collection.addition())?;
+        // The hash tag puts the result into the slot of its source.
+        let mut commands = vec![("COPY", "large {large}:result", Reply::Number(1))];
+        if matches!(collection, Collection::SortedSet) {
+            commands.push((
+                "ZUNIONSTORE",
+                "{large}:result 2 large large",
+                Reply::Number(args.elements.try_into()?),
+            ));
+        }
+        commands.push(("RENAME", "large {large}:result", Reply::ok()));
+
+        for (command, arguments, expected) in commands {
+            for figure in during_command(fleet, &format!("{command} {arguments}"), &expected, Goal::None)? {
+                let label = format!("{}, {command}: {}", name(collection), figure.label);
+                figures.push(Figure { label, ..figure });
+            }
+            Client::try_connect(fleet.addrs()[0])?.ask("DEL {large}:result")?;
         }
     }
     Ok(figures)

@@ -21,6 +21,9 @@ use crate::support::table::Output;
 use crate::support::threads::caught;
 use crate::support::{Binary, interrupt, name, process, report};
 
+/// The ratio of the two sizes.
+const SIZE_FACTOR: u64 = 100;
+
 /// Compares the CPU time and the peer traffic of every data command with Valkey, on a key and on one a hundred times
 /// larger, worst first. Needs Linux and takes about four minutes. Fails if a command has no recipe or gets an error.
 #[derive(clap::Args)]
@@ -48,7 +51,7 @@ pub(crate) struct Args {
 
 impl Args {
     fn sizes(&self) -> [u64; 2] {
-        [self.size, 100 * self.size]
+        [self.size, SIZE_FACTOR * self.size]
     }
 
     /// Returns the datasets and recipes that the filters select.
@@ -128,7 +131,14 @@ fn measure_on_new_servers(layout: Layout, datasets: &[Dataset], args: &Args) -> 
             let row = small.and_then(|small| {
                 let large = large?;
                 let [rumour, valkey] = [0, 1].map(|side| [small[side], large[side]]);
-                Ok(Row { layout, dataset: dataset.name, command: recipe.command, rumour, valkey })
+                Ok(Row {
+                    layout,
+                    dataset: dataset.name,
+                    command: recipe.command,
+                    allowed_growth: recipe.allowed_growth,
+                    rumour,
+                    valkey,
+                })
             });
             rows.push(row.with_context(|| format!("{title}: {}", recipe.command)));
         }

@@ -22,12 +22,21 @@ pub(super) struct Dataset {
     pub(super) recipes: Vec<Recipe>,
 }
 
+/// How much the cost of a command may grow with the size.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Growth {
+    #[default]
+    LikeValkey,
+    Linear,
+}
+
 #[derive(Default)]
 pub(super) struct Recipe {
     pub(super) command: &'static str,
     pub(super) before: &'static str,
     pub(super) after: &'static str,
     pub(super) valkey: Option<&'static str>,
+    pub(super) allowed_growth: Growth,
     pub(super) is_unpiped: bool,
     pub(super) refills: bool,
     pub(super) varies: bool,
@@ -43,6 +52,7 @@ impl Recipe {
                 ("after", commands) => recipe.after = commands,
                 ("valkey", command) => recipe.valkey = Some(command),
                 ("unpiped", "") => recipe.is_unpiped = true,
+                ("linear", "") => recipe.allowed_growth = Growth::Linear,
                 ("refill", "") => recipe.refills = true,
                 ("varies", "") => recipe.varies = true,
                 _ => bail!("the recipe `{line}` has the unknown option `{part}`"),

@@ -25,6 +25,9 @@ const WAIT: [&str; 3] = ["WAIT", "2", "30000"];
 pub(super) struct Cost {
     pub(super) cpu_us: f64,
     pub(super) peer_bytes: f64,
+    pub(super) reply_bytes: f64,
+    /// The number of requests that have shared the fixed costs of a round.
+    pub(super) requests: u64,
     /// Whether all replies were null, zero or empty.
     pub(super) is_blank: bool,
 }
@@ -83,6 +86,8 @@ impl System {
 
     /// Returns the median cost. Fails if the recipe has changed the size of the dataset.
     pub(super) fn measure(&mut self, dataset: &Dataset, recipe: &Recipe, is_write: bool) -> Result<Cost> {
+        // WAIT covers all earlier writes of its connection, so it would charge this recipe for those of others.
+        self.client = Client::try_connect(self.addr)?;
         let size_command = dataset.size.replace('@', TAG);
         let size_before = self.client.ask(&size_command)?;
 
@@ -114,6 +119,8 @@ impl System {
         Ok(Cost {
             cpu_us: median(|cost| cost.cpu_us),
             peer_bytes: median(|cost| cost.peer_bytes),
+            reply_bytes: median(|cost| cost.reply_bytes),
+            requests,
             is_blank: costs.iter().all(|cost| cost.is_blank),
         })
     }
@@ -147,9 +154,12 @@ impl System {
             ensure!(!is_write || recipe.varies || after >= before + requests, "a write has changed nothing");
         }
         self.run_unmeasured(recipe.after, &round)?;
+        let reply_bytes = replies.iter().map(checked_bytes).sum::<Result<usize>>()?;
         Ok(Cost {
             cpu_us: cpu.as_secs_f64() * 1e6 / requests as f64,
             peer_bytes: peer_bytes.max(0.0) / requests as f64,
+            reply_bytes: reply_bytes as f64 / requests as f64,
+            requests,
             is_blank: replies.iter().all(is_blank),
         })
     }
