@@ -108,6 +108,7 @@ mod tests {
         const KEYS: usize = 50_000;
 
         let replica = engine_at(1, 1_000_000);
+        replica.clock.settle();
         for number in 0..KEYS {
             let entry = Entry::value("v".into(), Some(2_000), replica.clock.mint(None), None);
             replica.store.modify(number.to_string().as_bytes(), 1_000, |state, _| *state = Some(entry));
