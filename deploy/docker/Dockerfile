@@ -2,17 +2,16 @@
 
 # Both stages are of one Debian release, so that the binary finds the glibc it was linked against.
 FROM rust:1.95-bookworm AS build
-RUN rustup component add llvm-tools
 WORKDIR /src
 COPY . .
 # The build context has no .git. Pass --build-arg RUMOUR_COMMIT="$(git rev-parse HEAD)" to have the binary name its commit.
 ARG RUMOUR_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    deploy/pgo/build \
+    cargo build --locked --release -p rumour \
     && mkdir -p /out/state \
     && deploy/licences >/out/libraries \
-    && strip --strip-debug -o /out/rumour target/pgo/release/rumour
+    && strip --strip-debug -o /out/rumour target/release/rumour
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title="rumour" \
