@@ -86,6 +86,7 @@ impl Engine {
         self.remember(|| slot);
     }
 
+    #[inline(always)]
     fn note_cascade(&self, key: &[u8], tracker: Option<&Arc<AckTracker>>) {
         if let Some(tracker) = tracker.filter(|_| self.inner.namespaces.now().cascades_key(key)) {
             tracker.cascade(slot_of(key));

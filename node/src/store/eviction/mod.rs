@@ -130,6 +130,8 @@ impl Store {
         Changing { in_shard, _open: self.open_writes.begin() }
     }
 
+    // Kept apart, so that `changing` is small enough to inline.
+    #[inline(never)]
     fn count_change(&self, key: &[u8]) -> &AtomicUsize {
         let slot = slot_of(key);
         let changes = &self.memory.unqueued[usize::from(slot) / SLOTS_PER_SHARD];
@@ -205,6 +207,8 @@ impl Store {
     }
 
     /// Frees some memory, or returns the state of a store in which nothing more can be freed.
+    // Inlined, it would make every write save registers that only eviction needs.
+    #[inline(never)]
     fn free_some(&self) -> Option<Room> {
         let limit = self.memory.bytes_limit();
         let has_excess_dead = self.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
