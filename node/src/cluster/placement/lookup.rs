@@ -86,7 +86,7 @@ impl Owners {
         &self.configuration
     }
 
-    /// Returns all slots with their owners. The result is kept, because cluster clients poll it.
+    /// Returns all slots with their owners. The result is cached, because cluster clients poll it.
     #[cfg(feature = "redis")]
     pub(crate) fn ranges(&self) -> Arc<[OwnedRange]> {
         let name = |owner: u8| self.configuration.members()[usize::from(owner)].node.clone();

@@ -61,7 +61,7 @@ fn cut_of_a_slot_with_several_parts_loses_no_key() {
     let engine = replica.engine();
     let slot = replica.store.position(b"{tag}").slot;
     (100..KEYS).for_each(|number| engine.set_plain(tagged(number), "old"));
-    // The cut uses the order that this abandoned listing leaves behind.
+    // The snapshot reuses the sorted hashes that this unfinished listing has built.
     assert!(replica.store.versions(slot, 0, 0).next().is_some());
     (0..50).for_each(|number| engine.set_plain(tagged(number), "old"));
     (50..100).for_each(|number| engine.add_members(tagged(number), 0..2));

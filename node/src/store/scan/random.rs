@@ -59,7 +59,7 @@ impl Store {
         (newest >= self.floor(&key)).then_some(key)
     }
 
-    /// Returns a shard with keys of a database. The more keys it has, the likelier it is.
+    /// Picks a random shard, weighted by its number of keys in a database.
     fn draw_shard(&self, database: u8, draw_below: &mut impl FnMut(usize) -> usize) -> Option<usize> {
         let first = draw_below(SHARDS);
         let mut drawn = None;

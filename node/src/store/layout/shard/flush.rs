@@ -22,7 +22,7 @@ impl Shard {
         self.flushed = self.flushed.max(watermark);
         let bytes_before = self.counts.bytes;
         let tables_before = garbage.tables.len();
-        // A snapshot and the memory limits of namespaces must see each record that goes.
+        // A snapshot and the memory limits of namespaces must see each record that is removed.
         let may_take_tables = self.cut.is_none() && self.usage.shares.bytes() == 0;
 
         let mut survivors = Vec::new();
