@@ -10,7 +10,7 @@ use crate::base::execution_lock::{ExecutionGuard, ExecutionLock};
 use crate::cluster::slot::slot_of;
 use crate::redis::command::Command;
 use crate::redis::command_table::COMMANDS;
-use crate::redis::execution::executor::sole_key;
+use crate::redis::execution::isolation::sole_key;
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, OwnedArgs, try_split_reply};
 use crate::services::routing::{JobId, JobResult, LaneGuard, RECEIPT_BYTES_LIMIT, Receipt, RoutingService};
