@@ -25,12 +25,15 @@ pub struct KeyStream<K = Bytes>(BoxStream<'static, Result<K, CacheError>>);
 impl Cache {
     /// Lists the keys of the whole cluster that start with `prefix`, in no particular order, one page at a time.
     ///
-    /// As with `SCAN`, a key that exists throughout is returned, unless only an unreachable node holds it. The time
-    /// depends on the number of all keys, whatever the prefix.
+    /// As with `SCAN`, a key that exists throughout is returned, unless only an unreachable node holds it. At level
+    /// `One`, a key may also be missing until its write has reached this node. The time depends on the number of
+    /// all keys, whatever the prefix.
     pub fn keys(&self, prefix: impl AsRef<[u8]>) -> KeyStream {
         let engine = self.engine.clone();
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        let pages = stream::try_unfold(0, move |cursor| next_page(engine.clone(), prefix.clone(), cursor));
+        let scope = engine.scan_scope(self.is_routed);
+        let pages =
+            stream::try_unfold(0, move |cursor| next_page(engine.clone(), prefix.clone(), scope, cursor));
         let keys = pages.map_ok(|keys| stream::iter(keys).map(Ok::<Bytes, CacheError>)).try_flatten();
         KeyStream(keys.fuse().boxed())
     }
@@ -40,18 +43,19 @@ impl Cache {
 async fn next_page(
     engine: Engine,
     prefix: Bytes,
+    scope: ScanScope,
     cursor: u64,
 ) -> Result<Option<(Vec<Bytes>, u64)>, CacheError> {
     if cursor == CURSORS_END || prefix.len() > KEY_BYTES_LIMIT {
         return Ok(None);
     }
     engine.check_call(&prefix, Access::Read)?;
-    // A node without peers may list its pages without ever waiting.
+    // A node that asks no peer may list its pages without ever waiting.
     tokio::task::yield_now().await;
 
     let pattern = Some(Bytes::from(glob::starting_with(&prefix)));
     let selection = KeySelection { database: 0, cursors: cursor..CURSORS_END, pattern, count: PAGE_KEYS };
-    let (next, keys) = engine.list_keys(selection, ScanScope::Cluster).await?;
+    let (next, keys) = engine.list_keys(selection, scope).await?;
     let next = if next == 0 { CURSORS_END } else { next };
     Ok(Some((keys.into_iter().map(|(key, _)| key).collect(), next)))
 }

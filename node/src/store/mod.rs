@@ -88,7 +88,7 @@ use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::tombstone_collection::{Collected, CollectionRule, Pressure};
 pub(crate) use rollback::WriteOrigins;
 pub(crate) use scan::{
-    CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, cursor_at, slot_at, slots_of,
+    CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, Tombstones, cursor_at, slot_at, slots_of,
 };
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};

@@ -17,6 +17,7 @@ mod first_lock;
 mod incumbency;
 mod inspection;
 mod key_stream;
+mod keyspace_costs;
 mod lagging_owners;
 mod large_differences;
 mod lite_nodes;

@@ -39,6 +39,12 @@ impl Engine {
         Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
     }
 
+    /// Returns the scope in which a scan finds every key that this handle can read. Routed reads and quorums see
+    /// writes that have not reached this node.
+    pub(crate) fn scan_scope(&self, is_routed: bool) -> ScanScope {
+        if is_routed || self.asks_others() { ScanScope::Cluster } else { ScanScope::Nearest }
+    }
+
     /// Returns the next cursor, which is zero at the end of `selection`, and the keys before it.
     pub(crate) async fn list_keys(
         &self,

@@ -63,7 +63,11 @@ impl Session {
     pub(crate) fn search_keys(&mut self, search: KeySearch, reply: &mut Reply<'_>) -> CommandResult {
         // Any key is a right answer to `RANDOMKEY`.
         let is_local = matches!(search, KeySearch::Any { .. }) && self.engine.serves_all();
-        let scope = if is_local || self.server.lists_own_keys { ScanScope::Node } else { ScanScope::Cluster };
+        let scope = if is_local || self.server.lists_own_keys {
+            ScanScope::Node
+        } else {
+            self.engine.scan_scope(self.routes_any())
+        };
         if let KeySearch::Any { chance } = search
             && scope == ScanScope::Node
             && let Some(key) = self.engine.sample_key(self.database, chance)
@@ -102,7 +106,7 @@ impl Session {
                 return found.unwrap_or(Err(CommandError::SlowKeysInTransaction));
             }
             // A runtime with one thread cannot wait. Evicted keys then count as missing, as they do in a script.
-            if scope == ScanScope::Cluster && !engine.serves_all() {
+            if scope != ScanScope::Node && !engine.serves_all() {
                 return Err(CommandError::KeysInTransaction);
             }
         }

@@ -58,6 +58,13 @@ pub(crate) enum StoredKey {
     OnDisk(Position),
 }
 
+/// Whether a listing includes removed keys, which matter only against the older values in other nodes' listings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tombstones {
+    Listed,
+    Skipped,
+}
+
 /// The progress of a listing.
 pub(crate) struct StoreListing {
     /// The keys in scan order, each with its cursor.
@@ -67,16 +74,18 @@ pub(crate) struct StoreListing {
     pub(crate) examined: usize,
     /// The number of visited records, which measures the work.
     pub(crate) records: usize,
+    tombstones: Tombstones,
     copies: Copies,
 }
 
 impl StoreListing {
-    pub(crate) fn new(selection: &KeySelection) -> Self {
+    pub(crate) fn new(selection: &KeySelection, tombstones: Tombstones) -> Self {
         Self {
             keys: Vec::new(),
             next: selection.cursors.start,
             examined: 0,
             records: 0,
+            tombstones,
             copies: Copies::new(CHUNK_BYTES),
         }
     }
@@ -124,7 +133,7 @@ impl Store {
         now_ms: u64,
     ) -> (u64, Vec<(Bytes, ValueType)>) {
         let evicted = self.memory_use().evicted;
-        let mut listing = StoreListing::new(selection);
+        let mut listing = StoreListing::new(selection, Tombstones::Skipped);
         let mut keys = Vec::new();
         while !listing.completes(selection) {
             self.list_step(selection, &mut listing, now_ms);
@@ -154,10 +163,15 @@ impl Store {
         let end = selection.cursors.end.min(cursor_at(first + SLOTS_PER_SHARD));
         let records_limit = listing.records + PART_RECORDS_MAX;
         let mut due = Vec::new();
+        let lists_dead = listing.tombstones == Tombstones::Listed;
+        let is_wanted = |record: &Record| {
+            (lists_dead || record.is_live()) && database_of(record.key()) == selection.database
+        };
 
         let mut shard = self.shard(first);
         let counts = shard.counts();
-        if counts.live_in(selection.database) + counts.dead + counts.on_disk == 0 {
+        let dead = if lists_dead { counts.dead } else { 0 };
+        if counts.live_in(selection.database) + dead + counts.on_disk == 0 {
             listing.next = end;
         }
         while listing.next < end && listing.records < records_limit && !listing.completes(selection) {
@@ -168,10 +182,19 @@ impl Store {
                 listing.next = end;
                 break;
             }
+            // A sparse store has a record or two in each slot, and rejecting them costs less than hashing them.
+            let stored = shard.slot(index);
+            let is_small = stored.records.len() <= PART_RECORDS_MIN && stored.on_disk.all().is_empty();
+            if is_small && !stored.records().any(is_wanted) {
+                listing.records += stored.records.len();
+                listing.next = cursors.end;
+                continue;
+            }
+
             let wanted = selection.count.saturating_sub(listing.examined);
             let count = wanted.clamp(PART_RECORDS_MIN, PART_RECORDS_MAX);
             let mut part = shard.part(&self.digest_key, index, hashes_of(&cursors), count);
-            part.records.retain(|(_, record)| database_of(record.key()) == selection.database);
+            part.records.retain(|&(_, record)| is_wanted(record));
             let due_here = part.records.iter().filter(|(_, record)| record.is_due(now_ms));
             due.extend(due_here.map(|(_, record)| listing.copies.copy(record.key())));
             self.list_part(selection, listing, slot, part, now_ms);

@@ -23,7 +23,7 @@ fn store_with_one_slot() -> Store {
 
 fn page(store: &Store, database: u8, cursors: Range<u64>, count: usize) -> StoreListing {
     let selection = KeySelection { database, cursors, pattern: None, count };
-    let mut listing = StoreListing::new(&selection);
+    let mut listing = StoreListing::new(&selection, Tombstones::Listed);
     while !listing.completes(&selection) {
         store.list_step(&selection, &mut listing, 1);
     }
@@ -133,5 +133,25 @@ fn random_key_is_found_among_tombstones() {
     (1..KEYS).for_each(|number| write(&store, &mut minter, tagged(number).as_bytes(), None, 2));
     for chance in [0, u64::MAX] {
         assert_eq!(store.random_key(0, chance, 2), Some(Bytes::from(tagged(0))));
+    }
+}
+
+#[test]
+fn tombstones_are_listed_only_on_request() {
+    let store = store();
+    let mut minter = Minter::new(ActorId::new(1));
+    for number in 0..1_000_usize {
+        let value = number.is_multiple_of(5).then_some(&b"v"[..]);
+        write(&store, &mut minter, tagged(number).as_bytes(), value, 1);
+        write(&store, &mut minter, number.to_string().as_bytes(), value, 1);
+    }
+
+    let selection = KeySelection { database: 0, cursors: 0..CURSORS_END, pattern: None, count: usize::MAX };
+    for (tombstones, expected) in [(Tombstones::Listed, 2_000), (Tombstones::Skipped, 400)] {
+        let mut listing = StoreListing::new(&selection, tombstones);
+        while !listing.completes(&selection) {
+            store.list_step(&selection, &mut listing, 1);
+        }
+        assert_eq!(listing.keys.len(), expected);
     }
 }

@@ -99,7 +99,7 @@ impl Page {
         keys.retain(|(at, _)| self.cursors.contains(at));
         keys.sort_by(|one, other| order(one.0, &one.1).cmp(&order(other.0, &other.1)));
         keys.dedup_by(|next, first| next.1.key == first.1.key);
-        keys.retain(|(_, listed)| listed.newest >= floor(&listed.key));
+        keys.retain(|(_, listed)| listed.value_type.is_some() && listed.newest >= floor(&listed.key));
         keys.into_iter().filter_map(|(_, listed)| Some((listed.key, listed.value_type?)))
     }
 }

@@ -19,7 +19,7 @@ use crate::peers::{Rpc, Serve, VERSION_5, malformed};
 use crate::services::reads::ReadService;
 use crate::services::reads::export::entries_at;
 use crate::store::disk::READ_TIMEOUT;
-use crate::store::{CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, slots_of};
+use crate::store::{CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, Tombstones, slots_of};
 
 /// Maximum number of values examined for one listing.
 const COUNT_LIMIT: usize = 20_000;
@@ -76,12 +76,12 @@ impl DiskStall {
 
 impl ReadService {
     /// Lists the first keys of `selection` that this node stores.
-    pub(super) async fn list_local(&self, selection: &KeySelection) -> Listing {
+    pub(super) async fn list_local(&self, selection: &KeySelection, tombstones: Tombstones) -> Listing {
         if !self.replica.store.holds_all() {
             self.replica.store_unstored();
         }
         let served_before = self.replica.slot_state.lock().serves.clone();
-        let stored = self.list_store(selection).await;
+        let stored = self.list_store(selection, tombstones).await;
         let (keys, rest) = self.name_keys(selection, stored.keys).await;
         let next = rest.unwrap_or(stored.next);
 
@@ -91,11 +91,11 @@ impl ReadService {
         Listing { keys, next, examined: stored.examined, served }
     }
 
-    async fn list_store(&self, selection: &KeySelection) -> StoreListing {
+    async fn list_store(&self, selection: &KeySelection, tombstones: Tombstones) -> StoreListing {
         let store = &self.replica.store;
         let selection = KeySelection { count: selection.count.clamp(1, COUNT_LIMIT), ..selection.clone() };
         let deadline = Instant::now() + TIME_LIMIT;
-        let mut listing = StoreListing::new(&selection);
+        let mut listing = StoreListing::new(&selection, tombstones);
         let mut yield_at = RECORDS_PER_STEP;
         let mut now_ms = self.replica.clock.now_ms();
         while !listing.completes(&selection) {
@@ -182,6 +182,6 @@ impl Serve<ListRequest> for ReadService {
         {
             return Err(malformed("the request names a database or cursors that do not exist"));
         }
-        Ok(self.list_local(&selection).await)
+        Ok(self.list_local(&selection, Tombstones::Listed).await)
     }
 }

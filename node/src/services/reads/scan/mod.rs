@@ -1,5 +1,6 @@
 //! Lists the keys of the cluster. Owners evict independently and writes take time to spread, so any node may be
-//! the only one that holds a key. Each page therefore combines the listings of all connected nodes.
+//! the only one that holds a key. Each page therefore combines the listings of all connected nodes, unless
+//! [this node is enough](ScanScope::Nearest).
 
 mod listing;
 mod local;
@@ -19,7 +20,7 @@ use super::{ANSWER_TIMEOUT, ListedPage, ReadService};
 use crate::cluster::membership::MemberState;
 use crate::error::CacheError;
 use crate::peers::{Jobs, Rpc, actor_of};
-use crate::store::KeySelection;
+use crate::store::{KeySelection, Tombstones};
 use listing::{Listing, Page};
 use local::DiskStall;
 pub(crate) use local::ListRequest;
@@ -40,8 +41,9 @@ const LATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The nodes whose keys a scan lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanScope {
-    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only the Redis port lists one node"))]
     Node,
+    /// This node if it has all keys, and otherwise the cluster. Like a local read, it may miss writes in flight.
+    Nearest,
     Cluster,
 }
 
@@ -69,9 +71,9 @@ impl ReadService {
                 if left == 0 {
                     return Ok((selection.cursors.start, keys));
                 }
-                let page = match scope {
-                    ScanScope::Node => Page::new(selection.cursors.start, self.list_local(&selection).await),
-                    ScanScope::Cluster => self.cluster_page(selection.clone()).await?,
+                let page = match self.own_page(&selection, scope).await {
+                    Some(page) => page,
+                    None => self.cluster_page(selection.clone()).await?,
                 };
                 selection.cursors.start = page.cursors.end;
                 left = if Instant::now() < deadline { left.saturating_sub(page.examined()) } else { 0 };
@@ -79,6 +81,28 @@ impl ReadService {
             }
             Ok((0, keys))
         })
+    }
+
+    /// Returns a page of this node's keys, or `None` if `scope` needs the listings of its peers too.
+    async fn own_page(&self, selection: &KeySelection, scope: ScanScope) -> Option<Page> {
+        if !self.lists_alone(scope) {
+            return None;
+        }
+        let listing = self.list_local(selection, Tombstones::Skipped).await;
+        // The node may have evicted keys or given up slots meanwhile.
+        self.lists_alone(scope).then(|| Page::new(selection.cursors.start, listing))
+    }
+
+    fn lists_alone(&self, scope: ScanScope) -> bool {
+        let store = &self.replica.store;
+        match scope {
+            ScanScope::Node => true,
+            // A node that owns every slot serves them even before it has caught up.
+            ScanScope::Nearest => {
+                store.serves_all() && !store.has_evicted_keys() && self.replica.cluster.lock().has_caught_up()
+            }
+            ScanScope::Cluster => false,
+        }
     }
 
     async fn cluster_page(self: &Arc<Self>, mut selection: KeySelection) -> Result<Page, CacheError> {
@@ -91,7 +115,8 @@ impl ReadService {
         selection.count = selection.count.max(cost * KEYS_PER_COST).min(COUNT_LIMIT);
 
         // This node goes first, because it drops its copy of a foreign write as soon as the owners have it.
-        let mut page = Page::new(selection.cursors.start, self.list_local(&selection).await);
+        let own = self.list_local(&selection, Tombstones::Listed).await;
+        let mut page = Page::new(selection.cursors.start, own);
         // With room to spare, most peers reach the end of this node's listing, and no key is listed twice.
         selection.count *= 2;
         self.add_listings(&mut page, &selection, &responsive).await;

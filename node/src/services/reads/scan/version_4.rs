@@ -13,7 +13,7 @@ use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4, malformed};
 use crate::services::reads::ReadService;
-use crate::store::{CURSORS_END, KeySelection, ListedKey, cursor_at, slot_at, slots_of};
+use crate::store::{CURSORS_END, KeySelection, ListedKey, Tombstones, cursor_at, slot_at, slots_of};
 
 /// Maximum number of slots in a request.
 const SLOTS_LIMIT: usize = 1024;
@@ -97,8 +97,8 @@ impl Serve<KeysRequest> for ReadService {
 
         let end = cursor_at(usize::from(last) + 1);
         let cursors = cursor.clamp(cursor_at(first.into()), end)..end;
-        let listing =
-            self.list_local(&KeySelection { database, cursors, pattern: None, count: count as usize }).await;
+        let selection = KeySelection { database, cursors, pattern: None, count: count as usize };
+        let listing = self.list_local(&selection, Tombstones::Skipped).await;
         let requested = listing.keys.into_iter().filter(|(at, _)| served.contains(slot_at(*at) as u16));
         let keys = requested.filter_map(|(at, listed)| Some((at, listed.key, listed.value_type?))).collect();
         Ok(KeysReply { keys, next: if listing.next < end { listing.next } else { CURSORS_END }, unserved })
