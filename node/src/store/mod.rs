@@ -340,9 +340,13 @@ impl Store {
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
         let mut databases = [(0, 0); DATABASES as usize];
         for index in 0..SHARDS {
-            let counts = *self.lock_shard_for_read(index).counts();
+            let shard = self.lock_shard_for_read(index);
+            let counts = shard.counts();
             databases[0].0 += counts.live;
             databases[0].1 += counts.expiring;
+            if counts.in_other_databases == 0 {
+                continue;
+            }
             for (at, database) in counts.databases.iter().enumerate() {
                 let keys = database.keys as usize;
                 let expiring = database.expiring as usize;
@@ -359,12 +363,17 @@ impl Store {
     /// Returns the number of keys that have a value in one database.
     #[cfg(feature = "redis")]
     pub(crate) fn database_len(&self, database: u8) -> usize {
+        if let Some(live) = self.memory.live_if_one_database() {
+            return if database == 0 { live } else { 0 };
+        }
         (0..SHARDS).map(|index| self.lock_shard_for_read(index).counts().live_in(database)).sum()
     }
 
     /// How many keys have a value. Values that are due but not yet expired count.
     pub(crate) fn len(&self) -> usize {
-        (0..SHARDS).map(|index| self.lock_shard_for_read(index).counts().shown()).sum()
+        self.memory.live_if_one_database().unwrap_or_else(|| {
+            (0..SHARDS).map(|index| self.lock_shard_for_read(index).counts().shown()).sum()
+        })
     }
 
     /// How many tombstones and expired entries are kept.

@@ -1,6 +1,7 @@
 //! The memory limit, how much of it is used, and the state that all shards share about eviction.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -57,6 +58,8 @@ pub(in crate::store) struct Memory {
     pub(in crate::store) kept: AtomicUsize,
     /// Number of keys with a value.
     pub(in crate::store) live: AtomicUsize,
+    /// Whether `live` has ever included a key outside database 0.
+    has_other_databases: AtomicBool,
     pub(in crate::store) newcomers: Arc<NewcomerCounts>,
     pub(super) moves: Moves,
     /// Entries of the disk index, and their bytes.
@@ -139,9 +142,23 @@ impl Memory {
         self.grew(before.bytes, after.bytes);
         follow(&self.dead_bytes, before.dead_bytes, after.dead_bytes);
         follow(&self.dead, before.dead, after.dead);
-        follow(&self.on_disk, before.on_disk, after.on_disk);
-        follow(&self.version_bytes, before.version_bytes, after.version_bytes);
+        // Most stores have neither a disk index nor other databases, and pay for one test.
+        if (before.version_bytes | after.version_bytes | after.in_other_databases) != 0 {
+            follow(&self.on_disk, before.on_disk, after.on_disk);
+            follow(&self.version_bytes, before.version_bytes, after.version_bytes);
+            if after.in_other_databases > 0 && !self.has_other_databases.load(Relaxed) {
+                self.has_other_databases.store(true, Relaxed);
+            }
+            // A thread that sees the new number of keys must see the flag too.
+            fence(Release);
+        }
         follow(&self.live, before.live, after.live);
+    }
+
+    /// Returns the number of keys with a value, if all of them are known to be in database 0.
+    pub(in crate::store) fn live_if_one_database(&self) -> Option<usize> {
+        let live = self.live.load(Acquire);
+        (!self.has_other_databases.load(Relaxed)).then_some(live)
     }
 
     /// Updates the total after a change of only a shard's bytes.

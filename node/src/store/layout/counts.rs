@@ -36,6 +36,8 @@ pub(in crate::store) struct ShardCounts {
     pub(in crate::store) bytes: usize,
     /// The part of `bytes` that the disk index takes.
     pub(in crate::store) version_bytes: usize,
+    /// Number of live records outside database 0.
+    pub(in crate::store) in_other_databases: usize,
     /// Counts for databases 1 to 15 and for the journal. They come last, because few commands use them.
     pub(in crate::store) databases: [DatabaseCounts; DATABASES as usize],
 }
@@ -75,6 +77,7 @@ impl ShardCounts {
         {
             database.keys += 1;
             database.expiring += u32::from(expires);
+            self.in_other_databases += 1;
         }
         self.dead += usize::from(!record.is_live);
         self.dead_bytes += if record.is_live { 0 } else { record.bytes };
@@ -87,7 +90,7 @@ impl ShardCounts {
     pub(in crate::store) fn live_in(&self, database: u8) -> usize {
         match usize::from(database).checked_sub(1) {
             Some(at) => self.databases.get(at).map_or(0, |counts| counts.keys as usize),
-            None => self.live - self.databases.iter().map(|counts| counts.keys as usize).sum::<usize>(),
+            None => self.live - self.in_other_databases,
         }
     }
 
@@ -109,6 +112,7 @@ impl ShardCounts {
         {
             database.keys -= 1;
             database.expiring -= u32::from(expires);
+            self.in_other_databases -= 1;
         }
         self.dead -= usize::from(!record.is_live);
         self.dead_bytes -= if record.is_live { 0 } else { record.bytes };

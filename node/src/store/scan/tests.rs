@@ -155,3 +155,20 @@ fn tombstones_are_listed_only_on_request() {
         assert_eq!(listing.keys.len(), expected);
     }
 }
+
+#[cfg(feature = "redis")]
+#[test]
+fn keys_are_counted_by_database_from_the_first_key_of_another() {
+    let store = store_with_one_slot();
+    let lens = || [0, 3].map(|database| store.database_len(database));
+    assert_eq!(store.memory.live_if_one_database(), Some(KEYS));
+    assert_eq!(lens(), [KEYS, 0]);
+
+    let mut minter = Minter::new(ActorId::new(1));
+    let key = [crate::base::database::database_prefix(3), b"key".to_vec()].concat();
+    write(&store, &mut minter, &key, Some(b"v"), 1);
+    assert_eq!(lens(), [KEYS, 1]);
+    assert_eq!(store.databases()[3], (1, 0));
+    write(&store, &mut minter, &key, None, 1);
+    assert_eq!(lens(), [KEYS, 0]);
+}

@@ -8,6 +8,10 @@ use crate::redis::commands::strings::range::clamped;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
+/// Bits are counted in blocks of eight rows with this many words each. The loop over the columns can be vectorised.
+const COLUMNS: usize = 32;
+const BLOCK_WORDS: usize = 8 * COLUMNS;
+
 pub(crate) fn bitcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 5 {
         return Err(CommandError::Syntax);
@@ -74,11 +78,40 @@ fn split(value: &[u8], Range { start, end }: Range<usize>) -> (Range<usize>, &[u
 fn count_ones(value: &[u8], range: Range<usize>) -> usize {
     let (head, whole, tail) = split(value, range);
     let (words, bytes) = whole.as_chunks::<8>();
+    let (blocks, words) = words.as_chunks::<BLOCK_WORDS>();
+    let in_blocks = if blocks.is_empty() { 0 } else { count_in_blocks(blocks) };
     // A plain sum that is as wide as its words compiles to vector instructions.
     let in_words: usize = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize).sum();
     let in_bytes: usize = bytes.iter().map(|byte| byte.count_ones() as usize).sum();
     let in_bits = head.chain(tail).filter(|offset| bits::get(value, *offset as u64)).count();
-    in_words + in_bytes + in_bits
+    in_blocks + in_words + in_bytes + in_bits
+}
+
+/// Adds the rows bit by bit and counts only the carries (Harley-Seal), because a portable build has no instruction
+/// that counts bits.
+fn count_in_blocks(blocks: &[[[u8; 8]; BLOCK_WORDS]]) -> usize {
+    let mut ones = [0_u64; COLUMNS];
+    let mut twos = [0_u64; COLUMNS];
+    let mut fours = [0_u64; COLUMNS];
+    let mut eights = 0_usize;
+    for block in blocks {
+        for (column, ((one, two), four)) in ones.iter_mut().zip(&mut twos).zip(&mut fours).enumerate() {
+            let row = |row: usize| u64::from_ne_bytes(block[row * COLUMNS + column]);
+            let upper = add_bits(two, add_bits(one, row(0), row(1)), add_bits(one, row(2), row(3)));
+            let lower = add_bits(two, add_bits(one, row(4), row(5)), add_bits(one, row(6), row(7)));
+            eights += add_bits(four, upper, lower).count_ones() as usize;
+        }
+    }
+    let count = |words: &[u64]| words.iter().map(|word| word.count_ones() as usize).sum::<usize>();
+    8 * eights + 4 * count(&fours) + 2 * count(&twos) + count(&ones)
+}
+
+/// Adds each bit of two words to the same bit of `sum`, and returns the carries.
+fn add_bits(sum: &mut u64, first: u64, second: u64) -> u64 {
+    let odd = first ^ second;
+    let carries = (first & second) | (odd & *sum);
+    *sum ^= odd;
+    carries
 }
 
 /// Returns the first offset in `range` that holds `bit`.
@@ -101,6 +134,15 @@ fn run_bytes<const STEP: usize>(value: &[u8], byte: u8) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn count_over_several_blocks_equals_a_count_of_each_bit() {
+        let value = Vec::from_iter((0..7_000_usize).map(|at| (at * at % 257) as u8));
+        for range in [0..56_000_usize, 3..55_997, 0..16_384, 1..16_384] {
+            let expected = range.clone().filter(|offset| bits::get(&value, *offset as u64)).count();
+            assert_eq!(count_ones(&value, range), expected);
+        }
+    }
 
     #[test]
     fn single_bit_is_found_and_counted_at_the_edges_of_words_and_blocks() {

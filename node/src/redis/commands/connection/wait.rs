@@ -22,6 +22,15 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         return Ok(());
     }
     let members = usize::try_from(members).unwrap_or(0);
+    // Deferring ends the batch, which costs more than counting. Other nodes must count the writes that they executed.
+    if session.written_at.is_empty() && session.forwarded_writes.holders().is_none() {
+        let holders = session.engine.up_to_date();
+        if holders >= members {
+            reply.count(holders);
+            return Ok(());
+        }
+    }
+
     let wait = DeferredReply::new(move |session, reply| {
         Box::pin(async move {
             let engine = &session.engine;
