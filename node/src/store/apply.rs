@@ -1,17 +1,13 @@
 //! Merges entries from peers. Decides which entries must not be resurrected, and what to report to the
 //! sender.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use rumour_crdt::{ActorId, Contents, Entry, Hlc, Merged, Stamp};
 
 use super::coherence::horizon::LossCause;
-use super::coherence::pins::Pin;
 use super::layout::shard::Shard;
 use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
-use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
-use crate::progress::{ANY_WRITER, EvictedWrite, OwnerCopy};
+use crate::progress::ANY_WRITER;
 use crate::store::invalidations::Hidden;
 
 /// How an entry arrived.
@@ -94,7 +90,7 @@ struct IncomingEntry {
 
 impl Delivery {
     /// Returns the writer whose confirmations cover the writes in an entry.
-    fn writer_of(self, entry: &Entry) -> ActorId {
+    pub(super) fn writer_of(self, entry: &Entry) -> ActorId {
         match self {
             Self::ByReplication(sender) if entry.is_delta() || is_written_only_by(entry, sender.actor) => {
                 sender.actor
@@ -242,152 +238,6 @@ impl Store {
             && shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_some()
             && !self.replaces_fresh_start(shard, at, patch.stamp())
             && !self.progress.has_merged(at.slot, patch.stamp())
-    }
-
-    /// Returns whether merging a delta would make it look like a complete key. The rest of the key may be
-    /// evicted everywhere before it arrives, so the sender must send the complete key instead. A delta that
-    /// [`apply`](Self::apply) discards is harmless.
-    pub(crate) fn lacks_base_of(&self, key: &[u8], delta: &Entry) -> bool {
-        let (slot, hash) = self.locate(key);
-        let shard = self.shard(slot);
-        let epoch = delta.stamp();
-        let is_flushed = !delta.outlives(shard.flushed()) && database_of(key) == 0;
-        if is_flushed || !self.held.contains(slot) || database_of(key) == JOURNAL {
-            return false;
-        }
-        match shard.slot(slot % SLOTS_PER_SHARD).find(hash, key) {
-            Some(record) => record.stamp(shard.actors()) < epoch,
-            None => {
-                !self.has_horizon(&shard, slot, key)
-                    || !self.may_evict(key, || delta.expiry().at_ms.is_some())
-                    || self.is_after_losses(&shard, Located { slot, hash, key }, delta)
-            }
-        }
-    }
-
-    /// Returns whether this node may need the whole key instead of a delta of this epoch. Slots that are still
-    /// being copied do not count.
-    pub(crate) fn may_lack_life_of(&self, key: &[u8], epoch: Stamp, now_ms: u64) -> bool {
-        let (slot, hash) = self.locate(key);
-        let shard = self.shard(slot);
-        self.served.contains(slot)
-            && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none_or(|record| {
-                record.stamp(shard.actors()) < epoch || record.has_expiry() && !record.is_shown(now_ms)
-            })
-    }
-
-    /// Whether an entry for an absent key began after everything that this node has lost of the key.
-    fn is_after_losses(&self, shard: &Shard, Located { slot, hash, .. }: Located<'_>, entry: &Entry) -> bool {
-        let is_since_recall =
-            |pin: &mut Pin| pin.absent_since.is_some_and(|asked| entry.newest().time > asked);
-        entry.stamp().time > shard.recent.horizon(slot) || self.pins.with(hash, is_since_recall) == Some(true)
-    }
-
-    /// Returns whether an entry of this epoch would replace a counter or collection that was recreated from empty. The
-    /// epoch of such a key is lower than every epoch evicted before its creation, so holding it proves
-    /// nothing about the entry.
-    pub(super) fn replaces_fresh_start(
-        &self,
-        shard: &Shard,
-        Located { slot, hash, key }: Located<'_>,
-        epoch: Stamp,
-    ) -> bool {
-        let held =
-            || shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|record| record.stamp(shard.actors()));
-        let nothing = || self.flush_watermark_for(key).max(self.invalidations().floor(key));
-        epoch.time <= shard.recent.horizon(slot)
-            && held().is_some_and(|held| held < epoch && held <= nothing())
-    }
-
-    /// Whether an entry for an absent key contains or replaces everything that this node may have evicted of it.
-    fn is_current(
-        &self,
-        shard: &Shard,
-        Located { slot, hash, key }: Located<'_>,
-        entry: &Entry,
-        brought: Delivery,
-    ) -> bool {
-        let epoch = entry.stamp().time;
-        let newest = entry.newest().time;
-        if self.is_after_losses(shard, Located { slot, hash, key }, entry) {
-            return true;
-        }
-        let may_evict = self.may_evict(key, || entry.expiry().at_ms.is_some());
-        let doubts = || self.doubts(shard, slot, hash);
-        let sender = match brought {
-            Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_) => return true,
-            _ if entry.is_delta() => return false,
-            _ if !may_evict && !doubts().iter().any(|doubt| doubt.is_delta) => return true,
-            Delivery::AsHeld => return false,
-            Delivery::BySync(sender) | Delivery::ByReplication(sender) => {
-                // Former owners count only while this node is being filled from them.
-                let is_holder = if self.served.contains(slot) {
-                    self.progress.covers_owned_copy(sender.actor, slot as u16, sender.read)
-                } else {
-                    self.progress.covers_copy(sender.actor, slot as u16, sender.read)
-                };
-                if is_holder {
-                    sender
-                } else if is_written_only_by(entry, sender.actor) {
-                    // The sender receives no writes for this slot. It knows nothing later than the epoch,
-                    // which it may have fetched from a stale owner, or than its own recreation of the key.
-                    let known = if entry.stamp() <= self.floor(key) { newest } else { epoch };
-                    EntrySender { read: sender.read.min(known), ..sender }
-                } else {
-                    return false;
-                }
-            }
-        };
-        let copy = [OwnerCopy { owner: sender.actor, read: sender.read, version: entry.version() }];
-        doubts().iter().all(|doubt| doubt.is_resolved(epoch, &copy))
-    }
-
-    /// Treats an entry as merged and immediately evicted. The entry is kept for a running recall of the key,
-    /// if there is one.
-    fn discard(
-        &self,
-        shard: &mut Shard,
-        Located { slot, hash, key }: Located<'_>,
-        entry: Entry,
-        now_ms: u64,
-        brought: Delivery,
-    ) {
-        if brought != Delivery::AsHeld {
-            let stamp = entry.stamp();
-            let time = entry.newest().time;
-            let writer = if time == stamp.time { stamp.writer() } else { brought.writer_of(&entry) };
-            let version = if entry.is_delta() { 0 } else { entry.version() };
-            if self.held.contains(slot) {
-                shard.recent.raise_horizon(slot, time);
-            }
-            let is_parked = self.park(Located { slot, hash, key }, &entry, writer, now_ms);
-            if time > self.floor_time() {
-                let write = EvictedWrite { time, version };
-                shard.recent.push_or_park(slot, hash, writer, write, entry.is_delta(), is_parked);
-                self.memory.note_recent();
-            }
-            let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
-            if open.slot().on_disk(hash).is_some_and(|listed| listed.epoch <= stamp.time) {
-                open.unlist(hash);
-            }
-            if entry.is_delta() {
-                open.mark_held_elsewhere(hash);
-            }
-            drop(open);
-            // While the key keeps changing, every copy that sync brings is outdated on arrival.
-            if entry.contents().is_some() && self.held.contains(slot) && self.is_far_from_full() {
-                self.hints.note_missed(key);
-            }
-            if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
-                self.memory.misses_unevictable.store(true, Relaxed);
-                self.complete.remove(slot);
-            }
-            self.memory.discarded.fetch_add(1, Relaxed);
-            if let Some(observer) = &self.observer {
-                observer.discarded(&self.node, key, &entry);
-            }
-        }
-        self.pins.with(hash, |pin| pin.keep(entry, now_ms));
     }
 
     /// Merges the unproven entry of a pinned key if it is `wanted`, and drops it otherwise.

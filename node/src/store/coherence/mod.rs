@@ -1,5 +1,6 @@
 //! Keeps the owners of a key consistent while they evict: what each has confirmed, and which copies may be stale.
 
+mod admission;
 pub(super) mod horizon;
 pub(super) mod last_writes;
 pub(super) mod pins;
