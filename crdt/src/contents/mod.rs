@@ -180,11 +180,22 @@ impl Contents {
     }
 
     /// Like [`purge`](Self::purge), for only the `limit` elements that expired first.
+    ///
+    /// Under an [`Unfreed`](crate::Unfreed) guard, a large map without counters whose elements have all expired loses
+    /// them at once, and leaves them to the guard.
     pub fn purge_at_most(&mut self, limit: usize, now_ms: u64) -> bool {
-        match &mut self.data {
-            Data::Map(fields) => fields.purge_at_most(limit, now_ms) > 0,
-            Data::Counter(_) | Data::Values(_) | Data::Set(_) | Data::SortedSet(_) => false,
+        if !self.may_be_due(now_ms) {
+            return false;
         }
+        let may_defer = deferred_drop::applies_to(&self.data);
+        let Data::Map(fields) = &mut self.data else { return false };
+        if may_defer && let Some(emptied) = fields.emptied_by_purge(now_ms) {
+            let bytes = fields.payload_bytes();
+            deferred_drop::defer(&mut self.data, bytes);
+            self.data = Data::Map(emptied);
+            return true;
+        }
+        fields.purge_at_most(limit, now_ms) > 0
     }
 
     /// Returns whether any element has an expiry.

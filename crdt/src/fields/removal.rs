@@ -16,6 +16,14 @@ impl<P: Payload> Fields<P> {
             && self.fields.members().all(|member| is_later(&member.field()))
     }
 
+    /// Returns the result of a [purge](Self::purge) without reading the elements, if it would leave none of them.
+    /// Counters leave their resets.
+    pub(crate) fn emptied_by_purge(&self, now_ms: u64) -> Option<Self> {
+        let is_plain = !self.delta && !self.has_positions && self.counted == 0;
+        let is_emptied = is_plain && self.due(now_ms) == self.fields.len();
+        is_emptied.then(|| Self { seen: self.seen.clone(), ..Self::default() })
+    }
+
     /// Returns a copy with only the puts and shares that started after `epoch`, and calls `dropped` for the
     /// others. The seen dots stay, because they have no time.
     pub(crate) fn started_after(&self, epoch: Stamp, dropped: &mut dyn FnMut(Dot)) -> Self {

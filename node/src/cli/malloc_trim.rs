@@ -21,7 +21,7 @@ const FULL_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SHRINKING_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// It is also postponed while this many dead records await their removal, because they still divide the gaps.
 const REMOVABLE_RECORDS_MIN: usize = 100_000;
-/// The most checks in a row that postpone a trim, because some loads delete keys all the time.
+/// Dead records postpone a trim for at most this many checks in a row, because some loads delete keys all the time.
 const POSTPONED_CHECKS_LIMIT: u32 = 30;
 const SHRINKING_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Below the ceiling, compaction rests for this multiple of its duration, up to `RECHECK_INTERVAL`. Buffers that come
@@ -70,8 +70,8 @@ impl MassRemoval {
     /// Records a check, and returns whether to postpone the trim.
     fn handle_check(&mut self, used: u64, removable_records: usize) -> bool {
         let has_shrunk = used + SHRINKING_BYTES_MIN < self.used_before;
-        let is_running = has_shrunk || removable_records >= REMOVABLE_RECORDS_MIN;
-        let postpones = is_running && self.postponed_checks < POSTPONED_CHECKS_LIMIT;
+        let may_wait = self.postponed_checks < POSTPONED_CHECKS_LIMIT;
+        let postpones = has_shrunk || may_wait && removable_records >= REMOVABLE_RECORDS_MIN;
         self.used_before = used;
         self.postponed_checks = if postpones { self.postponed_checks + 1 } else { 0 };
         postpones
@@ -160,8 +160,9 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
         let is_due = began >= rests_until && !is_shrinking && known.is_worth_it(before, used);
         if !heap.renew_allowance() || is_due {
             let moved = Arc::clone(heap);
-            let _ = tokio::task::spawn_blocking(move || moved.reclaim()).await;
-            known = Excess { left: excess_of(engine).unwrap_or(before), used: allocated_bytes(engine) };
+            if tokio::task::spawn_blocking(move || moved.reclaim(is_full)).await.unwrap_or(true) {
+                known = Excess { left: excess_of(engine).unwrap_or(before), used: allocated_bytes(engine) };
+            }
             rests_until = Instant::now() + (began.elapsed() * REST_FACTOR).min(RECHECK_INTERVAL);
         }
         let pause = if is_full {
@@ -198,13 +199,14 @@ impl Heap {
         allowance != Some(0)
     }
 
-    /// Trims the heap, and compacts the entries for as long as that is needed and helps.
-    fn reclaim(&self) {
+    /// Trims the heap, and compacts the entries for as long as that is needed and helps. Returns `false` if it has
+    /// stopped because a mass removal began, which would undo its work and make its trims slow.
+    fn reclaim(&self, is_full: bool) -> bool {
         let mut progress = CompactionProgress::default();
         let mut can_compact = true;
         loop {
             trim();
-            let Some(resident) = resident_bytes() else { return };
+            let Some(resident) = resident_bytes() else { return true };
             let used = self.engine.memory().used_bytes;
             // Memory that is about to be freed is no reason to raise the ceiling.
             if self.engine.unfreed_bytes() == 0
@@ -215,9 +217,14 @@ impl Heap {
             let is_held = !self.renew_allowance();
             let is_worth_it = progress.is_worth_a_round(resident, used);
             if !can_compact || !is_held && !is_worth_it {
-                return;
+                return true;
             }
             can_compact = self.engine.compact() > 0;
+            let has_shrunk = self.engine.memory().used_bytes + SHRINKING_BYTES_MIN < used;
+            if has_shrunk && !is_full && !is_held && self.engine.removable_records() >= REMOVABLE_RECORDS_MIN
+            {
+                return false;
+            }
         }
     }
 }
@@ -269,6 +276,8 @@ mod tests {
         let postponed = checks.map(|(used, dead)| removal.handle_check(used * MB, dead));
         assert_eq!(postponed, [false, true, true, true, false]);
         assert!((0..=POSTPONED_CHECKS_LIMIT).any(|_| !removal.handle_check(10 * MB, 200_000)));
+        assert!(!removal.handle_check(5_000 * MB, 0));
+        assert!((0..100).rev().all(|left| removal.handle_check(left * 50 * MB, 0)), "a long removal");
     }
 
     #[test]

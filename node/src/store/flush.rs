@@ -93,13 +93,24 @@ impl Store {
                 let bound = shard.flush_bounds[*at];
                 bound.may_have_other_databases() && bound.may_have_writes_after(flush.time)
             });
-            let actors = shard.actors();
-            survivors += slots
-                .flat_map(|(_, slot)| slot.records())
-                .filter(|record| record.is_live() && database_of(record.key()) == database)
-                .filter(|record| record.newest(actors) >= flush)
-                .filter(|record| record.read(actors, |entry| entry.outlives(flush)))
-                .count();
+            let slots = Vec::from_iter(slots.map(|(at, _)| index * SLOTS_PER_SHARD + at));
+            drop(shard);
+
+            for slot in slots {
+                let in_earlier_slots = survivors;
+                self.visit_in_steps(slot, |shard, first_bucket| {
+                    if first_bucket == 0 {
+                        survivors = in_earlier_slots;
+                    }
+                    let actors = shard.actors();
+                    let records = shard.slot(slot % SLOTS_PER_SHARD).records_of_step(first_bucket);
+                    survivors += records
+                        .filter(|record| record.is_live() && database_of(record.key()) == database)
+                        .filter(|record| record.newest(actors) >= flush)
+                        .filter(|record| record.read(actors, |entry| entry.outlives(flush)))
+                        .count();
+                });
+            }
         }
         survivors
     }

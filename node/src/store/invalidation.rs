@@ -7,17 +7,13 @@ use rumour_crdt::{Entry, Stamp, Tags};
 use super::layout::actors::Actors;
 use super::layout::record::Record;
 use super::layout::shard::Shard;
-use super::layout::slots::BUCKETS_PER_STEP;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
-use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;
 use crate::store::invalidations::{Hidden, Invalidations, ScopeFilter, SweepWork};
 
 /// Number of keys of one tag that are swept before yielding.
 const KEYS_PER_STEP: usize = 256;
-/// A table with more buckets than this is swept in steps.
-const LARGE_TABLE_BUCKETS: usize = 4 * BUCKETS_PER_STEP;
 
 impl Store {
     /// Returns the invalidations that this node knows.
@@ -140,43 +136,23 @@ impl Store {
         work.looked += (slot.map_or(SLOTS, |slot| slot + 1) - from) as u64;
         let slot = slot?;
         let index = slot % SLOTS_PER_SHARD;
-        let buckets = self.shard(slot).slot(index).records.num_buckets();
-        if buckets > LARGE_TABLE_BUCKETS {
-            work.reclaimed += worker::occupy(|| self.sweep_in_steps(slot, buckets, filter, now_ms));
-        }
-
-        // Only a pass under one lock is sure to see every record.
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        work.looked += shard.slot(index).records.len() as u64;
-        if shard.counts().live > 0 {
-            let selected = filter.select(shard.slot(index).records(), Record::key);
-            let hidden = self.hidden_among(selected, shard.actors());
-            work.reclaimed += hidden.len() as u64;
-            self.reclaim(&mut shard, index, &hidden, now_ms);
-        }
-        Some(slot + 1)
-    }
-
-    /// Sweeps nearly all of a large slot, and releases the lock between steps. Returns the number of reclaimed keys.
-    fn sweep_in_steps(&self, slot: usize, buckets: usize, filter: &ScopeFilter, now_ms: u64) -> u64 {
-        let index = slot % SLOTS_PER_SHARD;
-        let mut reclaimed = 0;
-        for first_bucket in (0..buckets).step_by(BUCKETS_PER_STEP) {
-            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        work.looked += self.shard(slot).slot(index).records.len() as u64;
+        self.visit_in_steps(slot, |shard, first_bucket| {
             let selected = filter.select(shard.slot(index).records_of_step(first_bucket), Record::key);
             let hidden = self.hidden_among(selected, shard.actors());
-            reclaimed += hidden.len() as u64;
-            self.reclaim(&mut shard, index, &hidden, now_ms);
-        }
-        reclaimed
+            work.reclaimed += hidden.len() as u64;
+            self.reclaim(shard, index, &hidden, now_ms);
+        });
+        Some(slot + 1)
     }
 
     /// Turns the invalidated values of a slot into tombstones.
     pub(crate) fn sweep_slot(&self, slot: usize, now_ms: u64) {
         let index = slot % SLOTS_PER_SHARD;
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        let hidden = self.hidden_among(shard.slot(index).records(), shard.actors());
-        self.reclaim(&mut shard, index, &hidden, now_ms);
+        self.visit_in_steps(slot, |shard, first_bucket| {
+            let hidden = self.hidden_among(shard.slot(index).records_of_step(first_bucket), shard.actors());
+            self.reclaim(shard, index, &hidden, now_ms);
+        });
     }
 
     /// Blocks until every change that began before this call has finished.
@@ -285,7 +261,9 @@ mod tests {
         let filter = ScopeFilter::new(std::slice::from_ref(&scope));
         invalidate(&store, scope, minter.mint(2, None));
         write(&store, &mut minter, b"{a}later", Some(b"v"), 3);
-        assert_eq!(store.sweep_in_steps(store.locate(b"{a}").0, 16_384, &filter, 3), 10_000);
+        let mut work = SweepWork::default();
+        store.sweep(0, &filter, 3, &mut work);
+        assert_eq!(work.reclaimed, 10_000);
         assert_eq!((store.len(), store.stale_cells()), (1, vec![]));
     }
 

@@ -318,6 +318,9 @@ impl Store {
     ) -> R {
         let (index, hash) = self.locate(key);
         let mut shard = self.lock_for_write(Located { slot: index, hash, key }, now_ms);
+        if shard.counts().expiring_elements > 0 {
+            shard = self.purge_backlog(shard, Located { slot: index, hash, key }, now_ms);
+        }
         let lacks = self.lacks(&shard, index, hash, key);
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
         let mut slot = shard.slot_mut(&self.digest_key, index % SLOTS_PER_SHARD);

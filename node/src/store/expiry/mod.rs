@@ -1,8 +1,11 @@
 //! Active expiry: incrementally finds expired values that are not being read.
 
+use super::apply::Located;
 use super::layout::due::DueTime;
-use super::layout::shard::ScanPlace;
-use super::{ExpiryStatus, SHARDS, Store};
+use super::layout::shard::{ScanPlace, Shard};
+use super::layout::slots::FIELDS_PER_STEP;
+use super::{ExpiryStatus, SHARDS, SLOTS_PER_SHARD, ShardGuard, Store};
+use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
 
 /// The position of the expiry scan.
@@ -48,6 +51,39 @@ impl Store {
         drop(shard);
         self.keep_within_limit();
         looked
+    }
+
+    /// Removes most expired fields of a hash before a write, which would remove them all under one lock. The shard is
+    /// unlocked between the steps.
+    #[cold]
+    pub(super) fn purge_backlog<'a>(
+        &'a self,
+        shard: ShardGuard<'a>,
+        at: Located<'_>,
+        now_ms: u64,
+    ) -> ShardGuard<'a> {
+        let index = at.slot % SLOTS_PER_SHARD;
+        let has_backlog = |shard: &Shard| {
+            let record = shard.slot(index).find(at.hash, at.key);
+            record.is_some_and(|record| record.expired_fields(now_ms) > FIELDS_PER_STEP)
+        };
+        if !has_backlog(&shard) {
+            return shard;
+        }
+        drop(shard);
+
+        worker::occupy(|| {
+            loop {
+                let mut shard = self.lock_for_write(at, now_ms);
+                if !has_backlog(&shard) {
+                    break;
+                }
+                let mut slot = shard.slot_mut(&self.digest_key, index);
+                self.expire_if_due(&mut slot, at.hash, at.key, now_ms);
+                slot.purge(at.hash, at.key, now_ms, now_ms);
+            }
+        });
+        self.lock_for_write(at, now_ms)
     }
 
     /// Returns the hash and the version of each entry on disk that expired after `after_ms`, and by `now_ms`.

@@ -124,3 +124,37 @@ fn many_expired_fields_are_removed_in_short_steps_of_one_pass() {
     }
     assert_eq!(store.stale_cells(), Vec::<u16>::new());
 }
+
+#[test]
+fn write_finds_few_expired_fields_left_and_the_same_state() {
+    // A hash without other fields loses all in one step.
+    for (last_ends_ms, left) in [(None, 500), (Some(1_001_000), 0)] {
+        let replica = engine_at(1, 1_000_000);
+        let put = replica.engine().write(b"hash", |key| {
+            let mut map = key.map().expect("a map");
+            for number in 1..10_000_u32 {
+                map.put(&number.to_be_bytes(), Bytes::new(), Some(1_001_000));
+            }
+            map.put(b"last", Bytes::new(), last_ends_ms);
+        });
+        put.expect("it serves");
+        let mut expected = replica.store.peek(b"hash", 0, Entry::clone).unwrap();
+        expected.purge(HOUR_MS);
+
+        let mut found = replica.store.modify(b"hash", HOUR_MS, |state, _| state.clone()).unwrap();
+        assert_eq!(found.contents().unwrap().data().len(), left);
+        found.purge(HOUR_MS);
+        assert_eq!((found.version(), replica.store.stale_cells()), (expected.version(), vec![]));
+    }
+}
+
+#[test]
+fn slot_that_takes_several_steps_is_read_once() {
+    let store = store();
+    let mut minter = Minter::new(ActorId::new(1));
+    for number in 0..1_000 {
+        put(&store, &mut minter, &format!("{{tag}}{number}"), if number < 500 { 2000 } else { HOUR_MS });
+    }
+    assert_eq!([pass(&store, 2000, 2000), pass(&store, 2001, 2001)], [1_000, 0]);
+    assert_eq!((store.len(), store.stale_cells()), (500, vec![]));
+}

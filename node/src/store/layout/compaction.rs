@@ -162,6 +162,7 @@ impl CompactionRound {
                 table.insert_unique(hash(&record), record, hash);
             }
             open.table_place.set(table, open.digest_key);
+            open.due.note_moved(open.index);
             self.tables.push(old);
         }
     }

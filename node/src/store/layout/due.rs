@@ -28,6 +28,8 @@ pub(in crate::store) struct DueTimes {
     found: DueTime,
     /// Bitmap of the slots that may have spent shares.
     spent: u64,
+    /// For each slot, a number that changes whenever its records may move to other buckets.
+    generations: Box<[u16]>,
 }
 
 impl DueTime {
@@ -65,6 +67,7 @@ impl DueTimes {
             reading: 0,
             found: DueTime::NEVER,
             spent: 0,
+            generations: vec![0; slots].into(),
         }
     }
 
@@ -98,11 +101,16 @@ impl DueTimes {
 
     /// Records that a slot's records may move within its table. A reading in progress may then miss some, so the
     /// slot stays due.
-    #[inline]
-    pub(super) fn note_opened(&mut self, slot: usize) {
+    #[cold]
+    pub(super) fn note_moved(&mut self, slot: usize) {
+        self.generations[slot] = self.generations[slot].wrapping_add(1);
         if slot == self.reading {
             self.found.local_ms = 0;
         }
+    }
+
+    pub(super) fn generation(&self, slot: usize) -> u16 {
+        self.generations[slot]
     }
 
     pub(in crate::store) fn is_any_reached(&self, now: DueTime) -> bool {

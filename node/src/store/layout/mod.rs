@@ -13,4 +13,5 @@ pub(super) mod record;
 mod rewrite;
 pub(super) mod shard;
 pub(super) mod slots;
+mod steps;
 pub(super) mod table_place;

@@ -105,7 +105,7 @@ impl Store {
         }
     }
 
-    /// Prefetches what the eviction of these keys of the shard `index` needs. Each has a slot within the shard, and a
+    /// Prefetches what the removal of these keys of the shard `index` needs. Each has a slot within the shard, and a
     /// hash.
     pub(in crate::store) fn prefetch_victims(
         &self,
@@ -158,9 +158,14 @@ pub(super) fn prefetch_head(record: &Record) {
 /// Returns whether the slot may have a record with this hash.
 fn prefetch_record(slot: &Slot, hash: u64) -> bool {
     let Some(record) = slot.of_hash(hash).next() else { return false };
+    prefetch_whole(record);
+    true
+}
+
+#[inline]
+pub(super) fn prefetch_whole(record: &Record) {
     let addrs = record.addrs();
     (addrs.start / LINE..addrs.end.div_ceil(LINE)).take(RECORD_LINES).for_each(|line| fetch(line * LINE));
-    true
 }
 
 pub(in crate::store) fn prefetch_ghost(shard: &Shard, hash: u64) {

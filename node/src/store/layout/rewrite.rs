@@ -94,6 +94,7 @@ impl SlotMut<'_> {
         self.due.note_record(self.index, &record);
         self.flush_bound.note_key(key);
         self.orders.note_insertion(self.index, hash);
+        self.note_if_full();
         self.slot.records.insert_unique(hash, record, |record| digest_key.key_hash(record.key()));
         true
     }

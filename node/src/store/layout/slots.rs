@@ -25,6 +25,8 @@ use crate::store::tag_index::{ShardTags, listed};
 
 /// The number of a table's buckets that background work reads under one lock.
 pub(in crate::store) const BUCKETS_PER_STEP: usize = 2048;
+/// The number of expired fields that are removed from a hash under one lock.
+pub(in crate::store) const FIELDS_PER_STEP: usize = 500;
 /// Shrinking a table reads all its keys under the lock. With more records than this, it waits until they fill less
 /// than `1 / LARGE_TABLE_SHARE` of the table, so that a mass removal pays only for the last few.
 const SHRUNK_RECORDS_MAX: usize = 128 * 1024;
@@ -78,6 +80,7 @@ impl SlotMut<'_> {
         self.keep_original(hash);
         let digest_key = self.digest_key;
         let rehash = |record: &Record| digest_key.key_hash(record.key());
+        self.note_if_full();
         let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
         // Fields that are already expired in a new record were never visible, so they count as reported.
         let mut before = None;
@@ -137,9 +140,17 @@ impl SlotMut<'_> {
         modify(&mut open.state)
     }
 
+    /// Must precede every call that may insert into the table, because a full table then rehashes its records.
+    #[inline]
+    pub(super) fn note_if_full(&mut self) {
+        if self.slot.records.len() == self.slot.records.capacity() {
+            self.due.note_moved(self.index);
+        }
+    }
+
     /// Must precede every change of a key other than its eviction.
     #[inline]
-    pub(super) fn keep_original(&mut self, hash: u64) {
+    pub(in crate::store) fn keep_original(&mut self, hash: u64) {
         if let Some(cut) = &mut self.cut {
             cut.keep(self.index, self.slot, hash, self.digest_key, self.actors);
         }
@@ -174,11 +185,11 @@ impl SlotMut<'_> {
         record.is_some_and(|record| record.report_expired_fields(now_ms))
     }
 
-    /// Drops at most `limit` elements of a key that were due by `due_ms`.
-    pub(in crate::store) fn purge(&mut self, hash: u64, key: &[u8], limit: usize, due_ms: u64, now_ms: u64) {
+    /// Drops the next [`FIELDS_PER_STEP`] elements of a key that were due by `due_ms`.
+    pub(in crate::store) fn purge(&mut self, hash: u64, key: &[u8], due_ms: u64, now_ms: u64) {
         self.modify(hash, key, now_ms, |entry| {
             if let Some(contents) = entry.as_mut().and_then(Entry::contents_mut) {
-                contents.purge_at_most(limit, due_ms);
+                contents.purge_at_most(FIELDS_PER_STEP, due_ms);
             }
         });
     }
@@ -272,7 +283,11 @@ impl SlotMut<'_> {
         if records.len() * 4 < records.capacity()
             && records.len() <= SHRUNK_RECORDS_MAX.max(records.capacity() / LARGE_TABLE_SHARE)
         {
+            let buckets = records.num_buckets();
             records.shrink_to(records.len() * 2, |record| digest_key.key_hash(record.key()));
+            if records.num_buckets() != buckets {
+                self.due.note_moved(self.index);
+            }
             self.orders.remove(self.index);
         }
         self.slot.on_disk.shrink();

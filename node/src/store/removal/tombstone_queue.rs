@@ -79,6 +79,11 @@ impl TombstoneQueue {
         Some(oldest)
     }
 
+    /// Returns the slots and hashes of the queued tombstones, oldest first.
+    pub(super) fn places(&self) -> impl Iterator<Item = (usize, u64)> + Clone {
+        self.queue.iter().map(|queued| (usize::from(queued.slot), queued.hash))
+    }
+
     pub(in crate::store) fn len(&self) -> usize {
         self.queue.len()
     }

@@ -5,12 +5,11 @@ use rumour_crdt::{DigestKey, Entry};
 use super::{ScanPlace, Shard};
 use crate::store::disk_index::OnDisk;
 use crate::store::layout::due::{DueTime, ELEMENT_EXPIRY_INTERVAL_MS};
-use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
+use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run, prefetch_whole};
+use crate::store::layout::slots::FIELDS_PER_STEP;
 
 /// Number of records that expiry reads in the time that it takes to expire one.
 const READS_PER_EXPIRY: usize = 8;
-/// Maximum number of expired fields that one step removes from a hash.
-const FIELDS_PER_STEP: usize = 500;
 
 impl Shard {
     /// Applies due expiries, starting at `from` and examining about `looks` records, or more to finish a slot in
@@ -47,6 +46,7 @@ impl Shard {
                 if self.counts.has_expiring() { self.slots[index].records.num_buckets() } else { 0 };
             // Changes may move records within the table, so they follow the reading.
             let mut due = Vec::new();
+            let mut keys = Vec::<u8>::new();
             while at.bucket < buckets && due.len() < looks && seen < looks * READS_PER_EXPIRY {
                 if at.bucket.is_multiple_of(RUN_BUCKETS) {
                     prefetch_run(&self.slots, &self.tables, at, RUN_BUCKETS.min(buckets - at.bucket));
@@ -60,7 +60,10 @@ impl Shard {
                     field_expired(record.key());
                 }
                 if is_due || record.has_due_elements(elements_ms) {
-                    due.push((Box::<[u8]>::from(record.key()), is_due));
+                    prefetch_whole(record);
+                    let start = keys.len();
+                    keys.extend_from_slice(record.key());
+                    due.push((start..keys.len(), is_due));
                     let fields = if is_due { 0 } else { record.expired_fields(elements_ms) };
                     seen += fields.min(FIELDS_PER_STEP).saturating_sub(1);
                     if fields > FIELDS_PER_STEP {
@@ -76,13 +79,14 @@ impl Shard {
             if is_read {
                 self.due.end_slot();
             }
-            for (key, is_due) in due {
-                let hash = digest_key.key_hash(&key);
-                let mut slot = self.slot_mut(digest_key, index);
+            let mut slot = self.slot_mut(digest_key, index);
+            for (range, is_due) in due {
+                let key = &keys[range];
+                let hash = digest_key.key_hash(key);
                 if is_due {
-                    slot.expire_if_due(hash, &key, now_ms, &mut expire);
+                    slot.expire_if_due(hash, key, now_ms, &mut expire);
                 } else {
-                    slot.purge(hash, &key, FIELDS_PER_STEP, elements_ms, now_ms);
+                    slot.purge(hash, key, elements_ms, now_ms);
                 }
             }
             if !is_read {

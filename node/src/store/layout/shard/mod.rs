@@ -179,7 +179,6 @@ impl Shard {
     ) -> SlotMut<'a> {
         let slot = &mut self.slots[index];
         self.cell -= slot.cell;
-        self.due.note_opened(index);
         let queues = self.tombstone_queue.bytes() + self.usage.bytes();
         SlotMut {
             table_bytes: slot.table_bytes() + self.actors.bytes() + queues,

@@ -15,7 +15,7 @@ use crate::store::eviction::DEAD_SHARE;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::record::{Held, Record};
 use crate::store::layout::shard::Shard;
-use crate::store::{EvictionPolicy, SHARDS, SLOTS_PER_SHARD, Store};
+use crate::store::{EvictionPolicy, PREFETCH_LIMIT, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory limit.
 const TOMBSTONES_SHARE: usize = 4;
@@ -114,10 +114,17 @@ impl Store {
                 let queued_before = shard.tombstone_queue.len();
                 unseen = unseen.min(queued_before);
                 let step = left.min(TOMBSTONES_PER_LOCK).min(unseen);
-                let mut popped = 0;
+                let mut popped = 0_usize;
                 while popped < step
                     && let Some(queued) = shard.tombstone_queue.pop_covered(rule.until)
                 {
+                    if popped.is_multiple_of(PREFETCH_LIMIT) {
+                        self.prefetch_victims(
+                            index,
+                            &shard,
+                            shard.tombstone_queue.places().take(PREFETCH_LIMIT),
+                        );
+                    }
                     popped += 1;
                     let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
                     match self.collect_one(&mut shard, slot, queued, rule, before_removal, is_delivered) {
@@ -178,7 +185,12 @@ impl Store {
         if permit.needs_debt {
             _ = self.remove_record_if(shard, slot, hash, LossCause::Memory(false), is_it);
         } else {
-            _ = self.remove(shard, index, hash, permit.why, |_, entry| entry.version() == queued.version);
+            let mut open = shard.slot_mut(&self.digest_key, index);
+            open.keep_original(hash);
+            let removed = open.take(hash, is_it)?;
+            if let Some(observer) = &self.observer {
+                observer.removed(&self.node, removed.key(), &permit.entry, permit.why);
+            }
         }
         Some(permit.why)
     }
