@@ -1,5 +1,6 @@
 //! Tests which nodes and how many bytes the commands need that list or count keys.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rumour::internals::LocalServer;
@@ -32,5 +33,30 @@ fn owner_of_every_key_lists_alone_only_for_local_reads() {
             // Virtual time passes only while the node waits.
             assert_eq!(began.elapsed().is_zero(), is_local, "{setting}");
         }
+    }));
+}
+
+#[test]
+fn large_keys_without_a_common_owner_are_counted_without_a_fetch() {
+    const VALUE_BYTES: usize = 300_000;
+    let simulation = Simulation::new(1).nodes(5).replicas(NonZeroU16::new(2).unwrap());
+    output_of(simulation.configure(|_, node| node).run(|cluster| async move {
+        sleep(SETTLING).await;
+        let keys = Vec::from_iter((0..12).map(|number| format!("key:{number}")));
+        for key in &keys {
+            cluster.cache(1).unwrap().set(key.clone(), "v".repeat(VALUE_BYTES)).await.unwrap();
+        }
+        sleep(SETTLING).await;
+
+        let network = cluster.world().network();
+        let sent_by = |from: usize| network.link_bytes(cluster.address(from), cluster.address(0));
+        let received = || (1..cluster.len()).map(sent_by).sum::<u64>();
+        let before = received();
+        let keys = keys.join(" ");
+        let requests = format!("EXISTS {keys} absent key:0\r\nTOUCH {keys}\r\n");
+        let mut client = LocalServer::new(cluster.engine(0).unwrap()).connect();
+        assert_eq!(client.exchange(requests.as_bytes()).await, ":13\r\n:12\r\n");
+        let bytes = received() - before;
+        assert!(bytes < VALUE_BYTES as u64, "{bytes} bytes");
     }));
 }

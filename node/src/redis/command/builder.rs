@@ -28,6 +28,7 @@ impl Command {
             action: None,
             subcommands: &[],
             exclusive: false,
+            counts_keys: false,
             stores_result: false,
             prepare: None,
             never_queued: false,
@@ -191,6 +192,12 @@ impl Command {
     /// Marks the command as returning only the metadata of its keys.
     pub(crate) const fn reads_metadata(self) -> Self {
         self.key_use(|_, _| KeyUse::Metadata)
+    }
+
+    /// Marks the command as one that only counts its keys, so that several owners can each count a part.
+    pub(crate) const fn counts_keys(mut self) -> Self {
+        self.counts_keys = true;
+        self.reads_metadata()
     }
 
     /// Marks a write command as also returning or moving the content of its keys.

@@ -94,6 +94,8 @@ pub(crate) struct Command {
     pub(crate) subcommands: &'static [Command],
     /// Whether commands of other connections are blocked while this one runs.
     pub(crate) exclusive: bool,
+    /// Whether the command only counts some of its arguments, which are all keys.
+    pub(crate) counts_keys: bool,
     /// Whether the command's only write stores a result, computed from several keys, under one key.
     pub(crate) stores_result: bool,
     /// A step that does the slow work on large keys before other connections are blocked.

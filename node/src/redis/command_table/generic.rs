@@ -35,7 +35,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "1.0.0", cost::KEYS, "Counts the given keys that exist, repeats included.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
-        .reads_metadata()
+        .counts_keys()
         .run(exists::exists),
     Command::new("expire", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
@@ -166,7 +166,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "3.2.1", cost::KEYS, "Marks keys as used and counts those that exist.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
-        .reads_metadata()
+        .counts_keys()
         .run(exists::exists),
     Command::new("ttl", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Returns the seconds left until a key expires.")

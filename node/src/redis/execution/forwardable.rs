@@ -3,10 +3,15 @@
 use bytes::BytesMut;
 
 use super::transaction::{Transaction, TransactionState};
+use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
+use crate::engine::Access;
 use crate::redis::command::{Command, Keys, Routing, flag};
 use crate::redis::protocol::{Args, Protocol, Reply};
 use crate::redis::session::Session;
+
+/// The most keys of a request that is split. Each of its slots takes a request to an owner.
+const SPLIT_KEYS_LIMIT: usize = 64;
 
 /// Returns whether this node lacks a key of a request, and another node owns them all. A flush has no such owner.
 pub(super) fn has_other_owner(
@@ -30,6 +35,24 @@ pub(super) fn has_other_owner(
         && !transaction.executed_by(command, args).any(|(command, _)| stays(command))
         && keys.iter().all(|key| engine.may_run_elsewhere(key))
         && engine.forwarding().has_common_owner(&keys.iter().map(|key| slot_of(key)))
+}
+
+/// Returns whether the owner of each slot may count its part of a request's keys. That is preceded by a fetch of the
+/// small keys, which a quorum would have to repeat.
+pub(super) fn may_split(
+    session: &Session,
+    transaction: &TransactionState,
+    command: &Command,
+    args: Args<'_>,
+) -> bool {
+    let engine = &session.engine;
+    command.counts_keys
+        && (2..=SPLIT_KEYS_LIMIT).contains(&(args.len() - 1))
+        && transaction.open().is_none()
+        && session.tracking.is_none()
+        && args
+            .from(1)
+            .all(|key| engine.may_run_elsewhere(key) && engine.level(key, Access::Read) == Consistency::One)
 }
 
 /// Returns the command and the key if the request reads or writes one key, and does nothing else. `named` is the

@@ -209,9 +209,12 @@ impl PendingRequest {
                 return;
             }
             // An owner should execute a request on foreign keys, unless it is fetched for the same reason as the first.
+            let is_alike = has_foreign && command.name == first.name && has_several == (keys.len() > 1);
             let is_fetched = |key: &[u8]| match self.size {
-                SizeCheck::Due => engine.prefers_copy(key, command.access()),
-                _ => has_foreign && command.name == first.name && has_several == (keys.len() > 1),
+                SizeCheck::Due => {
+                    is_alike && has_several && first.counts_keys || engine.prefers_copy(key, command.access())
+                }
+                _ => is_alike,
             };
             if !keys.iter().all(|key| engine.serves_key(key) || is_fetched(key)) {
                 return;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::executor::Executor;
-use super::forwardable::has_other_owner;
+use super::forwardable::{has_other_owner, may_split};
 use super::pending_request::{PendingRequest, SizeCheck};
 use super::pipeline::Pipeline;
 use super::route_choice::time_to_block;
@@ -101,14 +101,17 @@ impl Pipeline {
             return Plan::Fetch(pending);
         }
         let args = pending.args.args();
-        let Some(command) = COMMANDS.named(args).filter(|it| has_other_owner(session, transaction, it, args))
-        else {
+        let Some(command) = COMMANDS.named(args) else { return Plan::Fetch(pending) };
+        let has_owner = has_other_owner(session, transaction, command, args);
+        if !has_owner && !may_split(session, transaction, command, args) {
             return Plan::Fetch(pending);
-        };
+        }
         let wants_copy = |(command, args): (&Command, Args<'_>)| {
             command.key_args(args).any(|key| session.engine.prefers_copy(key, command.access()))
         };
-        if tried == Some(Tried::Copy) || !transaction.executed_by(command, args).any(wants_copy) {
+        // Small keys of several owners are cheaper to fetch, because a pipeline shares the fetch.
+        if tried == Some(Tried::Copy) || has_owner && !transaction.executed_by(command, args).any(wants_copy)
+        {
             return Plan::Forward;
         }
         pending.size = SizeCheck::Due;

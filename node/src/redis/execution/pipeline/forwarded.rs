@@ -1,6 +1,9 @@
 //! Lets an owner execute a held request or transaction, and relays its reply.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
 use rumour_transport::codec;
 use tokio::time::Instant;
 
@@ -10,8 +13,9 @@ use crate::cluster::slot::slot_of;
 use crate::engine::Access;
 use crate::redis::command::Command;
 use crate::redis::execution::executor::Executor;
+use crate::redis::execution::forwardable::{has_other_owner, may_split};
 use crate::redis::execution::plan::Tried;
-use crate::redis::protocol::{Args, CommandError, split_reply};
+use crate::redis::protocol::{Args, CommandError, OwnedArgs, parse_i64, split_reply};
 use crate::services::forwarding::{ForwardedAnswer, ForwardedCommands, TurnUse, Work};
 use crate::services::routing::JobResult;
 
@@ -24,6 +28,11 @@ impl Pipeline {
             Ok(None) => return,
             Err(error) => return self.refuse(request.args(), error, output),
         };
+        if let Some(jobs) = self.split_by_slot(command, request.args()) {
+            self.routing.held.push_front(request);
+            return self.count_at_owners(jobs, output).await;
+        }
+
         let mut forwarded = ForwardedCommands::default();
         let work = self.add_job(command, request.args(), &mut forwarded);
         self.routing.held.push_front(request);
@@ -55,6 +64,59 @@ impl Pipeline {
         self.executor.session.finish_forwarded(tracking, key_log).await;
     }
 
+    /// Returns a job for each slot of a request that counts keys without a common owner. Keys with one hash tag thus
+    /// stay in one command.
+    fn split_by_slot(
+        &self,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Option<Vec<(ForwardedCommands, Work)>> {
+        let Executor { session, transaction, .. } = &self.executor;
+        if !may_split(session, transaction, command, args)
+            || has_other_owner(session, transaction, command, args)
+        {
+            return None;
+        }
+        let mut requests = BTreeMap::<u16, Vec<&[u8]>>::new();
+        for key in args.from(1) {
+            requests.entry(slot_of(key)).or_insert_with(|| vec![args.at(0)]).push(key);
+        }
+
+        let mut jobs = Vec::new();
+        for words in requests.values() {
+            let mut forwarded = ForwardedCommands::default();
+            let work = self.add_job(command, OwnedArgs::of(words.as_slice()).args(), &mut forwarded);
+            jobs.push((forwarded, work));
+        }
+        Some(jobs)
+    }
+
+    /// Answers the oldest held request with the sum of its jobs' replies. It stays held if any job fails.
+    async fn count_at_owners(&mut self, jobs: Vec<(ForwardedCommands, Work)>, output: &mut BytesMut) {
+        let began = Instant::now();
+        let engine = &self.executor.session.engine;
+        let mut counts = Vec::new();
+        for (mut forwarded, work) in jobs {
+            counts.push(async move {
+                engine.forward(&mut forwarded, work.clone(), || work, TurnUse::Follow).await;
+                count_of(&forwarded)
+            });
+        }
+        let counts = join_all(counts).await;
+
+        let mut sum = 0_i64;
+        let mut total = JobResult { executed: 1, ..JobResult::default() };
+        for counted in counts {
+            let Some((count, result)) = counted else { return self.tried = Some(Tried::Owners) };
+            sum = sum.saturating_add(count);
+            total.hits = total.hits.saturating_add(result.hits);
+            total.misses = total.misses.saturating_add(result.misses);
+        }
+        total.replies = format!(":{sum}\r\n").into();
+        let mut tracking = self.begin_tracking(1);
+        self.relay_job(total, 1, began, &mut tracking, output);
+    }
+
     /// Adds a request to `forwarded`, and returns the state of its connection.
     fn add_job(&self, command: &'static Command, args: Args<'_>, forwarded: &mut ForwardedCommands) -> Work {
         let Executor { session, transaction, .. } = &self.executor;
@@ -73,4 +135,12 @@ impl Pipeline {
         forwarded.needs_quorum = job.write != Some(Consistency::One);
         Work::Job(codec::encode(&job).unwrap_or_default())
     }
+}
+
+/// Returns the reply to a job if it is an integer, and the rest of the job's result.
+fn count_of(forwarded: &ForwardedCommands) -> Option<(i64, JobResult)> {
+    let ForwardedAnswer::Reply { reply: mut rest, .. } = forwarded.answer(0)? else { return None };
+    let digits = split_reply(&mut rest).strip_prefix(b":")?;
+    let count = parse_i64(digits.trim_ascii_end())?;
+    Some((count, codec::decode_next(&mut rest).unwrap_or_default()))
 }
