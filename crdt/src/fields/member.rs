@@ -135,8 +135,9 @@ impl<'a> Member<'a, Bytes> {
         }
     }
 
+    /// Returns the visible value if it is packed. For such a field, [`text`](Self::text) would make a copy.
     #[inline]
-    fn borrowed_text(self) -> Option<&'a [u8]> {
+    pub fn borrowed_text(self) -> Option<&'a [u8]> {
         match self.0 {
             Form::Put(put) => Some(put.text()),
             Form::Whole(..) | Form::Packed { .. } => take_bytes(&mut self.uncounted_value()?),

@@ -19,6 +19,8 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
 use crate::base::counters::Counter;
+#[cfg(feature = "redis")]
+use crate::base::reserved_keys::ReservedKeys;
 use crate::base::slot_locks::LockedSlots;
 use crate::base::worker;
 
@@ -59,6 +61,8 @@ pub(crate) struct ExecutionLock {
     /// Whether slots can be locked. It is set under the exclusive lock, because a batch that began before the node
     /// took part in routing may have unlogged writes that nothing counts.
     may_lock_slots: AtomicBool,
+    #[cfg(feature = "redis")]
+    pub(crate) reserved_keys: ReservedKeys,
 }
 
 /// Adds the time until it is dropped to a counter.
@@ -98,6 +102,8 @@ impl ExecutionLock {
             buffers,
             exclusive_ns: Counter::default(),
             may_lock_slots: AtomicBool::new(false),
+            #[cfg(feature = "redis")]
+            reserved_keys: ReservedKeys::default(),
         }
     }
 
@@ -190,6 +196,21 @@ impl ExecutionGuard<'_> {
         let result = run();
         self.shared = Some(worker::read(lock));
         buffers.set_buffering(Buffering::Batch);
+        result
+    }
+
+    /// Like `unlocked`, but also releases a lock that was taken exclusively for a unit, which must have no writes yet.
+    #[cfg(feature = "redis")]
+    pub(crate) fn interrupted<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        if !matches!(self.isolation, Some(Isolation::Node { .. })) {
+            return self.unlocked(run);
+        }
+        let lock = self.lock;
+        lock.buffers.set_buffering(Buffering::Off);
+        self.isolation = None;
+        let result = run();
+        self.isolation = Some(Isolation::Node { _held: lock.timed(worker::write(&lock.lock)) });
+        lock.buffers.set_buffering(Buffering::Unit);
         result
     }
 

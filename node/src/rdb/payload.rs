@@ -4,6 +4,7 @@
 //! its layout.
 
 use rumour_crdt::StreamId;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::input::{CRC, Input};
 use super::layout::{self, Dialect, Layout, Templates};
@@ -39,7 +40,9 @@ pub(crate) fn decode(payload: &[u8], limits: SizeLimits) -> Result<Value, Payloa
         Value::String(_) | Value::Stream(_) => true,
         Value::List(elements) => !elements.is_empty(),
         Value::Collection(_, elements) => {
-            let mut names: Vec<&[u8]> = elements.iter().map(|element| &element.name[..]).collect();
+            // The hashes decide nearly all comparisons, without a cache miss for each name.
+            let mut names: Vec<(u64, &[u8])> =
+                elements.iter().map(|element| (xxh3_64(&element.name), &element.name[..])).collect();
             names.sort_unstable();
             !names.is_empty() && names.is_sorted_by(|earlier, later| earlier != later)
         }

@@ -30,6 +30,12 @@ impl Engine {
         has_changes
     }
 
+    /// Returns whether this thread has writes that cannot be logged before their unit ends. Logs any others.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_unfinished_unit(&self) -> bool {
+        !self.inner.append_buffered()
+    }
+
     /// Returns whether this handle's writes have their consistency level once one other owner has them.
     fn is_confirmed_by_one_peer(&self, slot: u16) -> bool {
         let level = self.tracker.as_ref().map(|tracker| tracker.level()).unwrap_or_default();

@@ -19,7 +19,8 @@ const FEW: usize = 1_000;
 /// The prepared new state of a key. It takes effect only if the key has not changed in the meantime.
 #[derive(Debug)]
 pub(crate) struct Built {
-    before: Option<Entry>,
+    /// The version of the state that it replaces.
+    before: Option<u64>,
     after: Option<Entry>,
     change: Option<OutboundChange>,
     /// The change has its stamps, but reaches the peers only once it is committed.
@@ -104,8 +105,8 @@ impl Engine {
         let rules = self.inner.namespaces.now().key_rules(key);
         let transfer = self.inner.progress().begin_transfer(tokio::time::Instant::now());
         let pending = (transfer, store.open_writes().begin_long(self.inner.clock.latest()));
-        let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
-        let mut after = before.clone();
+        let (mut after, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
+        let before = after.as_ref().map(Entry::version);
         let mut writer = Writer::new(key, &mut after, &self.inner, rules, now_ms, lacks);
         let reply = write(&mut writer);
         let change = writer.finish();
@@ -119,7 +120,7 @@ impl Engine {
         let store = &self.inner.store;
         let changing = store.changing(key);
         let is_current = store.modify(key, self.now_ms(), |present, _| {
-            let is_same = present.as_ref().map(Entry::version) == before.as_ref().map(Entry::version);
+            let is_same = present.as_ref().map(Entry::version) == before;
             // An entry older than a concurrent flush or invalidation would survive here, but peers would
             // reject it.
             let is_above = after.as_ref().is_none_or(|entry| entry.stamp() >= store.floor(key));

@@ -30,7 +30,6 @@ impl Command {
             exclusive: false,
             counts_keys: false,
             stores_result: false,
-            prepare: None,
             never_queued: false,
             deletes: false,
             asks_owners: None,
@@ -116,12 +115,6 @@ impl Command {
     pub(crate) const fn stores_result(mut self) -> Self {
         self.stores_result = true;
         self.exclusive().reads_before(Self::sources)
-    }
-
-    /// Sets a `prepare` step that works on large keys while other connections are still served.
-    pub(crate) const fn prepare(mut self, prepare: fn(&mut Session, Args<'_>)) -> Self {
-        self.prepare = Some(prepare);
-        self
     }
 
     /// Marks the command as executed immediately even in an open transaction.

@@ -41,6 +41,10 @@ pub(crate) const SELECTS_DATABASE: u32 = 1 << 19;
 pub(crate) const FLUSHES: u32 = 1 << 20;
 /// The command moves an element from its first key to its second.
 pub(crate) const MOVES_ELEMENT: u32 = 1 << 21;
+/// The command moves the value of its first key to its second.
+pub(crate) const MOVES_VALUE: u32 = 1 << 26;
+/// The command builds a value from a payload among its arguments.
+pub(crate) const DECODES_VALUE: u32 = 1 << 27;
 /// Allowed while the connection receives messages in place of replies.
 pub(crate) const WHILE_SUBSCRIBED: u32 = 1 << 22;
 /// The arguments may contain data that other clients must not see.

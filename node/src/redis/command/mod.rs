@@ -98,8 +98,6 @@ pub(crate) struct Command {
     pub(crate) counts_keys: bool,
     /// Whether the command's only write stores a result, computed from several keys, under one key.
     pub(crate) stores_result: bool,
-    /// A step that does the slow work on large keys before other connections are blocked.
-    pub(crate) prepare: Option<fn(&mut Session, Args<'_>)>,
     /// Whether the command is executed immediately even in an open transaction.
     pub(crate) never_queued: bool,
     /// Whether the command deletes its keys unconditionally. Only the reply depends on their values.

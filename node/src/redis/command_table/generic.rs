@@ -5,7 +5,7 @@ use super::common::{
 };
 use super::cost;
 use crate::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
-use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
+use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, MOVES_VALUE, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse, TargetDatabase};
 use crate::redis::commands::generic::sort::options::{destination_position, pattern_option};
 use crate::redis::commands::generic::{
@@ -58,13 +58,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "1.0.0", cost::NODE_KEYS, "Lists the cluster's keys that match a glob pattern.")
         .tips(&[ALL_SHARDS, UNORDERED])
         .run(scan::keys),
-    Command::new("move", 3, WRITE | FAST, KEYSPACE)
+    Command::new("move", 3, WRITE | FAST | MOVES_VALUE, KEYSPACE)
         .doc("generic", "1.0.0", cost::COPY, "Transfers a key to another database, unless it exists there.")
         .keys(Keys::ONE)
         // The rewrite replaces the target database's index with the key's name in that database.
         .rewritten_keys(Keys::TWO)
         .exclusive()
-        .prepare(rename::build_if_absent)
         .returns_content()
         .decides()
         .target_database(TargetDatabase::InArgument)
@@ -110,20 +109,18 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .tips(&[ALL_SHARDS, UNSTABLE])
         .run(randomkey::randomkey),
-    Command::new("rename", 3, WRITE, KEYSPACE)
+    Command::new("rename", 3, WRITE | MOVES_VALUE, KEYSPACE)
         .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, replacing any key of that name.")
         .keys(Keys::TWO)
         .exclusive()
-        .prepare(rename::build)
         .key_use(|_, at| KeyUse::written(at == 0))
         .decides()
         .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
         .run(rename::rename),
-    Command::new("renamenx", 3, WRITE | FAST, KEYSPACE)
+    Command::new("renamenx", 3, WRITE | FAST | MOVES_VALUE, KEYSPACE)
         .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, unless that name is taken.")
         .keys(Keys::TWO)
         .exclusive()
-        .prepare(rename::build_if_absent)
         .key_use(|_, at| KeyUse::written(at == 0))
         .decides()
         .event(|_, at| ["rename_from", "rename_to"][at.min(1)])

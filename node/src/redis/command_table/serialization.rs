@@ -3,7 +3,7 @@
 use super::common::UNSTABLE;
 use super::cost;
 use crate::redis::command::category::{DANGEROUS, KEYSPACE};
-use crate::redis::command::flag::{DENYOOM, NO_MULTI, NOSCRIPT, READONLY, WRITE};
+use crate::redis::command::flag::{DECODES_VALUE, DENYOOM, NO_MULTI, NOSCRIPT, READONLY, WRITE};
 use crate::redis::command::{Command, Keys, StrongUse};
 use crate::redis::commands::serialization::{dump, export, restore};
 
@@ -15,9 +15,11 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_all(true)
         .run(dump::dump),
     // The payload may hold a list or a stream, whose writes are always routed.
-    Command::new("restore", -4, WRITE | DENYOOM, KEYSPACE | DANGEROUS)
+    Command::new("restore", -4, WRITE | DENYOOM | DECODES_VALUE, KEYSPACE | DANGEROUS)
         .doc("generic", "2.6.0", cost::COPY, "Stores a value that DUMP encoded, here or in Redis.")
         .keys(Keys::ONE)
+        // The executor looks for a prepared outcome only if a command may take long.
+        .reads_all(true)
         .always_routed()
         // The payload may hold a type that the lock group cannot store.
         .strong_use(StrongUse::Refused)

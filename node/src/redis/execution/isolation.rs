@@ -1,28 +1,35 @@
 //! Chooses how a command is isolated from other connections: by the execution lock, or by snapshots of its keys.
 
-use bytes::BytesMut;
-
 use super::executor::Executor;
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
-use crate::engine::Engine;
-use crate::redis::command::{Command, KeyUse, flag};
+use crate::redis::command::{Command, flag};
 use crate::redis::protocol::{Args, CommandResult, Reply};
-use crate::redis::session::PreparedStore;
 
 /// The number of arguments above which a request may take a millisecond or more.
 const MANY_ARGUMENTS: usize = 1_000;
 /// The number of elements above which reading a collection may take a millisecond or more.
 const MANY_ELEMENTS: usize = 5_000;
+/// The size of a request above which decoding its payload may take several milliseconds.
+const LARGE_PAYLOAD_BYTES: usize = 32 * 1024;
 
 #[inline(never)]
 fn uses_several_keys(command: &Command, args: Args<'_>) -> bool {
     command.key_args(args).nth(1).is_some() || (command.pattern_option)(args).is_some()
 }
 
+fn has_large_payload(command: &Command, args: Args<'_>) -> bool {
+    command.has(flag::DECODES_VALUE) && args.bytes() > LARGE_PAYLOAD_BYTES
+}
+
+#[inline(never)]
+fn needs_isolation(command: &Command, args: Args<'_>) -> bool {
+    uses_several_keys(command, args) || has_large_payload(command, args)
+}
+
 /// Returns the key of a request that uses exactly one, in one step.
 pub(super) fn sole_key<'a>(command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
-    command.key_args(args).next().filter(|_| !command.exclusive && !uses_several_keys(command, args))
+    command.key_args(args).next().filter(|_| !command.exclusive && !needs_isolation(command, args))
 }
 
 impl Executor {
@@ -42,11 +49,9 @@ impl Executor {
         // Monitors and subscribers see the true order only if no other command runs between a write and its report.
         let is_monitored_write = command.has(flag::WRITE)
             && (self.session.server.monitors.has_any() || self.session.engine.notifies());
-        let may_have_several_keys = command.keys.last != 1 || command.has(flag::MOVABLE_KEYS);
-        if command.exclusive
-            || is_monitored_write
-            || may_have_several_keys && uses_several_keys(command, args)
-        {
+        let may_need_isolation =
+            command.keys.last != 1 || command.has(flag::MOVABLE_KEYS | flag::DECODES_VALUE);
+        if command.exclusive || is_monitored_write || may_need_isolation && needs_isolation(command, args) {
             return self.run_isolated(command, args, reply, guard);
         }
         let may_read_long = !command.has(flag::FAST) && command.reads_keys();
@@ -96,14 +101,12 @@ impl Executor {
         if uses_several_keys(command, args) {
             self.session.engine.prefetch(command.key_args(args));
         }
-        // Snapshots are searched one by one, and do not include the keys that a pattern names.
-        let uses_snapshots = (command.reads_keys() || command.stores_result || command.prepare.is_some())
-            && args.len() <= MANY_ARGUMENTS
-            && self.takes_long(command, args)
-            && (command.pattern_option)(args).is_none();
-        if uses_snapshots && command.may_write() && uses_several_keys(command, args) {
+        if self.builds_large_result(command, args) {
             return self.write_from_snapshots(command, args, reply, guard);
         }
+        // `SORT` and `GEORADIUS` store nothing if they have one key.
+        let only_reads = command.reads_keys() || command.stores_result && !uses_several_keys(command, args);
+        let uses_snapshots = only_reads && self.needs_snapshots(command, args);
         if !uses_snapshots || self.is_tracked() {
             return guard.exclusive(|| self.run(command, args, reply));
         }
@@ -129,61 +132,18 @@ impl Executor {
         result
     }
 
-    /// Prepares a write from snapshots, and applies it exclusively. If a key has changed in between, the work is
-    /// repeated while the other connections wait.
-    fn write_from_snapshots(
-        &mut self,
-        command: &'static Command,
-        args: Args<'_>,
-        reply: &mut Reply<'_>,
-        guard: &mut ExecutionGuard<'_>,
-    ) -> CommandResult {
-        let versions = |engine: &Engine| -> Option<Vec<_>> {
-            command.key_args(args).map(|key| engine.version(key).ok()).collect()
-        };
-        let before = versions(&self.session.engine);
-        command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key));
-        let prepare = || match command.prepare {
-            Some(prepare) => prepare(&mut self.session, args),
-            None => self.prepare_store(command, args),
-        };
-        guard.unlocked(|| worker::occupy(prepare));
-        let snapshots = self.session.engine.drop_snapshots();
-
-        let result = guard.exclusive(|| {
-            if before.is_none() || before != versions(&self.session.engine) {
-                self.session.prepared_store = None;
-            }
-            self.run(command, args, reply)
-        });
-        self.session.prepared_rename = None;
-        self.session.prepared_store = None;
-        worker::occupy(|| drop(snapshots));
-        result
+    /// Returns whether a request [builds its result](super::large_results) without the execution lock.
+    pub(super) fn builds_large_result(&self, command: &Command, args: Args<'_>) -> bool {
+        let copies = command.stores_result || command.has(flag::MOVES_VALUE);
+        has_large_payload(command, args)
+            || copies && uses_several_keys(command, args) && self.needs_snapshots(command, args)
     }
 
-    /// Computes the outcome of a `STORE` command, and changes nothing.
-    fn prepare_store(&mut self, command: &Command, args: Args<'_>) {
-        self.session.prepared_store = Some(Box::default());
-        let mut output = BytesMut::new();
-        let result = self.call(command, args, &mut Reply::new(&mut output, self.session.protocol));
-        match &mut self.session.prepared_store {
-            Some(prepared) if result.is_ok() => prepared.reply = output,
-            prepared => *prepared = None,
-        }
-    }
-
-    /// Applies the prepared outcome of a `STORE` command, if there is a valid one, and returns its reply.
-    fn commit_store(&mut self, command: &Command, args: Args<'_>) -> Option<BytesMut> {
-        let PreparedStore { destination, reply } = *self.session.prepared_store.take()?;
-        let (destination, built) = destination?;
-        for (at, key) in command.key_args(args).enumerate() {
-            if command.use_of_key(args, at) == KeyUse::Read {
-                // This counts the hit or miss.
-                self.session.engine.inspect(key, |_| ());
-            }
-        }
-        self.session.engine.commit_built(&destination, built).then_some(reply)
+    fn needs_snapshots(&self, command: &Command, args: Args<'_>) -> bool {
+        // Snapshots are searched one by one, and do not include the keys that a pattern names.
+        args.len() <= MANY_ARGUMENTS
+            && self.takes_long(command, args)
+            && (command.pattern_option)(args).is_none()
     }
 
     /// Calls a command's handler. If `takes_long` is set, reads use snapshots, and the runtime moves other
@@ -200,9 +160,8 @@ impl Executor {
             return self.call(command, args, reply);
         }
         worker::occupy(|| {
-            if let Some(prepared) = self.commit_store(command, args) {
-                reply.written(&prepared);
-                return Ok(());
+            if let Some(result) = self.commit_store(command, args, reply) {
+                return result;
             }
             if command.has(flag::READONLY) {
                 self.take_snapshots(command, args);

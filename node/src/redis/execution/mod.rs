@@ -16,6 +16,7 @@ mod fetched_keys;
 mod forwardable;
 mod isolation;
 mod job_options;
+mod large_results;
 mod notifications;
 mod pending_request;
 mod pipeline;

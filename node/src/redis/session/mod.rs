@@ -36,20 +36,14 @@ pub(crate) use key_search::{KeySearch, SCAN_COUNT_LIMIT, redis_type};
 pub(crate) use reply_mode::ReplyMode;
 pub(crate) use tracking::{Tracking, TrackingMode};
 
-/// The value that `RENAME` has prepared for the target. It is used only if neither key has changed since the
-/// copy.
-#[derive(Debug)]
-pub(crate) struct PreparedRename {
-    /// The version of the source when it was copied.
-    pub(crate) source: Option<u64>,
-    pub(crate) target: Built,
-}
-
-/// The outcome that a `STORE` command has computed from snapshots. It is used only if no key has changed since.
+/// The outcome that a command has computed from snapshots. It is used only if no key has changed since.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedStore {
     pub(crate) destination: Option<(Bytes, Built)>,
+    /// The key that is deleted once the destination has its value.
+    pub(crate) source: Option<Bytes>,
     pub(crate) reply: BytesMut,
+    pub(crate) error: Option<CommandError>,
 }
 
 /// State of one connection.
@@ -106,8 +100,7 @@ pub(crate) struct Session {
     pub(crate) select_refused: bool,
     /// The reply to the latest request, if the command deferred it.
     pub(crate) deferred: Option<DeferredReply>,
-    /// The copy that `RENAME` prepares while other connections are still served.
-    pub(crate) prepared_rename: Option<Box<PreparedRename>>,
+    /// Set while a large result is built, and until it is applied.
     pub(crate) prepared_store: Option<Box<PreparedStore>>,
     /// The command of the latest request, even if it was queued or refused.
     pub(crate) last_command: &'static str,
@@ -153,7 +146,6 @@ impl Session {
             outgoing: Outgoing::default(),
             select_refused: false,
             deferred: None,
-            prepared_rename: None,
             prepared_store: None,
             last_command: "NULL",
             last_executed: "NULL",
@@ -233,7 +225,7 @@ impl Session {
         }
     }
 
-    /// Overwrites the destination of a `STORE` command with a result of `elements` elements. While the command is
+    /// Overwrites the destination of a command with a result of `elements` elements. While the command is
     /// being prepared, the change is only built.
     pub(crate) fn store_result<R>(
         &mut self,
@@ -247,6 +239,15 @@ impl Session {
         let (result, built) = self.engine.build(key, write)?;
         prepared.destination = Some((Bytes::copy_from_slice(key), built));
         result
+    }
+
+    /// Deletes the key whose value the command has [stored](Self::store_result) under another name.
+    pub(crate) fn delete_source(&mut self, key: &[u8]) -> Result<(), CommandError> {
+        match &mut self.prepared_store {
+            Some(prepared) => prepared.source = Some(Bytes::copy_from_slice(key)),
+            None => _ = self.engine.delete(key)?,
+        }
+        Ok(())
     }
 
     /// Updates the entry in the client list.

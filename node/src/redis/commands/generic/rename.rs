@@ -1,33 +1,9 @@
 //! `RENAME`, `RENAMENX` and `MOVE`.
 
 use crate::base::database::{NO_DATABASE, database_prefix};
-use crate::engine::Engine;
 use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
-use crate::redis::session::{PreparedRename, Session};
-
-fn version(engine: &Engine, key: &[u8]) -> Option<u64> {
-    engine.read(key, |view| view.map(|view| view.version()))
-}
-
-/// Copies a large key while other connections are served.
-pub(crate) fn build(session: &mut Session, args: Args<'_>) {
-    session.prepared_rename = copy_to_target(&session.engine, args.at(1), args.at(2)).map(Box::new);
-}
-
-/// Like [`build`], for a command that does nothing if its target exists.
-pub(crate) fn build_if_absent(session: &mut Session, args: Args<'_>) {
-    if !session.engine.shows(args.at(2)) {
-        build(session, args);
-    }
-}
-
-fn copy_to_target(engine: &Engine, source: &[u8], target: &[u8]) -> Option<PreparedRename> {
-    let value_copy = engine.value_copy(source).filter(|_| source != target)?;
-    let (put, target) =
-        engine.build(target, |key| key.check_full_state().and_then(|()| value_copy.put(key))).ok()?;
-    put.is_ok().then(|| PreparedRename { source: version(engine, source), target })
-}
+use crate::redis::session::Session;
 
 /// Handles `MOVE` as a rename to the same name in another database.
 pub(crate) fn move_key(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -60,12 +36,12 @@ fn rename_to(session: &mut Session, args: Args<'_>, replace: bool) -> Result<boo
     if !replace && engine.exists(target) {
         return Ok(false);
     }
-    let built = session.prepared_rename.take().filter(|built| version(engine, source) == built.source);
-    if !built.is_some_and(|built| engine.commit_built(target, built.target)) {
-        let value_copy = engine.value_copy(source).ok_or(CommandError::NoSuchKey)?;
-        engine.restore(target, value_copy)?;
-    }
-    engine.delete(source)?;
+    let value_copy = engine.value_copy(source).ok_or(CommandError::NoSuchKey)?;
+    session.store_result(target, value_copy.elements(), |key| {
+        key.check_full_state()?;
+        value_copy.put(key).map_err(CommandError::from)
+    })?;
+    session.delete_source(source)?;
     Ok(true)
 }
 

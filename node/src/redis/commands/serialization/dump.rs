@@ -1,12 +1,34 @@
 //! `DUMP`.
 
-use rumour_crdt::{Stream, StreamId};
+use bytes::Bytes;
+use rumour_crdt::{Member, Stream, StreamId};
 
 use super::error::SerializationError;
 use crate::engine::{StreamMetadata, View, stream_entry_words};
 use crate::rdb::{StreamHistory, payload};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
+
+/// The value of a hash field, in the form that needs no copy.
+enum FieldText<'a> {
+    Packed(&'a [u8]),
+    Shared(Bytes),
+}
+
+impl<'a> FieldText<'a> {
+    fn of(field: Member<'a, Bytes>) -> Self {
+        field.borrowed_text().map_or_else(|| Self::Shared(field.text()), Self::Packed)
+    }
+}
+
+impl AsRef<[u8]> for FieldText<'_> {
+    fn as_ref(&self) -> &[u8] {
+        match self {
+            Self::Packed(text) => text,
+            Self::Shared(text) => text,
+        }
+    }
+}
 
 pub(crate) fn dump(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk_or_null(session.engine.read(args.at(1), |view| view.map(payload_of).transpose())?);
@@ -26,7 +48,7 @@ pub(super) fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> 
     } else if let Some(fields) = view.map() {
         let fields = fields
             .members(now_ms)
-            .map(|field| (field.name().as_bytes(), field.text(), field.expires_at_ms()));
+            .map(|field| (field.name().as_bytes(), FieldText::of(field), field.expires_at_ms()));
         Ok(payload::hash(&Vec::from_iter(fields)))
     } else if let Some(list) = view.list() {
         Ok(payload::list(&Vec::from_iter(list.iter().map(|element| element.value))))

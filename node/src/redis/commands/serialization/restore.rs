@@ -4,7 +4,7 @@ use rumour_crdt::Score;
 
 use super::error::SerializationError;
 use crate::base::worker;
-use crate::engine::{End, Engine, SetExpiry, StreamMetadata, Writer, encode_stream_entry};
+use crate::engine::{End, SetExpiry, StreamMetadata, Writer, encode_stream_entry};
 use crate::rdb::{Element, Kind, Stream, StreamHistory, Value, payload};
 use crate::redis::commands::arguments::{float, integer, owned};
 use crate::redis::commands::expiry_options::TimeUnit;
@@ -63,23 +63,24 @@ pub(crate) fn restore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'
         0 => None,
         ttl => Some(unit.resolve_positive(ttl, engine.now_ms(), "restore")?),
     };
-    let write = || write(engine, key, payload, expires_at_ms, replace);
+    let mut write = || write(session, key, payload, expires_at_ms, replace);
     if payload.len() > LARGE_PAYLOAD_BYTES { worker::occupy(write) } else { write() }?;
     reply.ok();
     Ok(())
 }
 
 fn write(
-    engine: &Engine,
+    session: &mut Session,
     key: &[u8],
     payload: &[u8],
     expires_at_ms: Option<u64>,
     replace: bool,
 ) -> CommandResult {
+    let engine = &session.engine;
     let mut value = payload::decode(payload, engine.limits().current()).map_err(SerializationError::from)?;
     let now_ms = engine.now_ms();
     let exists = value.drop_expired(now_ms) && expires_at_ms.is_none_or(|at_ms| at_ms > now_ms);
-    engine.overwrite_on_copy(key, value.elements(), |key| {
+    session.store_result(key, value.elements(), |key| {
         if !replace {
             key.check_full_state()?;
             if key.kind().is_some() {
@@ -92,7 +93,7 @@ fn write(
             key.delete();
         }
         Ok(())
-    })?
+    })
 }
 
 /// Replaces a key. Decoding has checked the size limits, so nothing fails once the old value is gone.

@@ -326,6 +326,7 @@ impl Pipeline {
         self.routing.led = None;
         self.delays.has_awaited_handover &= batch != Batch::Drained;
         self.turns.end_batch();
+        self.reservations.end_batch(batch);
         self.routing.keep_mandate_if_needed(&self.executor.session.engine);
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();

@@ -16,6 +16,8 @@ type Slots = SmallVec<[u16; 8]>;
 pub(super) struct EnteredSlots {
     /// Whether the writes of the current batch must enter the gate.
     pub(super) is_needed: bool,
+    /// Whether the gate or a reservation may hold a write of the current batch.
+    pub(super) may_hold: bool,
     /// Kept until the batch has logged its writes.
     pub(super) visit: SlotVisit,
     /// The slots for which the held request waits.
@@ -39,11 +41,23 @@ impl Pipeline {
     #[inline]
     pub(super) fn check_gate(&mut self) {
         self.gate.is_needed = self.executor.session.engine.is_gated() && self.has_client();
+        self.gate.may_hold = self.gate.is_needed || self.has_reserved_keys();
     }
 
-    /// Returns whether a request may run here now. If not, [`await_slots`](Self::await_slots) waits for that.
+    #[inline]
+    fn has_reserved_keys(&self) -> bool {
+        self.executor.session.server.execution_lock.reserved_keys.has_any()
+    }
+
+    /// Returns whether a request may run here now. If not, it must wait for reserved keys, or for its slots.
     #[inline(never)]
     pub(super) fn try_enter_slots(&mut self, args: Args<'_>) -> bool {
+        if self.has_reserved_keys() && !self.passes_reservations(args) {
+            return false;
+        }
+        if !self.gate.is_needed {
+            return true;
+        }
         let plain = self.executor.finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
         let command = plain.or_else(|| COMMANDS.named(args)).filter(|command| command.accepts(args.len()));
         let slots = command.and_then(|command| self.executor.written_slots(command, args));

@@ -14,6 +14,7 @@ mod owner;
 mod primary;
 mod receipts;
 mod request;
+mod reservations;
 mod routed;
 mod runs;
 mod sentinel;
@@ -43,7 +44,7 @@ use crate::redis::server_state::{Client, ServerState};
 pub(crate) enum Batch {
     /// All completely received requests are answered: write the replies and read more.
     Drained,
-    /// The replies have reached the batch size limit: write them and continue.
+    /// The replies have reached the batch size limit, or their receipt is due: write them and continue.
     Full,
     /// Write the replies, fetch the keys of the next request, and continue.
     LacksKeys,
@@ -74,6 +75,7 @@ pub(crate) struct Pipeline {
     window: window::Window,
     pub(super) tried: Option<Tried>,
     gate: gate::EnteredSlots,
+    reservations: reservations::ReservationWait,
     /// Set if another node has forwarded the requests.
     for_peer: Option<Box<owner::PeerRequests>>,
     unconfirmed: Vec<unconfirmed::UnconfirmedReply>,
@@ -103,6 +105,7 @@ impl Pipeline {
             window: window::Window::default(),
             tried: None,
             gate: gate::EnteredSlots::default(),
+            reservations: reservations::ReservationWait::default(),
             for_peer: None,
             unconfirmed: Vec::new(),
             requests: 0,

@@ -97,6 +97,14 @@ impl Pipeline {
         requests.map(OwnedArgs::args).map(|args| sole_key(COMMANDS.named(args)?, args)).collect()
     }
 
+    /// Returns whether the batch must end before a request, which can release the lock only if the earlier writes are
+    /// logged with their receipt.
+    pub(super) fn needs_own_receipt(&mut self, args: Args<'_>) -> bool {
+        let command = self.executor.finder.find(args.at(0));
+        command.is_some_and(|command| self.executor.builds_large_result(command, args))
+            && self.executor.session.engine.has_unfinished_unit()
+    }
+
     /// Notes where the replies of the batch that begins will be.
     pub(super) fn open_receipt(&mut self, output: &[u8]) {
         let unanswered = self.routing.held.len() + usize::from(self.pending.is_some());

@@ -199,6 +199,11 @@ impl Pipeline {
         guard: &mut ExecutionGuard<'_>,
     ) -> Option<Batch> {
         let args = request.args();
+        if self.routing.receipt.is_some() && self.needs_own_receipt(args) {
+            self.routing.held.push_front(request);
+            let is_unconfirmed = self.executor.session.engine.is_unconfirmed();
+            return Some(if is_unconfirmed { Batch::Unconfirmed } else { Batch::Full });
+        }
         let tried = self.tried;
         let plan = self.plan_attempt(args);
         if matches!(plan, Plan::Route | Plan::FetchScripts) {

@@ -77,7 +77,7 @@ impl Pipeline {
     /// Like [`enter_keys`](Self::enter_keys), for a request that may have passed the gate in its window.
     #[inline(always)]
     pub(super) fn enter_stepped(&mut self, args: Args<'_>, stepped: Stepped) -> bool {
-        (!self.gate.is_needed || stepped == Stepped::Ready || self.try_enter_slots(args))
+        (!self.gate.may_hold || stepped == Stepped::Ready || self.try_enter_slots(args))
             && (self.executor.session.engine.waiters().is_empty() || self.enter_beside_waiters(args))
     }
 

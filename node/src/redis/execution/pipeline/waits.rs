@@ -93,6 +93,9 @@ impl Pipeline {
     }
 
     async fn await_reserved_keys(&mut self, output: &mut BytesMut) {
+        if self.reservations.await_release().await {
+            return;
+        }
         let began = Instant::now();
         if self.await_slots().await {
             if began.elapsed() >= SLOT_WAIT_LIMIT {
