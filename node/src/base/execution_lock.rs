@@ -7,7 +7,7 @@
 //! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
 //! releases it. The writes made under the exclusive lock are one unit.
 //!
-//! A write of one key that must stay in order with its receipt shares the lock, and also
+//! A write of one key that must stay in order with its receipt or its events shares the lock, and also
 //! [locks its slot](super::slot_locks).
 
 use std::sync::Arc;
@@ -22,12 +22,14 @@ use crate::base::counters::Counter;
 #[cfg(feature = "redis")]
 use crate::base::reserved_keys::ReservedKeys;
 use crate::base::slot_locks::LockedSlots;
-use crate::base::worker;
+use crate::base::worker::{self, Contention};
 
 /// How long a pause waits for the running commands.
 const PATIENCE: Duration = Duration::from_millis(20);
 /// How long an application's task blocks its thread for the lock, and then how long it lets other tasks run.
 const TASK_PATIENCE: Duration = Duration::from_millis(1);
+/// The time after which a series of exclusive commands lets other connections run.
+const SERIES_TIME_LIMIT: Duration = Duration::from_micros(250);
 
 /// How long a thread keeps the records of its writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,6 +56,7 @@ pub(crate) trait WriteBuffers: Send + Sync {
 /// The lock of one node.
 pub(crate) struct ExecutionLock {
     lock: RwLock<()>,
+    contention: Contention,
     /// Shared by the merges of peers' units, which may run without `lock`. It is taken after `lock`.
     merges: RwLock<()>,
     buffers: Arc<dyn WriteBuffers>,
@@ -79,14 +82,20 @@ impl Drop for Stopwatch<'_> {
 
 /// The means by which a unit keeps other writers away.
 enum Isolation<'a> {
-    Node { _held: (Stopwatch<'a>, RwLockWriteGuard<'a, ()>) },
-    Slots { _held: LockedSlots<'a> },
+    Node {
+        _held: (Stopwatch<'a>, RwLockWriteGuard<'a, ()>),
+    },
+    Slots {
+        _held: LockedSlots<'a>,
+    },
+    /// The exclusive lock, which is kept between two units.
+    Series(Stopwatch<'a>, RwLockWriteGuard<'a, ()>),
 }
 
 /// A guard that holds the lock for one connection.
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
-    /// Set if all work under this guard is one unit. Slots must be unlocked before `shared` is dropped.
+    /// Set during a series, or if all work is one unit. Slots must be unlocked before `shared` is dropped.
     isolation: Option<Isolation<'a>>,
     /// The read guard. It is `None` while the lock is held exclusively or released.
     shared: Option<RwLockReadGuard<'a, ()>>,
@@ -98,6 +107,7 @@ impl ExecutionLock {
     pub(crate) fn new(buffers: Arc<dyn WriteBuffers>) -> Self {
         Self {
             lock: RwLock::default(),
+            contention: Contention::default(),
             merges: RwLock::default(),
             buffers,
             exclusive_ns: Counter::default(),
@@ -117,8 +127,21 @@ impl ExecutionLock {
         (Stopwatch { started: Instant::now(), total_ns: &self.exclusive_ns }, guard)
     }
 
+    #[inline]
+    fn read(&self) -> RwLockReadGuard<'_, ()> {
+        let lock = &self.lock;
+        let wait = || self.contention.wait(|time| lock.try_read_for(time), || worker::read(lock));
+        lock.try_read().unwrap_or_else(wait)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, ()> {
+        let lock = &self.lock;
+        let wait = || self.contention.wait(|time| lock.try_write_for(time), || worker::write(lock));
+        lock.try_write().unwrap_or_else(wait)
+    }
+
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
-        let shared = Some(worker::read(&self.lock));
+        let shared = Some(self.read());
         let before = self.buffers.set_buffering(Buffering::Batch);
         ExecutionGuard { lock: self, shared, isolation: None, before }
     }
@@ -141,7 +164,7 @@ impl ExecutionLock {
 
     /// Takes the lock exclusively, for a batch whose writes must be one unit.
     pub(crate) fn exclusive(&self) -> ExecutionGuard<'_> {
-        let isolation = Some(Isolation::Node { _held: self.timed(worker::write(&self.lock)) });
+        let isolation = Some(Isolation::Node { _held: self.timed(self.write()) });
         let before = self.buffers.set_buffering(Buffering::Unit);
         ExecutionGuard { lock: self, shared: None, isolation, before }
     }
@@ -149,7 +172,7 @@ impl ExecutionLock {
     /// Like `exclusive`, for commands that each use only one of `keys`. Usually only the writers of their slots wait.
     pub(crate) fn for_keys(&self, keys: &[&[u8]]) -> ExecutionGuard<'_> {
         if self.may_lock_slots.load(SeqCst) {
-            let shared = Some(worker::read(&self.lock));
+            let shared = Some(self.read());
             if let Some(slots) = self.buffers.lock_keys(keys) {
                 let isolation = Some(Isolation::Slots { _held: slots });
                 let before = self.buffers.set_buffering(Buffering::Unit);
@@ -187,15 +210,16 @@ impl ExecutionGuard<'_> {
     /// hold up all others meanwhile.
     #[cfg(feature = "redis")]
     pub(crate) fn unlocked<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        self.end_series();
         if self.isolation.is_some() {
             return run();
         }
-        let ExecutionLock { lock, buffers, .. } = self.lock;
-        buffers.set_buffering(Buffering::Off);
+        let lock = self.lock;
+        lock.buffers.set_buffering(Buffering::Off);
         self.shared = None;
         let result = run();
-        self.shared = Some(worker::read(lock));
-        buffers.set_buffering(Buffering::Batch);
+        self.shared = Some(lock.read());
+        lock.buffers.set_buffering(Buffering::Batch);
         result
     }
 
@@ -209,7 +233,7 @@ impl ExecutionGuard<'_> {
         lock.buffers.set_buffering(Buffering::Off);
         self.isolation = None;
         let result = run();
-        self.isolation = Some(Isolation::Node { _held: lock.timed(worker::write(&lock.lock)) });
+        self.isolation = Some(Isolation::Node { _held: lock.timed(lock.write()) });
         lock.buffers.set_buffering(Buffering::Unit);
         result
     }
@@ -217,18 +241,65 @@ impl ExecutionGuard<'_> {
     /// Calls `run` with the lock held exclusively, after other connections have stopped executing commands.
     /// A guard that was taken for a unit keeps the isolation that it has.
     pub(crate) fn exclusive<R>(&mut self, run: impl FnOnce() -> R) -> R {
-        if self.isolation.is_some() {
+        let result = self.exclusive_in_series(run);
+        self.end_series();
+        result
+    }
+
+    /// Like `exclusive`, but keeps a lock that it had to wait for, because passing it between threads costs more than
+    /// a command. The caller must [end the series](Self::end_series) before work that can share the lock.
+    pub(crate) fn exclusive_in_series<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        if self.isolation.is_some() && !self.is_in_series() {
             return run();
         }
-        let ExecutionLock { lock, buffers, .. } = self.lock;
-        buffers.set_buffering(Buffering::Unit);
-        self.shared = None;
-        let (stopwatch, exclusive) = self.lock.timed(worker::write(lock));
+        let lock = self.lock;
+        lock.buffers.set_buffering(Buffering::Unit);
+        let is_contended = self.is_in_series() || self.begin_series();
         let result = run();
-        buffers.set_buffering(Buffering::Batch);
-        drop(stopwatch);
-        self.shared = Some(RwLockWriteGuard::downgrade(exclusive));
+        lock.buffers.set_buffering(Buffering::Batch);
+        if is_contended {
+            self.limit_series();
+        } else {
+            self.end_series();
+        }
         result
+    }
+
+    /// Exchanges the shared lock for the exclusive one. Returns whether another thread had the lock.
+    fn begin_series(&mut self) -> bool {
+        let lock = self.lock;
+        self.shared = None;
+        let at_once = lock.lock.try_write();
+        let is_contended = at_once.is_none();
+        let (stopwatch, exclusive) = lock.timed(at_once.unwrap_or_else(|| lock.write()));
+        self.isolation = Some(Isolation::Series(stopwatch, exclusive));
+        is_contended
+    }
+
+    #[inline]
+    pub(crate) fn is_in_series(&self) -> bool {
+        matches!(self.isolation, Some(Isolation::Series(..)))
+    }
+
+    /// Ends a series whose time is up.
+    #[inline(never)]
+    pub(crate) fn limit_series(&mut self) {
+        if let Some(Isolation::Series(stopwatch, _)) = &self.isolation
+            && stopwatch.started.elapsed() >= SERIES_TIME_LIMIT
+        {
+            self.end_series();
+        }
+    }
+
+    /// Shares the lock again, if it was kept for a series.
+    #[inline(never)]
+    pub(crate) fn end_series(&mut self) {
+        if self.is_in_series()
+            && let Some(Isolation::Series(stopwatch, exclusive)) = self.isolation.take()
+        {
+            drop(stopwatch);
+            self.shared = Some(RwLockWriteGuard::downgrade(exclusive));
+        }
     }
 }
 
@@ -252,6 +323,45 @@ mod tests {
         fn lock_keys(&self, _: &[&[u8]]) -> Option<LockedSlots<'_>> {
             None
         }
+    }
+
+    /// Returns a guard whose exclusive command has had to wait for another thread.
+    fn contended(lock: &ExecutionLock) -> ExecutionGuard<'_> {
+        let mut guard = lock.shared();
+        let both_share = std::sync::Barrier::new(2);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let _batch = lock.shared();
+                both_share.wait();
+                // A waiting writer keeps further readers out.
+                while lock.lock.try_read().is_some() {
+                    std::thread::yield_now();
+                }
+            });
+            both_share.wait();
+            guard.exclusive_in_series(|| ());
+        });
+        guard
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_contended_lock_is_kept_and_only_for_a_while() {
+        let lock = ExecutionLock::new(Arc::new(NoBuffers));
+        let is_shared = || lock.lock.try_read().is_some();
+        let mut guard = contended(&lock);
+        guard.exclusive_in_series(|| ());
+        assert!(!is_shared());
+
+        tokio::time::advance(2 * SERIES_TIME_LIMIT).await;
+        for _ in 0..2 {
+            guard.exclusive_in_series(|| assert!(!is_shared()));
+            assert!(is_shared());
+        }
+        drop(guard);
+
+        let mut guard = contended(&lock);
+        guard.exclusive(|| ());
+        assert!(is_shared());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::worker;
+use super::worker::{self, Contention};
 
 /// The number of locks. Several slots share each.
 const STRIPES: usize = 4096;
@@ -31,6 +31,15 @@ struct Stripe {
     mutex: Mutex<()>,
     /// The state of the mutex, which itself offers no sequentially consistent read.
     is_locked: AtomicBool,
+    contention: Contention,
+}
+
+impl Stripe {
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        let mutex = &self.mutex;
+        let wait = || self.contention.wait(|time| mutex.try_lock_for(time), || worker::lock(mutex));
+        mutex.try_lock().unwrap_or_else(wait)
+    }
 }
 
 impl Default for SlotLocks {
@@ -49,7 +58,7 @@ impl SlotLocks {
         let mut held = Vec::with_capacity(indexes.len());
         for index in indexes {
             let stripe = &self.0[index];
-            held.push((&stripe.is_locked, worker::lock(&stripe.mutex)));
+            held.push((&stripe.is_locked, stripe.lock()));
             stripe.is_locked.store(true, SeqCst);
         }
         HOLDS_SLOTS.set(true);
@@ -64,7 +73,7 @@ impl SlotLocks {
 
     /// Waits until a slot is unlocked, and calls `then` before it can be locked again.
     pub(crate) fn wait<R>(&self, slot: u16, then: impl FnOnce() -> R) -> R {
-        let _locked = worker::lock(&self.0[stripe_of(slot)].mutex);
+        let _locked = self.0[stripe_of(slot)].lock();
         then()
     }
 }

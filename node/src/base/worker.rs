@@ -5,6 +5,8 @@
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use parking_lot::{
@@ -14,6 +16,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// How long to wait for a lock before moving the thread's other tasks to another thread.
 const SHORT_WAIT: Duration = Duration::from_micros(100);
+/// The longer wait at a [`Contention`]. It outlasts an ordinary batch of commands.
+const BATCH_WAIT: Duration = Duration::from_millis(2);
 /// A thread that has yielded its CPU keeps it for this many times as long as it was gone.
 const WORK_PER_YIELD: u32 = 8;
 /// The longest such time, because the process may have been paused during a yield.
@@ -23,6 +27,33 @@ thread_local! {
     /// Whether the task that runs on this thread may call `block_in_place`.
     static MAY_BE_LEFT: Cell<bool> = const { Cell::new(false) };
     static YIELD_PACE: YieldPace = const { YieldPace { next: Cell::new(None) } };
+}
+
+/// The waiters of a lock that most tasks need. A thread that takes over a waiter's tasks soon waits too, so moving
+/// them behind short holders would leave each connection with a thread of its own.
+#[derive(Debug, Default)]
+pub(crate) struct Contention {
+    /// Whether a wait has timed out, and none has ended since.
+    is_stalled: AtomicBool,
+}
+
+impl Contention {
+    /// Waits with `try_for`, and then with `hand_over`, which may move the thread's tasks. Behind a long holder, only
+    /// the first waiters do both. Otherwise their waits would add up for the tasks that need no lock.
+    #[cold]
+    pub(crate) fn wait<G>(
+        &self,
+        try_for: impl FnOnce(Duration) -> Option<G>,
+        hand_over: impl FnOnce() -> G,
+    ) -> G {
+        let soon = if self.is_stalled.load(Relaxed) { None } else { try_for(BATCH_WAIT) };
+        let guard = soon.unwrap_or_else(|| {
+            self.is_stalled.store(true, Relaxed);
+            hand_over()
+        });
+        self.is_stalled.store(false, Relaxed);
+        guard
+    }
 }
 
 /// Limits the time that a thread loses by yielding its CPU. A thread that waits for a lock returns the CPU within
@@ -166,6 +197,15 @@ mod tests {
     fn every_step_yields_unless_a_busy_process_takes_the_cpu() {
         assert_eq!(yields_taking(Duration::from_micros(5)), 10_000);
         assert_eq!(yields_taking(Duration::from_millis(3)), 21);
+    }
+
+    #[test]
+    fn tasks_move_only_behind_a_long_holder_and_then_at_once() {
+        let contention = Contention::default();
+        let short_wait = || contention.wait(|_| Some("stayed"), || "moved");
+        assert_eq!(short_wait(), "stayed");
+        assert_eq!(contention.wait(|_| None, short_wait), "moved");
+        assert_eq!(short_wait(), "stayed");
     }
 
     /// With one worker thread, the second task can unblock the first only if it moves to another thread.

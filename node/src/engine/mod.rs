@@ -13,6 +13,8 @@ mod loading;
 mod locks;
 mod messaging;
 mod namespaces;
+#[cfg(feature = "redis")]
+mod notifying_write;
 #[cfg(any(test, feature = "redis"))]
 mod offline;
 mod operator;

@@ -91,21 +91,44 @@ impl WriteBuffers for Replica {
     }
 
     fn lock_keys(&self, keys: &[&[u8]]) -> Option<LockedSlots<'_>> {
-        let locked = self.store.lock_slots_of(keys)?;
-        // The wait is bounded, because the thread with the unlogged write may itself wait for these slots.
-        let mut spins_left = SPINS;
-        for key in keys {
-            while self.may_show_unlogged(key) {
-                spins_left = spins_left.checked_sub(1)?;
-                std::hint::spin_loop();
-            }
+        // A command could give a near expiry to the key of a later one, which cannot take the exclusive lock then.
+        if self.signals.is_notifying() && (1..keys.len()).any(|at| keys[..at].contains(&keys[at])) {
+            return None;
         }
-        // Expiry pauses for a write with notifications, which could renew a key that a reader has found expired.
-        (!self.signals.is_notifying()).then_some(locked)
+        self.lock_settled(keys, |key| self.may_show_unlogged(key))
     }
 }
 
 impl Replica {
+    /// An expiry that is further away than this does not become due during a command, unless the node is paused.
+    pub(crate) const NEAR_EXPIRY_MS: u64 = 10_000;
+
+    /// Locks the slots of `keys`, and waits briefly until none `is_busy` with an earlier write. Returns `None` if the
+    /// caller needs the exclusive lock instead.
+    pub(crate) fn lock_settled(
+        &self,
+        keys: &[&[u8]],
+        is_busy: impl Fn(&[u8]) -> bool,
+    ) -> Option<LockedSlots<'_>> {
+        let locked = self.store.lock_slots_of(keys)?;
+        // The wait is bounded, because the thread with the earlier write may itself wait for these slots.
+        let mut spins_left = SPINS;
+        for &key in keys {
+            while is_busy(key) {
+                spins_left = spins_left.checked_sub(1)?;
+                std::hint::spin_loop();
+            }
+        }
+        // Events follow from a key's state before and after a command, so its old value must not expire in between.
+        let must_pause_expiry = self.signals.is_notifying() && self.any_expires_soon(keys);
+        (!must_pause_expiry).then_some(locked)
+    }
+
+    fn any_expires_soon(&self, keys: &[&[u8]]) -> bool {
+        let soon_ms = self.clock.data_ms().saturating_add(Self::NEAR_EXPIRY_MS);
+        keys.iter().any(|key| self.store.expires_by(key, soon_ms))
+    }
+
     /// Logs a local write for the other owners. Call it under the write's [guard](crate::store::Store::changing), and
     /// not under a shard's lock. `tracker` is notified of their acknowledgements.
     #[inline]

@@ -49,6 +49,52 @@ fn routed_writes_of_one_key_share_the_lock() {
 }
 
 #[test]
+fn notifying_writes_share_the_lock_unless_their_key_expires_soon() {
+    let nodes = Nodes::start(2, |node| node.route(Route::All));
+    assert_eq!(nodes[0].client().say("CONFIG SET notify-keyspace-events KEA"), line("+OK"));
+    for mut client in nodes.iter().map(Door::client) {
+        for (request, expected) in [("SET a 1", false), ("SET b 1 EX 600", false), ("SET c 1 EX 5", true)] {
+            eventually(request, || {
+                nodes.iter().any(|door| is_exclusive(door, &mut client, request)) == expected
+            });
+        }
+    }
+}
+
+#[test]
+fn pipelines_of_contending_transactions_stay_atomic() {
+    let round = ["MULTI", "INCR a", "INCR b", "EXEC", "MGET a b"];
+    let requests = [&round[..], &round[..], &["GET a"][..]].concat().repeat(4);
+    let door = Door::open();
+    in_parallel(&[&door; 6], |_, client| {
+        for (request, reply) in requests.iter().zip(client.say_all(&requests)) {
+            if matches!(*request, "EXEC" | "MGET a b") {
+                assert_eq!(reply.items()[0], reply.items()[1]);
+            }
+        }
+    });
+    assert_eq!(door.client().say("INCRBY a 0").number().unwrap() as usize, 6 * 8 * ROUNDS);
+}
+
+/// The readers apply each expiry as early as possible, so that it races with the writers.
+#[test]
+fn each_short_lived_value_is_reported_as_set_and_then_as_expired() {
+    let door = Door::open();
+    let mut listener = door.client();
+    assert_eq!(listener.say("CONFIG SET notify-keyspace-events KA"), line("+OK"));
+    listener.say("SUBSCRIBE __keyspace@0__:key");
+    let writes = in_parallel(&[&door; 4], |number, client| {
+        let request = ["SET key 1 NX PX 1", "GET key"][number % 2];
+        client.say_all(&[request; 16]).iter().filter(|reply| **reply == line("+OK")).count()
+    });
+    for write in 0..writes.iter().sum::<usize>() {
+        for event in ["set", "expire", "expired"] {
+            assert_eq!(listener.reply().items()[2].text(), event, "write {write}");
+        }
+    }
+}
+
+#[test]
 fn no_node_shows_a_part_of_a_transaction_or_move() {
     let nodes = Nodes::start(2, |node| node);
     assert_eq!(nodes[0].client().say("RPUSH left a b c"), line(":3"));

@@ -1,9 +1,11 @@
 //! Chooses how a command is isolated from other connections: by the execution lock, or by snapshots of its keys.
 
+use std::sync::Arc;
+
 use super::executor::Executor;
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, Control, flag};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 
 /// The number of arguments above which a request may take a millisecond or more.
@@ -44,38 +46,78 @@ impl Executor {
         self.session.last_command = command.name;
         if !command.never_queued && self.queue(command, args)? {
             reply.simple("QUEUED");
+            guard.limit_series();
             return Ok(());
         }
-        // Monitors and subscribers see the true order only if no other command runs between a write and its report.
-        let is_monitored_write = command.has(flag::WRITE)
-            && (self.session.server.monitors.has_any() || self.session.engine.notifies());
+        // Monitors and subscribers see the true order only if a write and its report are one step.
+        let notifies = self.session.engine.notifies();
+        let is_monitored_write =
+            command.has(flag::WRITE) && (notifies || self.session.server.monitors.has_any());
         let may_need_isolation =
             command.keys.last != 1 || command.has(flag::MOVABLE_KEYS | flag::DECODES_VALUE);
         if command.exclusive || is_monitored_write || may_need_isolation && needs_isolation(command, args) {
             return self.run_isolated(command, args, reply, guard);
+        }
+        if guard.is_in_series() && !command.is(Control::Multi) {
+            guard.end_series();
         }
         let may_read_long = !command.has(flag::FAST) && command.reads_keys();
         if may_read_long && !self.is_tracked() && self.takes_long(command, args) {
             command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key));
             return self.read_snapshots(command, args, reply, guard);
         }
-        self.run_shared(command, args, reply)
+        if notifies {
+            self.run_and_notify(command, args, reply)
+        } else {
+            self.run_silently(command, args, reply)
+        }
     }
 
-    /// Like `run`, while other commands run. A write finds notifications on only if it began before they were turned
-    /// on. It must not pause expiry, or it could renew a key that a reader has found expired.
-    #[inline]
-    fn run_shared(
+    /// Returns whether monitors or subscribers see reads, which must then wait for writes to be reported.
+    pub(super) fn reports_reads(&self) -> bool {
+        let engine = &self.session.engine;
+        self.session.server.monitors.has_any() || engine.notifies() && engine.pubsub().events().has('m')
+    }
+
+    /// Runs a command under the lock of its slot if only its events need isolation, and otherwise exclusively.
+    fn run_locked(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> CommandResult {
+        if self.session.engine.notifies()
+            && let Some(key) = sole_key(command, args)
+            && !self.reports_reads()
+        {
+            let server = Arc::clone(&self.session.server);
+            if let Some(_slot) = server.engine.lock_for_events(key) {
+                guard.end_series();
+                return self.run_in_slot(command, args, reply);
+            }
+        }
+        guard.exclusive_in_series(|| self.run(command, args, reply))
+    }
+
+    /// Runs a write whose slot is locked. Unlike `run`, it must not pause expiry, or a write could renew a key that a
+    /// reader has found expired.
+    fn run_in_slot(
         &mut self,
         command: &'static Command,
         args: Args<'_>,
         reply: &mut Reply<'_>,
     ) -> CommandResult {
-        if self.session.engine.notifies() {
-            self.run_and_notify(command, args, reply)
-        } else {
-            self.run_silently(command, args, reply)
-        }
+        let Some(key) = command.key_args(args).next().filter(|_| self.session.engine.notifies()) else {
+            return self.run_silently(command, args, reply);
+        };
+        let server = Arc::clone(&self.session.server);
+        // The batch's time may be earlier than an expiry that another thread has applied since.
+        self.session.engine.freeze_time();
+        let _write = server.engine.begin_notifying_write(key, self.session.engine.now_ms());
+        let result = self.run_and_notify(command, args, reply);
+        self.session.engine.unfreeze_time();
+        result
     }
 
     /// Tracking begins in `run`, and would miss the changes since earlier snapshots.
@@ -93,9 +135,9 @@ impl Executor {
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
     ) -> CommandResult {
-        // Notifications or a monitor have started during this batch, whose commands have one key each.
+        // The commands of such a batch have one key each.
         if guard.has_slots() {
-            return self.run_shared(command, args, reply);
+            return self.run_in_slot(command, args, reply);
         }
         // Other connections need not wait for the cache misses.
         if uses_several_keys(command, args) {
@@ -108,7 +150,7 @@ impl Executor {
         let only_reads = command.reads_keys() || command.stores_result && !uses_several_keys(command, args);
         let uses_snapshots = only_reads && self.needs_snapshots(command, args);
         if !uses_snapshots || self.is_tracked() {
-            return guard.exclusive(|| self.run(command, args, reply));
+            return self.run_locked(command, args, reply, guard);
         }
         guard.exclusive(|| command.key_args(args).for_each(|key| self.session.engine.take_snapshot(key)));
         self.read_snapshots(command, args, reply, guard)

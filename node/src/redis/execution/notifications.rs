@@ -53,15 +53,15 @@ impl Before {
                 continue;
             };
             let is_repeated = !reported.insert(key) && !is_rotation;
-            if *before == after || !before.visible && !after.visible || is_repeated {
+            let has_expired = !after.visible && session.engine.has_written_value_expired(key);
+            let exists = after.visible || has_expired;
+            if *before == after && !has_expired || !before.visible && !exists || is_repeated {
                 continue;
             }
             let created = (!before.visible).then_some(('n', "new"));
             // Only `XADD` needs this: it has also trimmed if the stream has not grown.
             let has_shrunk = before.visible && session.engine.elements(key) <= *elements;
-            for (class, event) in
-                created.into_iter().chain(events(command, args, at, after.visible, has_shrunk))
-            {
+            for (class, event) in created.into_iter().chain(events(command, args, at, exists, has_shrunk)) {
                 notifications(setting, class, event, key).for_each(|message| session.notify(message));
             }
         }

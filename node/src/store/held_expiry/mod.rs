@@ -10,6 +10,14 @@ use super::layout::record::Record;
 use super::{SLOTS_PER_SHARD, ShardGuard, Store};
 
 impl Store {
+    /// Returns whether a key's stored value or one of its fields expires by `at_ms`.
+    pub(crate) fn expires_by(&self, key: &[u8], at_ms: u64) -> bool {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let record = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
+        record.is_some_and(|record| record.is_due(at_ms) || record.has_due_elements(at_ms))
+    }
+
     /// Locks the shard of a key for a write, which first drops what is due at `now_ms`.
     #[inline(always)]
     pub(super) fn lock_for_write(&self, at: Located<'_>, now_ms: u64) -> ShardGuard<'_> {

@@ -90,7 +90,7 @@ impl Pipeline {
     /// Returns the key of each unanswered request, or `None` if the batch needs the exclusive lock.
     fn sole_keys(&self) -> Option<Vec<&[u8]>> {
         let unanswered = self.routing.held.len() + usize::from(self.pending.is_some());
-        if unanswered > LOCKED_REQUESTS_LIMIT || self.executor.session.server.monitors.has_any() {
+        if unanswered > LOCKED_REQUESTS_LIMIT || self.executor.reports_reads() {
             return None;
         }
         let requests = self.pending.iter().map(|pending| &pending.args).chain(&self.routing.held);

@@ -61,7 +61,7 @@ fn key_with_an_unlogged_write_needs_the_exclusive_lock() {
 }
 
 #[test]
-fn slots_are_locked_only_after_uncounted_writes_have_ended_and_without_notifications() {
+fn slots_are_locked_only_after_uncounted_writes_have_ended_and_for_distinct_notifying_keys() {
     let [replica] = engines();
     let lock = replica.engine().execution_lock();
     let lock_twice = || [(); 2].map(|()| lock.for_keys(&[KEY]).has_slots());
@@ -69,9 +69,9 @@ fn slots_are_locked_only_after_uncounted_writes_have_ended_and_without_notificat
     replica.store.count_unqueued_changes();
     assert_eq!(lock_twice(), [false, true]);
     replica.signals.set_notifying(true);
-    assert_eq!(lock_twice(), [false, false]);
-    replica.signals.set_notifying(false);
-    assert_eq!(lock_twice(), [false, true]);
+    assert!(lock.for_keys(&[KEY, OTHER]).has_slots());
+    assert!(!lock.for_keys(&[KEY, OTHER, KEY]).has_slots());
+    assert_eq!(lock_twice(), [true, true]);
 }
 
 #[tokio::test(start_paused = true)]
