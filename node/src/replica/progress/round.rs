@@ -18,7 +18,7 @@ use crate::progress::later;
 use crate::replica::Replica;
 use crate::store::{Collected, CollectionRule, Pressure};
 
-/// Maximum number of records examined per call, which bounds the time that other tasks are blocked to about 1.5 ms.
+/// Maximum number of records examined per call. Removing them takes several milliseconds.
 const COLLECT_LIMIT: usize = 5_000;
 /// Interval at which the records that were kept for absent members are examined again.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);

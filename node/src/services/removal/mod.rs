@@ -123,14 +123,14 @@ impl RemovalService {
 
     /// Removes the records that a round lets go. Returns how many went without some members.
     async fn finish_round(&self, round: &ProgressRound) -> u64 {
-        let mut forced = 0;
-        loop {
-            let collected = self.replica.continue_round(round);
-            forced += collected.forced;
-            if collected.is_complete {
-                break;
-            }
+        let mut collected = self.replica.continue_round(round);
+        let mut forced = collected.forced;
+        while !collected.is_complete {
             worker::yield_between_steps().await;
+            // Otherwise every message of a routed request may wait for a whole step. Shorter steps would not keep up
+            // with many clients that delete.
+            collected = worker::occupy(|| self.replica.continue_round(round));
+            forced += collected.forced;
         }
         self.replica.store.evict_dead_beyond(self.tombstones_limit);
         self.replica.removals.ended.notify_waiters();
