@@ -23,7 +23,12 @@ impl Replica {
     /// Returns whether this is a lite node to which an owner has reported this shortage.
     #[inline]
     pub(crate) fn owner_reports(&self, shortage: &Shortage) -> bool {
-        self.is_lite() && self.limits.shortages.lock().values().any(|reported| reported.contains(shortage))
+        self.is_lite() && self.is_shortage_reported(shortage)
+    }
+
+    #[inline(never)]
+    fn is_shortage_reported(&self, shortage: &Shortage) -> bool {
+        self.limits.shortages.lock().values().any(|reported| reported.contains(shortage))
     }
 
     /// Drops the logs of disconnected owners, and the copies that only they lack. Unlike other nodes, a lite node never

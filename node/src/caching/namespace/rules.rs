@@ -220,6 +220,7 @@ impl Rules {
     }
 
     /// Returns the rules for changes of a key.
+    #[inline]
     pub(crate) fn key_rules(&self, key: &[u8]) -> KeyRules {
         self.rule(key).keys
     }
@@ -324,6 +325,8 @@ impl Rules {
     }
 
     /// Returns the index of the rule with the longest prefix that matches `key`.
+    // Kept apart, so that `rule` is small enough to inline.
+    #[inline(never)]
     fn longest(&self, key: &[u8]) -> Option<usize> {
         let key = name_of(key);
         if self.rules.len() <= FEW {

@@ -272,10 +272,14 @@ impl NodeClock {
     ///
     /// # Errors
     /// [`CacheError::ClockFault`] and [`CacheError::StampsAhead`].
+    #[inline]
     pub(crate) fn check(&self) -> Result<(), CacheError> {
-        if self.standing.load(Ordering::Acquire) != FAULTY {
-            return Ok(());
-        }
+        if self.standing.load(Ordering::Acquire) == FAULTY { self.fail_with_fault() } else { Ok(()) }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn fail_with_fault(&self) -> Result<(), CacheError> {
         self.fault.lock().clone().map_or(Ok(()), Err)
     }
 

@@ -28,9 +28,10 @@ impl Pipeline {
             Ok(None) => return,
             Err(error) => return self.refuse(request.args(), error, output),
         };
+        let turn = if self.window.is_open() { TurnUse::Held } else { TurnUse::Follow };
         if let Some(jobs) = self.split_by_slot(command, request.args()) {
             self.routing.held.push_front(request);
-            return self.count_at_owners(jobs, output).await;
+            return self.count_at_owners(jobs, turn, output).await;
         }
 
         let mut forwarded = ForwardedCommands::default();
@@ -40,7 +41,6 @@ impl Pipeline {
         let mut tracking = self.begin_tracking(1);
         let mut key_log = &[][..];
         let began = Instant::now();
-        let turn = if self.window.is_open() { TurnUse::Held } else { TurnUse::Follow };
         let session = &mut self.executor.session;
         session.engine.forward(&mut forwarded, work.clone(), || work, turn).await;
         let result = match forwarded.answer(0) {
@@ -92,13 +92,18 @@ impl Pipeline {
     }
 
     /// Answers the oldest held request with the sum of its jobs' replies. It stays held if any job fails.
-    async fn count_at_owners(&mut self, jobs: Vec<(ForwardedCommands, Work)>, output: &mut BytesMut) {
+    async fn count_at_owners(
+        &mut self,
+        jobs: Vec<(ForwardedCommands, Work)>,
+        turn: TurnUse,
+        output: &mut BytesMut,
+    ) {
         let began = Instant::now();
         let engine = &self.executor.session.engine;
         let mut counts = Vec::new();
         for (mut forwarded, work) in jobs {
             counts.push(async move {
-                engine.forward(&mut forwarded, work.clone(), || work, TurnUse::Follow).await;
+                engine.forward(&mut forwarded, work.clone(), || work, turn).await;
                 count_of(&forwarded)
             });
         }

@@ -234,8 +234,15 @@ impl Compact {
         self.0[0] & KIND == VALUE
     }
 
+    #[inline(always)]
     pub(super) fn expires_at_ms(&self) -> Option<u64> {
-        if self.0[0] & EXPIRES == 0 { None } else { self.parts().expires_at_ms }
+        if self.0[0] & EXPIRES == 0 { None } else { self.decode_expiry() }
+    }
+
+    // Kept apart, so that a record without an expiry costs only the test of its flag.
+    #[inline(never)]
+    fn decode_expiry(&self) -> Option<u64> {
+        self.parts().expires_at_ms
     }
 
     #[inline]

@@ -299,7 +299,7 @@ impl Record {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(in crate::store) fn has_spent_shares(&self) -> bool {
         match self.form() {
             Form::Register(_) => false,
