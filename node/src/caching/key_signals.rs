@@ -27,7 +27,7 @@ pub(crate) struct KeySignals {
 #[derive(Debug, Default)]
 struct Queue {
     ready: Vec<(Bytes, Signal)>,
-    /// At most one for each thread and each key.
+    /// A thread has at most one, and so does a key, because its writer locks its slot.
     deferrals: Vec<Deferral>,
 }
 

@@ -135,7 +135,7 @@ impl Executor {
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
     ) -> CommandResult {
-        // The commands of such a batch have one key each.
+        // A routed batch locks slots only if each of its commands has one key.
         if guard.has_slots() {
             return self.run_in_slot(command, args, reply);
         }

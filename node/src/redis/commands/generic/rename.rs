@@ -21,7 +21,7 @@ pub(crate) fn move_key(session: &mut Session, args: Args<'_>, reply: &mut Reply<
     Ok(())
 }
 
-/// Renames a key. This must run exclusively, or another connection's concurrent write to the source could be
+/// Renames a key. Its writes must take effect exclusively, or another connection's concurrent write to the source could be
 /// deleted.
 fn rename_to(session: &mut Session, args: Args<'_>, replace: bool) -> Result<bool, CommandError> {
     let engine = &session.engine;

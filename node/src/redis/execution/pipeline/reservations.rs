@@ -40,7 +40,7 @@ impl Pipeline {
     /// Returns whether no reservation holds a request.
     #[cold]
     pub(super) fn passes_reservations(&mut self, args: Args<'_>) -> bool {
-        // A waiter would miss its turn.
+        // A blocking pop is not held either, because it would miss its turn.
         if self.reservations.has_waited || self.turns.ticket.is_some() {
             return true;
         }
