@@ -220,12 +220,17 @@ fn non_owner(fleet: &Fleet) -> Result<SocketAddr> {
     let mut client = Client::try_connect(addrs[0])?;
     client.ask_all([format!("SET {TAG} value"), WAIT.join(" ")])?;
     // The writer may keep a copy without being an owner, but one of the others is no owner either.
-    for addr in &addrs[1..] {
-        if Client::try_connect(*addr)?.key_count()? == 0 {
-            return Ok(*addr);
+    let find_empty = || -> Result<Option<SocketAddr>> {
+        for addr in &addrs[1..] {
+            if Client::try_connect(*addr)?.key_count()? == 0 {
+                return Ok(Some(*addr));
+            }
         }
-    }
-    bail!("every node has the key")
+        Ok(None)
+    };
+    // Former owners keep their slots for a while after the cluster has formed.
+    interrupt::poll(Duration::from_secs(120), Duration::from_millis(100), || Ok(find_empty()?.is_some()))?;
+    find_empty()?.context("every node has the key")
 }
 
 /// Returns the encoded length of a reply. Fails if it contains an error.
