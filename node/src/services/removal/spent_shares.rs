@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Contents, SpentShares};
+use rumour_crdt::{Contents, Dot, SpentShares};
 use tokio::time::{Instant, sleep};
 
 use super::RemovalService;
@@ -61,7 +61,7 @@ impl RemovalService {
         for slot in slots {
             for (key, entry) in store.keys_with_spent_shares(slot) {
                 let Some(contents) = entry.contents() else { continue };
-                let elements = self.list_elements(sweep, contents, &mut room).await;
+                let elements = self.list_elements(sweep, slot as u16, contents, &mut room).await;
                 if !elements.is_empty() {
                     room = room.saturating_sub(key.len());
                     listed.push((key, elements));
@@ -79,12 +79,22 @@ impl RemovalService {
     async fn list_elements(
         &self,
         sweep: &ShareSweep,
+        slot: u16,
         contents: &Contents,
         room: &mut usize,
     ) -> Vec<SpentShares> {
+        let is_swept = |last: Dot| {
+            // The share may have arrived only in a recall or a read repair, which record no sighting. No agreement
+            // would then cover it.
+            if !self.replica.progress().has_merged_through(slot, last) {
+                self.replica.sight([last]);
+            }
+            self.replica.sweeps_shares_of(sweep, last.actor)
+        };
+
         let mut elements = Vec::new();
         for (read, mut shares) in contents.spent_shares().enumerate() {
-            if shares.retain(|last| self.replica.sweeps_shares_of(sweep, last.actor)) {
+            if shares.retain(is_swept) {
                 *room = room.saturating_sub(shares.bytes());
                 elements.push(shares);
             }
