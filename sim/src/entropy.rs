@@ -7,14 +7,16 @@
 //! ring calls the kernel directly and bypasses the hook. With Ed25519 keys, that affects the content of the
 //! ciphertext, but never its length or timing.
 
-#![expect(unsafe_code, reason = "replacing a C symbol requires unsafe code; all of it is in this file")]
+#![cfg_attr(
+    target_os = "linux",
+    expect(unsafe_code, reason = "replacing a C symbol requires unsafe code; all of it is in this file")
+)]
 
 use std::cell::{Cell, RefCell};
-use std::ffi::c_uint;
 use std::hash::BuildHasher;
 
+use rand::TryRngCore;
 use rand::rngs::{OsRng, SmallRng};
-use rand::{RngCore, TryRngCore};
 
 thread_local! {
     static STREAM: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
@@ -34,6 +36,12 @@ pub enum EntropyError {
         /// The first source of randomness that bypassed the hook.
         source_name: &'static str,
     },
+    /// The operating system is not Linux, so there is no hook.
+    #[error(
+        "the simulator needs Linux, because only there can it make every random number follow the seed; \
+         run it in a Linux container or virtual machine"
+    )]
+    UnsupportedSystem,
 }
 
 /// Makes this thread's random bytes a function of `seed`, for the rest of the thread's life.
@@ -48,8 +56,11 @@ pub fn seed_thread(seed: u64) {
 ///
 /// # Errors
 /// [`EntropyError::NoHook`] when the thread was not seeded or has drawn its map keys before, or the platform resolves
-/// `getrandom` in another way.
+/// `getrandom` in another way. [`EntropyError::UnsupportedSystem`] on systems other than Linux.
 pub fn check() -> Result<(), EntropyError> {
+    if cfg!(not(target_os = "linux")) {
+        return Err(EntropyError::UnsupportedSystem);
+    }
     let served = SERVED.get();
     std::hash::RandomState::new().hash_one(0_u8);
     if SERVED.get() == served {
@@ -68,7 +79,9 @@ pub fn check() -> Result<(), EntropyError> {
 /// `buffer` must be valid for writes of `length` bytes, or `length` must be 0.
 #[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
-unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: c_uint) -> isize {
+unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_uint) -> isize {
+    use rand::RngCore;
+
     let served = STREAM.try_with(|stream| {
         let mut stream = stream.try_borrow_mut().ok()?;
         let stream = stream.as_mut()?;

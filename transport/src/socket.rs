@@ -47,10 +47,12 @@ pub(crate) fn open_udp(
         // Linux reports twice what it grants, to account for its own bookkeeping.
         let given = given.map_or(0, |bytes| if cfg!(target_os = "linux") { bytes / 2 } else { bytes });
         if given < buffer_bytes {
+            let limit =
+                if cfg!(target_os = "linux") { sysctl } else { "the system's limit on socket buffers" };
             tracing::warn!(
                 wanted_bytes = buffer_bytes,
                 given_bytes = given,
-                "the kernel clamps the UDP {what} buffer, which costs throughput: raise {sysctl}"
+                "the kernel clamps the UDP {what} buffer, which costs throughput: raise {limit}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Process information from Linux. On other systems all values are unknown.
+//! Process information from Linux. On other systems all values are unknown, except the machine's memory on macOS.
 
 use std::fs::read_to_string;
 use std::path::Path;
@@ -11,7 +11,8 @@ pub fn resident_bytes() -> Option<u64> {
     Some(1024 * number_after("/proc/self/status", "VmRSS:")?)
 }
 
-/// Returns the memory that this process may use, in bytes: what its cgroup allows, or else the machine's. Works on Linux only.
+/// Returns the memory that this process may use, in bytes: what its cgroup allows, or else the machine's.
+/// Works on Linux and macOS.
 #[must_use]
 pub fn memory_limit_bytes() -> Option<u64> {
     cgroup_memory_bytes().or_else(machine_memory_bytes)
@@ -24,8 +25,20 @@ pub(crate) fn cgroup_memory_bytes() -> Option<u64> {
     machine_memory_bytes().is_none_or(|machine| limit < machine).then_some(limit)
 }
 
+#[cfg(not(target_os = "macos"))]
 fn machine_memory_bytes() -> Option<u64> {
     number_after("/proc/meminfo", "MemTotal:").map(|kib| 1024 * kib)
+}
+
+#[cfg(target_os = "macos")]
+#[expect(unsafe_code, reason = "no safe function of the standard library reports the machine's memory")]
+fn machine_memory_bytes() -> Option<u64> {
+    let read = |name| {
+        // SAFETY: `sysconf` takes no pointers, and returns -1 for a name that it does not know.
+        let value = unsafe { libc::sysconf(name) };
+        u64::try_from(value).ok()
+    };
+    read(libc::_SC_PHYS_PAGES)?.checked_mul(read(libc::_SC_PAGESIZE)?)
 }
 
 /// Returns the lowest memory limit of these cgroups and their ancestors. In a container, only the topmost
@@ -33,15 +46,18 @@ fn machine_memory_bytes() -> Option<u64> {
 fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
+        let (root, files) = match controllers {
+            // Above `memory.high` the kernel does not kill the process, but throttles it until it hardly runs.
+            "" => (root.to_owned(), ["memory.max", "memory.high"].as_slice()),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
+                (root.join("memory"), ["memory.limit_in_bytes"].as_slice())
             }
             _ => return None,
         };
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        groups.filter_map(|group| read_to_string(root.join(group).join(file)).ok()?.trim().parse().ok()).min()
+        let folders = groups.map(|group| root.join(group));
+        let paths = folders.flat_map(|folder| files.iter().map(move |file| folder.join(file)));
+        paths.filter_map(|path| read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
     };
     groups.lines().filter_map(limit).min()
 }
@@ -124,20 +140,47 @@ mod tests {
         assert!(ProcessorTime::so_far().is_some());
     }
 
-    #[test]
-    fn lowest_cgroup_limit_applies_in_v1_and_v2() {
+    fn cgroup_tree(limits: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
-        for (file, limit) in [
-            ("a/b/memory.max", "max\n"),
-            ("a/memory.max", "700\n"),
-            ("memory/memory.limit_in_bytes", "900\n"),
-        ] {
+        for (file, limit) in limits {
             let file = root.path().join(file);
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, limit).unwrap();
         }
+        root
+    }
+
+    #[test]
+    fn lowest_cgroup_limit_applies_in_v1_and_v2() {
+        let root = cgroup_tree(&[
+            ("a/b/memory.max", "max\n"),
+            ("a/memory.max", "700\n"),
+            ("memory/memory.limit_in_bytes", "900\n"),
+        ]);
         let limits = ["0::/a/b\n", "3:cpu:/a\n4:memory:/docker/unseen\n", "0::/\n"]
             .map(|groups| cgroup_limit(root.path(), groups));
         assert_eq!(limits, [Some(700), Some(900), None]);
+    }
+
+    #[test]
+    fn memory_high_of_cgroup_or_ancestor_applies_if_lowest() {
+        for (file, high, max, expected) in [
+            ("a/b/memory.high", "500\n", "max\n", Some(500)),
+            ("a/b/memory.high", "500\n", "700\n", Some(500)),
+            ("a/b/memory.high", "900\n", "700\n", Some(700)),
+            ("a/b/memory.high", "max\n", "max\n", None),
+            ("a/memory.high", "500\n", "700\n", Some(500)),
+            ("memory.high", "500\n", "700\n", Some(500)),
+            ("a/sibling/memory.high", "500\n", "700\n", Some(700)),
+        ] {
+            let root = cgroup_tree(&[(file, high), ("a/b/memory.max", max)]);
+            assert_eq!(cgroup_limit(root.path(), "0::/a/b\n"), expected, "{file}: {high:?} and {max:?}");
+        }
+    }
+
+    #[test]
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    fn machine_memory_is_known_in_bytes() {
+        assert!(machine_memory_bytes().unwrap() > 256 * 1024 * 1024);
     }
 }

@@ -140,6 +140,7 @@ fn words(file: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Logs a warning if a secret file is readable by users other than its owner.
+#[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has these permissions"))]
 pub fn warn_if_open(path: &Path, what: &str) {
     #[cfg(unix)]
     if let Ok(about) = std::fs::metadata(path)

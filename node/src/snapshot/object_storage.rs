@@ -179,7 +179,6 @@ fn cannot(verb: &str, folder: &std::path::Path, error: &io::Error) -> io::Error 
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::PermissionsExt;
 
     use object_store::memory::InMemory;
     use tempfile::TempDir;
@@ -247,7 +246,10 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg(unix)]
     async fn list_tolerates_only_unrelated_unreadable_folders() {
+        use std::os::unix::fs::PermissionsExt;
+
         let (root, storage) = in_folder();
         for (name, matters) in [("lost+found", false), ("1", false), (ONE, true), ("", true)] {
             let folder = root.path().join(name);

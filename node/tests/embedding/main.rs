@@ -34,3 +34,9 @@ async fn cluster(nodes: usize, owners: u16, settings: impl Fn(NodeBuilder) -> No
     let owners = Replicas::Count(owners.try_into().unwrap());
     shared::embedded::cluster(nodes, || settings(NodeBuilder::local()).replicas(owners)).await
 }
+
+/// Explains in the output of `cargo test` why two test programs are empty.
+#[test]
+#[cfg(not(target_os = "linux"))]
+#[ignore = "they need Linux: /proc, all of 127.0.0.0/8 on loopback, and a replaceable `getrandom`"]
+fn tests_of_processes_and_simulator() {}

@@ -11,6 +11,7 @@ use crate::support::{Client, Door, Reply, encode, eventually, exchange, line, re
 const MIB: usize = 1024 * 1024;
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc, which only Linux has")]
 fn garbage_input_is_counted_and_spares_other_clients() {
     let _alone = ALONE.lock();
     let (door, mut bystander) = Door::with_client();
@@ -37,6 +38,7 @@ fn garbage_input_is_counted_and_spares_other_clients() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc, which only Linux has")]
 fn client_that_reads_no_replies_gets_backpressure() {
     let _alone = ALONE.lock();
     let (door, mut bystander) = Door::with_client();

@@ -109,6 +109,7 @@ fn info_identifies_the_run_and_shows_sizes_and_clients() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc, which only Linux has")]
 fn info_reports_traffic_memory_and_cpu_time() {
     const GETS: usize = 10_000;
     let door = Door::open();

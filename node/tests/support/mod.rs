@@ -3,6 +3,9 @@
 #![allow(dead_code, reason = "each program uses a part")]
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
+#[cfg(not(unix))]
+compile_error!("the integration tests and benchmarks need a Unix system: on Windows, run them in WSL");
+
 pub(crate) mod embedded;
 pub(crate) mod http;
 pub(crate) mod node;

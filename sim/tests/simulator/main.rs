@@ -1,6 +1,7 @@
 //! Tests the simulator itself, and a few fixed seeds. All tests share one binary, because each run
 //! has its own thread.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should panic")]
 
 mod abandoned;

@@ -55,7 +55,7 @@ pub fn no_memory_limit() -> Warning {
 fn no_memory_limit_within(cgroup_bytes: Option<u64>) -> Warning {
     let action = match cgroup_bytes.map(|bytes| bytes >> 20) {
         Some(mib) => format!(
-            "Set --max-memory {}mib, which is {MEMORY_PERCENT} % of the {mib} MiB at which this cgroup kills the process.",
+            "Set --max-memory {}mib, which is {MEMORY_PERCENT} % of the {mib} MiB that this cgroup allows.",
             (mib * MEMORY_PERCENT / 100).max(1)
         ),
         None => {
