@@ -27,6 +27,11 @@ const ATTEMPTS_LIMIT: usize = 16;
 /// **Concurrent use:** the updates of one node run one after the other, and those of several nodes are merged by the
 /// rules of `T`. If an update is later than a delete that has not reached it, its whole state survives the delete.
 ///
+/// Each actor stays in the value, at about 20 bytes, until the key ends. A node takes a new actor after a delete, an
+/// eviction, a lost write or a restart, and may do so once it has updated 131,072 other keys. Its table of actors
+/// takes up to about 10 MB outside the memory limit. A state that cannot be decoded is never overwritten by an
+/// update.
+///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

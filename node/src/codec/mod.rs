@@ -73,6 +73,10 @@ pub trait Decode<T> {
 /// Finite floats are read back exactly. NaN and the infinities are refused, because JSON would turn them into
 /// `null`.
 ///
+/// Maps whose keys are tuples, structs or collections are refused too. A value that is nested 128 levels deep is a
+/// miss. A `Some` around `None`, `()` or `Value::Null` is read back as `None`. This crate enables the feature
+/// `float_roundtrip` of `serde_json`.
+///
 /// ```
 /// # fn example(cache: &rumour::Cache) {
 /// let names: rumour::cache::TypedCache<String, rumour::codec::Json> = cache.typed("name:");
@@ -106,6 +110,10 @@ impl<T: DeserializeOwned> Decode<T> for Json {
 /// needs a new [schema version](crate::cache::TypedCache::version)**. It cannot hold types that need a
 /// self-describing format, such as `serde_json::Value` and untagged enums, and refuses a value with a field that
 /// `skip_serializing_if` omits. It keeps every float, including NaN.
+///
+/// A value with `flatten` is refused, and an internally tagged enum is a miss. **Do not use** `skip_serializing` or
+/// `skip_deserializing` alone, or `skip_serializing_if` in a tuple struct, because the bytes may be read as other
+/// fields.
 ///
 /// ```
 /// # fn example(cache: &rumour::Cache) {

@@ -63,6 +63,9 @@ impl<T, C, K> TypedCache<T, C, K> {
     /// and caches its own value under a second key. Later loads replace it, so that a rollback leaves nothing behind.
     /// [`set`](Self::set) and [`remove`](Self::remove) apply to values of any version.
     ///
+    /// The second key ends like `#v1@…`, and appears in listings. In a namespace with a source there is no second
+    /// key, so the loader runs each time.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

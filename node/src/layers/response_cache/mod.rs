@@ -53,6 +53,11 @@ const MEMORY_SHARE: u64 = 4;
 ///   successful `POST`, `PUT`, `PATCH` or `DELETE` through the layer purges its own URL, and waits up to a second
 ///   until the connected replicas have done so too.
 /// - While the cache is unavailable, requests go to the handler. `Cache-Status` tells what happened.
+///
+/// A response is stored only if it is complete within the namespace's `load_within` and its client has stayed.
+/// Concurrent requests wait at most 250 ms for a body after its headers, and not at all once a response for the URL
+/// could not be shared. A response with `no-cache` or `max-age=0` and an `ETag` is revalidated for each request.
+/// `CDN-Cache-Control` can shorten a lifetime, and a request's `max-stale` is ignored.
 #[derive(Clone)]
 pub struct ResponseCacheLayer(Arc<Shared>);
 
