@@ -4,10 +4,10 @@
 use std::env;
 use std::path::Path;
 
-use rumour::settings::node_builder::snapshot_settings;
+use rumour::settings::node_builder::{open_snapshots, snapshot_settings};
 use rumour::settings::prefixes::restore_warning;
 use rumour::settings::written::{Source, Written};
-use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo, SnapshotSettings};
+use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo};
 use ureq::http::Method;
 
 use super::admin_client::AdminClient;
@@ -49,7 +49,7 @@ pub(super) fn existing_location(args: &RunArgs) -> Result<Option<String>, Failur
 
 /// Fails unless this user can write to the location.
 pub(super) fn probe(location: &str) -> Result<(), Failure> {
-    let archive = Archive::new(SnapshotSettings::new(location).map_err(Failure::failed)?);
+    let archive = Archive::new(open_snapshots(location)?);
     run_nodes(async {
         let probed = archive.probe(&format!("check-{}", std::process::id())).await;
         probed.map_err(|error| Failure::failed(format!("the snapshot location is not writable: {error}")))

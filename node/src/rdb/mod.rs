@@ -15,7 +15,7 @@ mod input;
 mod layout;
 mod output;
 mod packed;
-#[cfg(feature = "cli")]
+#[cfg(feature = "binary")]
 mod padding;
 pub mod payload;
 mod skip;
@@ -23,7 +23,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod value;
-#[cfg(feature = "cli")]
+#[cfg(feature = "binary")]
 mod writer;
 
 pub use crate::replica::limits::SizeLimits;
@@ -32,5 +32,5 @@ pub use file::{About, Key, Reader, Record};
 pub use groups::{PendingEntry, StreamConsumer, StreamGroup};
 pub use rumour_crdt::StreamId;
 pub use value::{Element, Kind, Stream, StreamEntry, StreamHistory, Unsupported, Value};
-#[cfg(feature = "cli")]
+#[cfg(feature = "binary")]
 pub use writer::{Target, Writer};

@@ -43,7 +43,7 @@ impl Output {
         self.bytes(string);
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "binary")]
     pub(super) fn written(&self) -> &[u8] {
         &self.0
     }

@@ -77,7 +77,7 @@ impl<'a> Items<'a> {
 
     /// Skips an item of a listpack. If its trailing length is [padded](super::padding), returns the distance of the
     /// padding from the end of the listpack.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "binary")]
     pub(super) fn skip_and_find_padding(&mut self) -> Result<Option<usize>, Error> {
         let mut ahead = self.clone();
         ahead.listpack_content()?;

@@ -51,7 +51,7 @@ pub(crate) fn decode(payload: &[u8], limits: SizeLimits) -> Result<Value, Payloa
 }
 
 /// Decodes a payload of `FUNCTION DUMP` into the sources of its libraries.
-#[cfg(feature = "scripts")]
+#[cfg(any(feature = "binary", feature = "scripts"))]
 pub(crate) fn decode_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
     let (body, _) = open(payload)?;
     // Sources may be compressed, so the payload's size does not bound theirs.
@@ -158,7 +158,7 @@ pub(crate) fn hash(fields: &[(&[u8], impl AsRef<[u8]>, Option<u64>)]) -> Vec<u8>
 }
 
 /// Returns the payload of a hash with field expiries, in the format of Valkey.
-#[cfg(feature = "cli")]
+#[cfg(feature = "binary")]
 pub(super) fn valkey_hash(fields: &[super::Element]) -> Vec<u8> {
     let out = counted(Output::new(layout::VALKEY_EXPIRING_HASH), fields, |out, field| {
         out.string(&field.name);

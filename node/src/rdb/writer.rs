@@ -146,6 +146,7 @@ fn damaged(_: impl Sized) -> io::Error {
 }
 
 #[cfg(test)]
+#[cfg(feature = "scripts")]
 mod tests {
     use std::io::Cursor;
 

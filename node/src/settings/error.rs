@@ -49,3 +49,10 @@ impl From<SettingsError> for NodeError {
         Self::Config(names.iter().fold(error.into_text(), rename))
     }
 }
+
+/// Returns the message for a setting that this build cannot serve.
+#[cfg(not(all(feature = "objects", feature = "sql")))]
+pub(super) fn missing_feature(setting: &str, feature: &str) -> String {
+    let advice = if cfg!(feature = "binary") { "; `cargo run -- ...` builds the full server" } else { "" };
+    format!("{setting} needs rumour's feature `{feature}`{advice}")
+}

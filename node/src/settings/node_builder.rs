@@ -151,13 +151,13 @@ pub fn with_schedule(mut settings: SnapshotSettings, args: &RunArgs) -> Snapshot
 }
 
 #[cfg(feature = "objects")]
-fn open_snapshots(location: &str) -> Result<SnapshotSettings, SettingsError> {
+pub fn open_snapshots(location: &str) -> Result<SnapshotSettings, SettingsError> {
     SnapshotSettings::new(location).map_err(SettingsError::failed)
 }
 
 #[cfg(not(feature = "objects"))]
-fn open_snapshots(_: &str) -> Result<SnapshotSettings, SettingsError> {
-    Err(SettingsError::usage("--snapshots needs rumour's feature `objects`"))
+pub fn open_snapshots(_: &str) -> Result<SnapshotSettings, SettingsError> {
+    Err(SettingsError::usage(super::error::missing_feature("--snapshots", "objects")))
 }
 
 fn no_snapshot_location() -> SettingsError {

@@ -90,7 +90,7 @@ impl SourceTable {
 
     #[cfg(not(feature = "sql"))]
     fn sql(&self, _: &str, _: &str, _: Duration) -> Result<Source, SettingsError> {
-        Err(self.wrong("a table needs rumour's feature `sql`"))
+        Err(self.wrong(super::error::missing_feature("a table", "sql")))
     }
 
     #[cfg(feature = "objects")]
@@ -105,7 +105,7 @@ impl SourceTable {
 
     #[cfg(not(feature = "objects"))]
     fn objects(&self, _: &str, _: bool) -> Result<Source, SettingsError> {
-        Err(self.wrong("a folder or a bucket needs rumour's feature `objects`"))
+        Err(self.wrong(super::error::missing_feature("a folder or a bucket", "objects")))
     }
 
     fn time(&self, name: &str, text: Option<&str>, default: Duration) -> Result<Duration, SettingsError> {

@@ -209,6 +209,10 @@ fn refuse(problem: impl Display) -> ! {
 fn parse_scenario(name: &str) -> Result<Target, String> {
     let names = || scenario::all().iter().map(|scenario| scenario.name);
     match (scenario::find(name), closest(name, names())) {
+        (Some(_), _) if !cfg!(feature = "scripts") => Err(
+            "built-in scenarios need the full simulator: `cargo run --profile quick -p rumour-sim -- ...`"
+                .to_owned(),
+        ),
         (Some(scenario), _) => Ok(Target::BuiltIn(scenario)),
         _ if name.contains(['.', '/']) || Path::new(name).is_file() => Ok(Target::File(name.into())),
         (None, Some(meant)) => Err(format!("no such file or built-in scenario: did you mean `{meant}`?")),

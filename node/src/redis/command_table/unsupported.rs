@@ -29,7 +29,11 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     #[cfg(not(feature = "scripts"))]
     row(
         "eval eval_ro evalsha evalsha_ro fcall fcall_ro function script",
-        "this node was built without the scripts feature",
+        if cfg!(feature = "binary") {
+            "this node was built without the scripts feature; use the full server, as in `cargo run -- demo`"
+        } else {
+            "this node was built without the scripts feature"
+        },
     ),
     row("digest", "conditions compare values and not digests; use IFEQ or IFNE"),
     row("clusterscan", "SCAN already covers the whole cluster"),
