@@ -9,6 +9,9 @@
 //!
 //! A write of one key that must stay in order with its receipt or its events shares the lock, and also
 //! [locks its slot](super::slot_locks).
+//!
+//! A write that is reported to `MONITOR`, or made while `keymiss` events are on, takes the exclusive lock. So does a
+//! routed write whose key another thread has written but not logged.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

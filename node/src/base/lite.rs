@@ -2,6 +2,11 @@
 //!
 //! The mark is part of the incarnation. A node therefore knows it from the first handshake or gossip, and from any
 //! stamp, and remembers nothing about the lite nodes that have gone.
+//!
+//! The connection of a dead lite node stays open for a while, so requests to all peers wait for it only while it
+//! answers probes, and claims never do. Tombstones can go without it only while it has no link, so an owner
+//! disconnects one that keeps reporting late. Once no member is connected, it follows any lineage, so that the
+//! members can restart together without it.
 
 /// Release 0.4.0 draws this mark by chance in one of 16 million starts. A longer mark would leave too few random bits to
 /// keep the lite nodes apart.

@@ -2,6 +2,9 @@
 //!
 //! Its slot is locked until its events are submitted, so they have the order of the key's writes. Expiry does not
 //! pause: the old value has no near expiry, and if the new one expires at once, only the report of that waits.
+//!
+//! Events are derived from the key's state before and after the command. A write therefore takes the exclusive lock
+//! instead if its key expires soon, or if a routed pipeline names the key twice.
 
 use bytes::Bytes;
 

@@ -3,6 +3,9 @@
 //! Its peers cannot confirm their writes for it until they have repaired it, so they purge it of the keys that they
 //! evict meanwhile. If the next node of a rolling restart stopped before those keys are fetched again, it could take
 //! their last copies with it. The delay ends early if all earlier members go, because no node would be ready.
+//!
+//! A stopping node sends its final confirmations, or its peers would owe each other purges for its last writes. A
+//! restarted node distrusts a peer's copies until that peer has its debts, so it sends them first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

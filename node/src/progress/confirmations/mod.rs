@@ -3,6 +3,9 @@
 //! Every writer reports the time through which each peer has acknowledged all its writes. A write is
 //! *confirmed* for an owner if that time covers it: the owner has merged it, or has purged its older copies.
 //! This module does not depend on the store, the network or a clock.
+//!
+//! Acknowledgements say nothing about a node that has just gained a slot, because earlier writes were never sent to
+//! it. Until it has caught up, it is assumed to lack every write that any other owner lacks.
 
 mod owner;
 mod repairs;

@@ -1,4 +1,7 @@
 //! Keeps a voter's timers close to those of the others, so that a lease does not grow when the leader changes.
+//!
+//! Each voter also purges the first entry of its log. A new voter therefore gets a snapshot, which has the remaining
+//! times.
 
 use std::sync::Arc;
 

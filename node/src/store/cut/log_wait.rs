@@ -1,4 +1,8 @@
 //! Decides how long a cut waits for the logs that complete relayed writes.
+//!
+//! A read or repair may bring part of a unit before its writer's log does. So that steady reads cannot prevent a cut,
+//! newer writes may stay ahead of a log that has shown no unit. The node asks that writer afterwards, and cuts again
+//! if its latest unit had not arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

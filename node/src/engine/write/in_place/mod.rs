@@ -1,5 +1,9 @@
 //! The writes that usually change a key in place. Each falls back to a [`Writer`](crate::engine::Writer) where a draft does not
 //! cover it.
+//!
+//! A fast path must save 5 % of the CPU on its own workload. With `redis-benchmark -P 16 -c 20 -r 20000` and 100-byte
+//! values on 2 cores, the shortcuts saved 11 % for `SET`, 21 % for `INCR` and 26 % for `HSET`. Unstored writes saved
+//! 19 % at one of five nodes. These are medians of four or five pairs of runs, which differed widely.
 
 #[cfg(feature = "redis")]
 mod lists;

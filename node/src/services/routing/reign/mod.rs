@@ -4,6 +4,11 @@
 //! with the members that it reaches (`succession`). They disconnect all other nodes, which must return to the state of
 //! the new reign before they are admitted again (`rollback`). Connections are thus the fence, and no message with
 //! entries names a reign.
+//!
+//! A joining node adopts a peer's reign, and is no source until it has all slots, so nobody rolls back to an empty
+//! store. A reign inherits no data across a recovery or beside a member of 0.4.0, and a node that merges a snapshot
+//! leaves its reign: the later reign may lack answered writes, so the two merge. Reigns end when the cluster outgrows
+//! one primary, because no node could be the source of a rollback.
 
 mod rollback;
 mod state;

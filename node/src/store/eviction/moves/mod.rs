@@ -3,6 +3,9 @@
 //! Confirmations are slow during a move, so a lost write soon becomes a debt, whose purges also drop current copies.
 //! Keys in use are therefore evicted last, and a new owner [parks](parked) their entries until it can store the key.
 //! A parked write casts the same doubts as an evicted one, but its debts are deferred.
+//!
+//! A new owner also applies the debts to other owners, because it may have copied from them. A debt spares the slots
+//! whose fill ended before its writes, or before its creditor started.
 
 mod parked;
 
