@@ -75,15 +75,15 @@ STAGES = (
 
 
 class Workload:
-    """Draws pipelines from actions.txt."""
+    """Draws pipelines from a file like actions.txt."""
 
-    def __init__(self, stage: Stage) -> None:
-        lines = Path(__file__).with_name("actions.txt").read_text().splitlines()
+    def __init__(self, actions: Path, seed: str, users: int) -> None:
+        lines = actions.read_text().splitlines()
         rows = [line.split(" ", 1) for line in lines if line and not line.startswith("#")]
         self.actions = [action for _, action in rows]
         self.weights = list(itertools.accumulate(float(weight) for weight, _ in rows))
-        self.random = random.Random(stage.name)
-        self.users = stage.users
+        self.random = random.Random(seed)
+        self.users = users
         self.letters = self.random.randbytes(6_000).hex()
         self.scripts = {name: hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest() for name, source in SCRIPTS.items()}
 
@@ -146,7 +146,7 @@ def apply_load(stage: Stage, workload: Workload, ports: list[int], requests: int
 
 def run_stage(binary: Path, stage: Stage) -> None:
     began = time.monotonic()
-    workload = Workload(stage)
+    workload = Workload(Path(__file__).with_name("actions.txt"), stage.name, stage.users)
     with running_cluster(binary, stage.nodes, stage.flags) as cluster:
         # Keys with one writer take other paths than keys with several.
         errors = apply_load(stage, workload, cluster.ports[:1], stage.requests * 3 // 4)
