@@ -145,8 +145,8 @@ fn damaged(_: impl Sized) -> io::Error {
     )
 }
 
-#[cfg(test)]
 #[cfg(feature = "scripts")]
+#[cfg(test)]
 mod tests {
     use std::io::Cursor;
 
