@@ -49,7 +49,7 @@ fn tutorial_runs_as_written() {
     }
 }
 
-/// Returns a folder whose `target/debug/rumour` uses these ports, and prints replies as it does at a terminal.
+/// Returns a folder whose `target/demo/rumour` uses these ports, and prints replies as it does at a terminal.
 fn checkout(base: u16) -> TempDir {
     let dir = TempDir::new();
     let binary = rumour(dir.path(), &[]).get_program().to_string_lossy().into_owned();
@@ -59,8 +59,8 @@ fn checkout(base: u16) -> TempDir {
         case $command in demo) flags='--base-port {base}' ;; cli) flags=--no-raw ;; esac
         exec '{binary}' "$command" $flags "$@""#
     );
-    fs::create_dir_all(dir.path().join("target/debug")).unwrap();
-    fs::set_permissions(dir.write("target/debug/rumour", &wrapper), Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir_all(dir.path().join("target/demo")).unwrap();
+    fs::set_permissions(dir.write("target/demo/rumour", &wrapper), Permissions::from_mode(0o755)).unwrap();
     dir
 }
 
