@@ -11,6 +11,7 @@
 //!
 //! use rumour_sim::cluster::Cut;
 //!
+//! # if cfg!(not(target_os = "linux")) { return; }
 //! rumour_sim::test(async |cluster| {
 //!     let (left, right) = (cluster.cache(0).unwrap(), cluster.cache(1).unwrap());
 //!     cluster.cut(Cut::BothWays, &[0], &[1, 2]);

@@ -97,7 +97,9 @@ impl SnapshotStorage for ObjectStorage {
         let removal = self.location.store.delete(&self.path(name)?).await;
         ignore_not_found(removal.map_err(|error| self.failure(&error)))?;
         // Without this sync, a power failure could bring back a manifest whose parts were removed after it.
-        if let Some(root) = &self.location.folder
+        // Only Unix can sync a folder.
+        if cfg!(unix)
+            && let Some(root) = &self.location.folder
             && let Some(parent) = root.join(name).parent()
             && let Some(parent) = ignore_not_found(fs::File::open(parent).await)?
         {

@@ -4,6 +4,7 @@
 //! ```
 //! use rumour_sim::study::Study;
 //!
+//! # if cfg!(not(target_os = "linux")) { return Ok(()); }
 //! let text = "duration = '2s'\n[[nodes]]\ncount = 2\n[[workloads]]\nkeys = 10\n[expect]\nlost_writes = 0";
 //! let answers = Study::parse("two nodes", text)?.run(7)?;
 //! assert!(answers.passed(), "{answers}");

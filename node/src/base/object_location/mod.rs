@@ -189,9 +189,11 @@ fn make_folder(folder: &std::path::Path) -> io::Result<PathBuf> {
     let folder = std::path::absolute(folder)?;
     let missing = folder.ancestors().take_while(|path| !path.exists()).count();
     fs::create_dir_all(&folder)?;
-    // Sync the parents too, because a synced file is still lost if its directory is.
-    for parent in folder.ancestors().skip(1).take(missing) {
-        fs::File::open(parent)?.sync_all()?;
+    // Sync the parents too, because a synced file is still lost if its directory is. Only Unix can sync a folder.
+    if cfg!(unix) {
+        for parent in folder.ancestors().skip(1).take(missing) {
+            fs::File::open(parent)?.sync_all()?;
+        }
     }
     folder.canonicalize()
 }

@@ -120,6 +120,10 @@ impl Objects {
 
     /// Syncs the parent folder after a removal. object_store syncs writes but not removals.
     async fn sync_removal(&self, path: &Path) -> std::io::Result<()> {
+        // Only Unix can sync a folder.
+        if cfg!(not(unix)) {
+            return Ok(());
+        }
         let Some(root) = &self.location.folder else { return Ok(()) };
         tokio::fs::File::open(root.join(path.as_ref()).parent().unwrap_or(root)).await?.sync_all().await
     }
