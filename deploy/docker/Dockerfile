@@ -1,6 +1,7 @@
 # From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.5.0 .
+# To compile nothing, unpack the release archive and add --build-context release=FOLDER.
 
-# Both stages are of one Debian release, so that the binary finds the glibc it was linked against.
+# The first and the last stage are of one Debian release, so that the binary finds the glibc it was linked against.
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -8,20 +9,28 @@ COPY . .
 ARG RUMOUR_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --locked --release -p rumour \
-    && mkdir -p /out/state \
-    && deploy/licences >/out/libraries \
-    && strip --strip-debug -o /out/rumour target/release/rumour
+    cargo build --locked --profile dist -p rumour \
+    && mkdir -p /out/bin /out/share/doc/rumour \
+    && deploy/licences >/out/share/doc/rumour/libraries \
+    && strip --strip-debug -o /out/bin/rumour target/dist/rumour
+
+# This stage has the layout of the release archive, which can therefore replace it.
+FROM scratch AS release
+COPY --from=build /out /
+
+# The last stage has no program that could create a folder.
+FROM scratch AS empty
+WORKDIR /state
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title="rumour" \
       org.opencontainers.image.description="A peer-to-peer cache for Redis clients" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"
-COPY --from=build /out/rumour /usr/bin/rumour
+COPY --from=release --chmod=755 /bin/rumour /usr/bin/rumour
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/rumour/
-COPY --from=build /out/libraries /usr/share/doc/rumour/
+COPY --from=release /share/doc/rumour/libraries /usr/share/doc/rumour/
 # A new volume takes its owner from the folder that it covers.
-COPY --from=build --chown=65532:65532 /out/state /var/lib/rumour
+COPY --from=empty --chown=65532:65532 /state /var/lib/rumour
 # The user is numeric, because Kubernetes cannot verify that a named user is not root.
 USER 65532:65532
 # A rumour.toml mounted here is read. The image sets no variable, which would override it, so its ports stay on loopback unless configured.
