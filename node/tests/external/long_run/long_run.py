@@ -115,7 +115,9 @@ class LongRun:
         bytes_before = members.peer_bytes()
         cpu_before_s = members.cpu_s(self.cluster)
         client_before_s = time.process_time()
+        began_s = self.elapsed_s()
         requests = self.load.run(window_s)
+        load_s = self.elapsed_s() - began_s
         client_s = time.process_time() - client_before_s
 
         time.sleep(DRAIN_S)
@@ -127,7 +129,7 @@ class LongRun:
         resident_mb = [node["process_resident_memory_bytes"] / 1e6 for node in nodes]
         sample = Sample(
             at_s=self.elapsed_s(),
-            requests_per_s=requests / window_s,
+            requests_per_s=requests / load_s,
             resident_mb=(*resident_mb[:PERMANENT_NODES], mean(resident_mb[PERMANENT_NODES:])),
             least_full_share=min(node["rumour_memory_used_bytes"] / node["rumour_memory_max_bytes"] for node in nodes),
             idle_percent=idle_percent,
@@ -189,10 +191,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="run", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("binary", help="an optimised build of rumour")
     parser.add_argument("--minutes", type=positive, default=60, help="length of the run")
-    parser.add_argument("--rate", type=positive, default=600, help="requests per second, to all nodes together")
+    parser.add_argument("--rate", type=positive, default=300, help="requests per second, to all nodes together")
     parser.add_argument("--change-every", type=positive, default=150, help="seconds between restarts or replacements")
     parser.add_argument("--window", type=positive, default=12, help="seconds of load in each sample")
-    parser.add_argument("--max-memory", default="8mb", help="limit of each node; the first half must replace the data several times")
+    parser.add_argument("--max-memory", default="4mb", help="limit of each node; the first half must replace the data several times")
     options = parser.parse_args()
 
     enter_namespace()

@@ -9,7 +9,7 @@ from nodes import Client
 from train import SCRIPTS, Workload
 
 USERS = 500
-PIPELINE_ACTIONS = 12
+PIPELINE_ACTIONS = 20
 # The mix creates a group before each read, because its stream may have been evicted.
 EXPECTED_ERROR = "BUSYGROUP"
 
@@ -35,17 +35,15 @@ class PacedLoad:
             self.send(client, self.workload.actions[:1] * 500)
 
     def run(self, duration_s: float) -> int:
-        """Returns the number of requests. A delay is not made up for, because a burst would be cheaper for each request."""
+        """Returns the number of requests. Delays are made up for, because the cost of a request depends on the rate."""
         workload = self.workload
-        end = time.monotonic() + duration_s
+        began = time.monotonic()
         total = 0
-        while time.monotonic() < end:
+        while time.monotonic() < began + duration_s:
             for client in self.clients.values():
-                began = time.monotonic()
                 actions = workload.random.choices(workload.actions, cum_weights=workload.weights, k=PIPELINE_ACTIONS)
-                sent = self.send(client, actions)
-                total += sent
-                time.sleep(max(0, began + sent / self.requests_per_s - time.monotonic()))
+                total += self.send(client, actions)
+                time.sleep(max(0, began + total / self.requests_per_s - time.monotonic()))
         return total
 
     def send(self, client: Client, actions: list[str]) -> int:
