@@ -17,6 +17,11 @@ pub(crate) fn effort() -> u64 {
     setting("RUMOUR_TEST_EFFORT").unwrap_or(1)
 }
 
+/// Returns the first case, or all of them if `RUMOUR_TEST_EFFORT` asks for the long form of a test.
+pub(crate) fn first_or_all<T, const N: usize>(cases: [T; N]) -> impl Iterator<Item = T> {
+    cases.into_iter().take(if effort() > 1 { N } else { 1 })
+}
+
 fn setting(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))

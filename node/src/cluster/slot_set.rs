@@ -36,11 +36,11 @@ impl SlotSet {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(|word| *word == 0)
+        *self.0 == [0; WORDS]
     }
 
     pub(crate) fn is_all(&self) -> bool {
-        self.0.iter().all(|word| *word == u64::MAX)
+        *self.0 == [u64::MAX; WORDS]
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -89,8 +89,12 @@ impl SlotSet {
 
     fn zip(&self, other: &Self, join: impl Fn(u64, u64) -> u64) -> Self {
         let mut joined = Self::none();
-        let words = self.0.iter().zip(other.0.iter());
-        joined.0.iter_mut().zip(words).for_each(|(word, (ours, theirs))| *word = join(*ours, *theirs));
+        // With iterators, this loop would take up to a tenth of an unoptimised simulation's time.
+        let mut index = 0;
+        while index < WORDS {
+            joined.0[index] = join(self.0[index], other.0[index]);
+            index += 1;
+        }
         joined
     }
 }

@@ -10,6 +10,7 @@ use rumour::{Cache, CacheError, Consistency, EvictionPolicy, Node};
 use tokio::time::{sleep, timeout};
 
 use super::{PATIENCE, cluster, eventually};
+use crate::shared::first_or_all;
 
 /// Long enough for a call that was started at the same time to find its list empty.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -69,7 +70,7 @@ async fn a_list_is_changed_through_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_job_is_popped_once_although_timeouts_fire_during_pops() {
-    for owners in [3, 2] {
+    for owners in first_or_all([2, 3]) {
         let (nodes, jobs) = (cluster(3, owners, |node| node).await, jobs(150));
         let workers = Vec::from_iter(
             nodes
@@ -136,7 +137,7 @@ async fn a_pop_that_is_dropped_before_it_is_sent_is_withdrawn() {
 
 #[tokio::test]
 async fn a_push_at_another_node_ends_a_wait() {
-    for owners in [3, 1] {
+    for owners in first_or_all([1, 3]) {
         let nodes = cluster(3, owners, |node| node).await;
         for (waiting, pushing) in [(0, 1), (1, 2), (2, 0)] {
             let (waiting, pushing) = (nodes[waiting].cache(), nodes[pushing].cache());

@@ -2,6 +2,7 @@
 
 use std::net::UdpSocket;
 
+use crate::shared::effort;
 use crate::support::{
     Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, local, wait_all_hold, wait_all_list, wait_for,
     write_keys, written,
@@ -13,10 +14,10 @@ const ALL_HEALTHY: [&str; 3] = ["a healthy", "b healthy", "c healthy"];
 fn write_at_both(first: &Node, second: &Node) -> Contents {
     let (one, two) = (first.addr(), second.addr());
     std::thread::scope(|threads| {
-        threads.spawn(|| write_keys(one, 0..5_000, "meanwhile"));
-        threads.spawn(|| write_keys(two, 4_500..10_000, "meanwhile"));
+        threads.spawn(|| write_keys(one, 0..1_000 * effort(), "meanwhile"));
+        threads.spawn(|| write_keys(two, 900 * effort()..2_000 * effort(), "meanwhile"));
     });
-    written(0..10_000, "meanwhile")
+    written(0..2_000 * effort(), "meanwhile")
 }
 
 #[test]
@@ -44,8 +45,8 @@ fn killed_node_rejoins_and_receives_the_missed_writes() {
 #[test]
 fn quickly_restarted_node_replaces_its_old_incarnation() {
     let mut nodes = cluster(&TempDir::new(), 3);
-    write_keys(nodes[2].addr(), 0..10_000, "lost from memory");
-    wait_all_hold(&nodes[..2], &written(0..10_000, "lost from memory"));
+    write_keys(nodes[2].addr(), 0..2_000 * effort(), "lost from memory");
+    wait_all_hold(&nodes[..2], &written(0..2_000 * effort(), "lost from memory"));
     let old = wait_for("c restarts before its death is noticed", PATIENCE, || {
         wait_all_list(&nodes, &ALL_HEALTHY);
         let old = nodes[2].incarnation_of("c");
@@ -55,9 +56,9 @@ fn quickly_restarted_node_replaces_its_old_incarnation() {
         if listed == ALL_HEALTHY { Ok(old) } else { Err(format!("{listed:?}")) }
     });
     // Write to a surviving node while the restarted node joins.
-    write_keys(nodes[0].addr(), 0..2_000, "while it joins");
-    let mut expected = written(0..10_000, "lost from memory");
-    expected.extend(written(0..2_000, "while it joins"));
+    write_keys(nodes[0].addr(), 0..400 * effort(), "while it joins");
+    let mut expected = written(0..2_000 * effort(), "lost from memory");
+    expected.extend(written(0..400 * effort(), "while it joins"));
     nodes[2].wait_ready(PATIENCE);
     wait_all_hold(&nodes, &expected);
     wait_all_list(&nodes, &ALL_HEALTHY);

@@ -3,16 +3,19 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use crate::shared::effort;
 use crate::shared::http::request;
 use crate::slots::{settled_cluster, wait_settled};
 use crate::support::{Node, PATIENCE, Reply, TempDir, write_keys};
 
-const KEYS: u32 = 5_000;
+fn key_count() -> u32 {
+    1_000 * effort()
+}
 
 /// Checks every key through one node, regardless of which node owns it.
 #[track_caller]
 fn check_keys(node: &Node) {
-    let reads = Vec::from_iter((0..KEYS).map(|number| format!("GET key:{number}")));
+    let reads = Vec::from_iter((0..key_count()).map(|number| format!("GET key:{number}")));
     for (number, value) in node.client().say_all(&reads).into_iter().enumerate() {
         assert_eq!(value, Reply::bulk(&format!("value:{number}:x")), "at {}", node.spec.name);
     }
@@ -25,7 +28,7 @@ fn number(node: &Node) -> u64 {
 #[test]
 fn leaving_node_hands_over_its_slots_without_key_loss() {
     let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec.with("--replicas", "1"));
-    write_keys(nodes[0].addr(), 0..KEYS, "x");
+    write_keys(nodes[0].addr(), 0..key_count(), "x");
     let mut leaver = nodes.remove(3);
     let output = leaver.run(&["leave"]);
     let text = String::from_utf8(output.stdout.clone()).expect("text");
@@ -44,7 +47,7 @@ fn a_restart_moves_no_slots() {
     let dir = TempDir::new();
     // Delay rebalancing, because reading all keys may take long on a busy machine.
     let mut nodes = settled_cluster(&dir, 4, |spec| spec.with("--rebalance-after", "10m"));
-    write_keys(nodes[0].addr(), 0..KEYS, "x");
+    write_keys(nodes[0].addr(), 0..key_count(), "x");
     let before = number(&nodes[0]);
     assert_eq!(nodes[2].terminate(), Some(0));
     std::thread::sleep(Duration::from_secs(1));

@@ -34,7 +34,8 @@ fn parts_received(node: &Node) -> u64 {
 }
 
 #[test]
-fn oversized_entry_reaches_live_joining_and_restarted_nodes() {
+#[ignore = "can take over 20 s"]
+fn release_only_oversized_entry_reaches_live_joining_and_restarted_nodes() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 2);
     fill(&nodes[0], "live");

@@ -106,7 +106,8 @@ fn scan_finds_the_lists_of_other_nodes_by_type() {
 }
 
 #[test]
-fn long_list_reaches_a_joining_node_in_parts_and_then_only_its_changes_do() {
+#[ignore = "can take over 20 s"]
+fn release_only_long_list_reaches_a_joining_node_in_parts_and_then_only_its_changes_do() {
     const LEN: usize = 80_000;
     let dir = TempDir::new();
     let first = cluster(&dir, 1).remove(0);

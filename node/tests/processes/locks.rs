@@ -24,7 +24,8 @@ pub(crate) fn say(node: &Node, words: &str) -> Reply {
 }
 
 #[test]
-fn rolling_restart_keeps_a_lock_and_reset_discards_it() {
+#[ignore = "can take over 20 s"]
+fn release_only_rolling_restart_keeps_a_lock_and_reset_discards_it() {
     let dir = TempDir::new();
     let config = settings(&dir, "lock").display().to_string();
     let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--config", &config));

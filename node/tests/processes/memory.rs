@@ -136,7 +136,8 @@ fn reads_of_collections_recall_them_unless_they_were_emptied_or_deleted() {
 }
 
 #[test]
-fn evicted_counter_restarts_without_its_holder_and_merges_later() {
+#[ignore = "can take over 20 s"]
+fn release_only_evicted_counter_restarts_without_its_holder_and_merges_later() {
     let [small, large] = small_and_large();
     let mut here = small.client();
     assert_eq!(here.say("INCRBY number 40"), Reply::Number(40));

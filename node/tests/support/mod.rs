@@ -28,6 +28,11 @@ pub(crate) fn effort() -> u32 {
     std::env::var("RUMOUR_TEST_EFFORT").map_or(1, |effort| effort.parse().expect("the effort is a number"))
 }
 
+/// Returns the first case, or all of them if `RUMOUR_TEST_EFFORT` asks for the long form of a test.
+pub(crate) fn first_or_all<T, const N: usize>(cases: [T; N]) -> impl Iterator<Item = T> {
+    cases.into_iter().take(if effort() > 1 { N } else { 1 })
+}
+
 /// Polls `ask` until it succeeds. Panics with the last error after `within`.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
@@ -35,17 +40,24 @@ pub(crate) fn wait_for<T>(what: &str, within: Duration, mut ask: impl FnMut() ->
     loop {
         // The limit applies to the polled state, so a poll that started in time still counts.
         let late = began.elapsed() > within;
+        let asked = Instant::now();
         match ask() {
             Ok(answer) => return answer,
             Err(why) if late => panic!("not within {within:?}: {what}; last: {why}"),
-            // Long waits poll less often, because a poll may start a process.
-            Err(_) => std::thread::sleep(began.elapsed().clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)),
+            Err(_) => std::thread::sleep(poll_pause(began.elapsed(), asked.elapsed())),
         }
     }
 }
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
+const COSTLY_POLL_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// Long waits poll less often, above all if a poll is costly because it starts a process or reads all keys.
+fn poll_pause(waited: Duration, poll_took: Duration) -> Duration {
+    let for_cost = (3 * poll_took).min(waited / 8).min(COSTLY_POLL_PAUSE_MAX);
+    waited.clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX).max(for_cost)
+}
 
 /// Polls `ask` until its answer satisfies `holds`, and returns that answer. Panics after [`PATIENCE`].
 #[track_caller]

@@ -14,6 +14,8 @@ use tokio::time::sleep;
 
 use crate::determinism::WALL_BUDGET;
 
+use crate::{is_long_form, output_of};
+
 type Counter = PNCounter<u64>;
 type Set = Orswot<usize, u64>;
 type SetsByName = Map<usize, Set, u64>;
@@ -91,6 +93,19 @@ fn simulation() -> Simulation {
         .configure(|_, node| founder(node))
 }
 
+/// Runs the script with one seed, or with three in the long form.
+fn check_seeds<F, Fut>(simulation: Simulation, script: F)
+where
+    F: FnOnce(Cluster) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = ()> + 'static,
+{
+    if is_long_form() {
+        simulation.test(script);
+    } else {
+        output_of(simulation.run(script));
+    }
+}
+
 async fn partition(cluster: &Cluster) {
     cluster.cut(Cut::BothWays, &[0, 1], &[2, 3]);
     sleep(15 * SECOND).await;
@@ -103,7 +118,7 @@ async fn heal(cluster: &Cluster) {
 
 #[test]
 fn three_types_converge_through_a_partition_and_a_restart() {
-    simulation().test(async |cluster| {
+    check_seeds(simulation(), async |cluster| {
         sleep(FOUNDING).await;
         let mut history = History::default();
         for _ in 0..3 {
@@ -132,7 +147,7 @@ fn three_types_converge_through_a_partition_and_a_restart() {
 fn node_that_owns_nothing_keeps_its_actor_beside_near_copies() {
     let simulation = simulation()
         .configure(|number, node| if number == 3 { node.own_nothing().near_memory(1 << 20) } else { node });
-    simulation.test(async |cluster| {
+    check_seeds(simulation, async |cluster| {
         sleep(FOUNDING).await;
         let mut history = History::default();
         for _ in 0..3 {
@@ -146,7 +161,7 @@ fn node_that_owns_nothing_keeps_its_actor_beside_near_copies() {
 /// The other side's later updates keep the old state, which must not hide the updates that follow the delete.
 #[test]
 fn updates_after_a_delete_survive_a_merge_with_the_old_state() {
-    simulation().test(async |cluster| {
+    check_seeds(simulation(), async |cluster| {
         sleep(FOUNDING).await;
         let mut history = History::default();
         history.add_at(&cluster, &NODES).await;
@@ -165,7 +180,7 @@ fn updates_after_a_delete_survive_a_merge_with_the_old_state() {
 fn evicted_keys_start_again_with_new_actors() {
     let full = simulation()
         .configure(|_, node| founder(node).max_memory(100_000).eviction(EvictionPolicy::AllKeysLru));
-    full.test(async |cluster| {
+    check_seeds(full, async |cluster| {
         sleep(FOUNDING).await;
         let mut before = History::default();
         before.add_at(&cluster, &NODES).await;
@@ -190,7 +205,7 @@ fn evicted_keys_start_again_with_new_actors() {
 /// If two updates had the same dot, a merge of their sets would drop both numbers.
 #[test]
 fn update_after_a_cancelled_one_survives() {
-    simulation().test(async |cluster| {
+    check_seeds(simulation(), async |cluster| {
         sleep(FOUNDING).await;
         let mut history = History::default();
         history.add_at(&cluster, &NODES).await;

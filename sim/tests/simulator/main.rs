@@ -43,6 +43,15 @@ mod typed_versions;
 
 use rumour_sim::runner::{Outcome, RunError};
 
+fn is_long_form() -> bool {
+    std::env::var("RUMOUR_TEST_EFFORT").is_ok_and(|effort| effort != "1")
+}
+
+/// Returns the first case, or all of them if `RUMOUR_TEST_EFFORT` asks for the long form of a test.
+fn first_or_all<T, const N: usize>(cases: [T; N]) -> impl Iterator<Item = T> {
+    cases.into_iter().take(if is_long_form() { N } else { 1 })
+}
+
 /// Asserts that a run has finished without a violation, and returns its output.
 #[track_caller]
 fn output_of<T>(outcome: Result<Outcome<T>, RunError>) -> T {

@@ -12,7 +12,7 @@ use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::output_of;
+use crate::{first_or_all, output_of};
 
 const SECOND: Duration = Duration::from_secs(1);
 const CALLERS_PER_NODE: usize = 4;
@@ -51,9 +51,12 @@ async fn increment(handle: &TypedCache<usize>, attempts: &Cell<usize>) -> Vec<us
 
 #[test]
 fn concurrent_updates_at_all_nodes_lose_none_and_take_turns() {
-    for (nodes, copies, route) in
-        [(3, 3, Route::Local), (5, 2, Route::Local), (3, 1, Route::Decisions), (4, 2, Route::All)]
-    {
+    for (nodes, copies, route) in first_or_all([
+        (5, 2, Route::Local),
+        (3, 3, Route::Local),
+        (3, 1, Route::Decisions),
+        (4, 2, Route::All),
+    ]) {
         output_of(simulation(nodes, copies, route).run(move |cluster| async move {
             let handles = handles(&cluster).await;
             let attempts = Cell::new(0);

@@ -16,7 +16,7 @@ use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut, node_name};
 use tokio::time::sleep;
 
-use crate::output_of;
+use crate::{first_or_all, output_of};
 
 /// Long enough for a failover or a start, and far below `ACCEPT_LOSS_AFTER`.
 const SETTLING: Duration = Duration::from_secs(40);
@@ -124,7 +124,7 @@ fn assert_session_is_gone(cluster: &Cluster) {
 
 #[test]
 fn restarted_majority_waits_for_the_node_with_the_data() {
-    for simulation in [without_snapshots(), with_locations(3)] {
+    for simulation in first_or_all([without_snapshots(), with_locations(3)]) {
         output_of(simulation.run(|cluster| async move {
             fill(&cluster).await;
             cluster.cut(Cut::BothWays, &[0, 1], &[2]);
@@ -142,7 +142,7 @@ fn restarted_majority_waits_for_the_node_with_the_data() {
 
 #[test]
 fn wait_ends_by_time_or_by_one_command() {
-    for has_operator in [false, true] {
+    for has_operator in first_or_all([true, false]) {
         output_of(without_snapshots().run(move |cluster| async move {
             fill(&cluster).await;
             cluster.crash(2);
@@ -182,7 +182,7 @@ fn snapshot_waits_for_a_silent_member_until_it_is_forgotten() {
 
 #[test]
 fn snapshot_that_the_survivor_has_missed_is_loaded() {
-    for (locations, silence) in [(1, Duration::ZERO), (3, Duration::ZERO), (3, SETTLING)] {
+    for (locations, silence) in first_or_all([(1, Duration::ZERO), (3, Duration::ZERO), (3, SETTLING)]) {
         output_of(with_locations(locations).run(move |cluster| async move {
             fill(&cluster).await;
             cluster.pause(2);

@@ -11,7 +11,7 @@ use rumour_sim::cluster::{Cluster, node_name};
 use rumour_sim::net::LinkFaults;
 use tokio::time::{Instant, sleep};
 
-use crate::output_of;
+use crate::{first_or_all, output_of};
 
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 3;
@@ -64,7 +64,7 @@ async fn holds_count(cluster: &Cluster, node: usize, count: u8) -> bool {
 
 #[test]
 fn slow_follower_delays_no_write() {
-    for round_trip_ms in [300, 600, 1_500, 2_400, 3_000] {
+    for round_trip_ms in first_or_all([1_500, 300, 600, 2_400, 3_000]) {
         output_of(preset().run(move |cluster| async move {
             let [primary, near, far] = roles(&cluster).await;
             set_round_trip(&cluster, far, round_trip_ms);
@@ -225,7 +225,7 @@ fn check_quick_majority(nodes: usize, slow: &'static [usize], round_trip_ms: u64
 
 #[test]
 fn slow_primary_is_replaced() {
-    for round_trip_ms in [400, 1_200, 1_600, 1_900, 2_100, 2_400, 3_000, 6_000] {
+    for round_trip_ms in first_or_all([1_900, 400, 1_200, 1_600, 2_100, 2_400, 3_000, 6_000]) {
         check_quick_majority(3, &[0], round_trip_ms);
     }
 }

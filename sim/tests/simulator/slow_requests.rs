@@ -11,7 +11,7 @@ use rumour_sim::net::LinkFaults;
 use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::output_of;
+use crate::{first_or_all, output_of};
 
 const NODES: usize = 3;
 const KEY: &str = "~large";
@@ -101,7 +101,7 @@ fn with_tuning(tuning: Tuning, kbit_per_second: u64, test: impl AsyncFnOnce(&Slo
 
 #[test]
 fn non_owner_gets_a_large_value() {
-    for kbit_per_second in [8_000, 800] {
+    for kbit_per_second in first_or_all([800, 8_000]) {
         with_links(kbit_per_second, async |slow| {
             let value = slow.store(8 * MB).await;
             let reply = slow.in_time(8 * MB, slow.call(slow.client, "local", &["GET", KEY])).await;
@@ -122,7 +122,7 @@ fn rust_get_outlasts_the_timeout_of_a_request() {
 
 #[test]
 fn large_routed_write_succeeds_and_lets_small_ones_pass() {
-    for kbit_per_second in [4_000, 400] {
+    for kbit_per_second in first_or_all([400, 4_000]) {
         with_links(kbit_per_second, async |slow| {
             let value = value_of(2 * MB);
             let words = ["SET", KEY, &value];
@@ -199,7 +199,7 @@ fn quorum_read_compares_a_collection_after_a_slow_transfer() {
 #[test]
 fn quorum_read_waits_for_a_large_value() {
     // The smaller value fits into a reply.
-    for bytes in [MB, 2 * MB] {
+    for bytes in first_or_all([2 * MB, MB]) {
         with_links(2_000, async move |slow| {
             let other = slow.slow_down_owners().await;
             let value = value_of(bytes);

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::budget::{Budget, Limit};
 use super::{COMPILED_BYTES_LIMIT, Flags, Host, Interpreter, Script};
 use crate::base::kill_switch::KillSwitch;
+use crate::base::trials::first_or_all;
 use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, Protocol, Reply};
 use crate::services::libraries::Callee;
@@ -260,7 +261,9 @@ fn exhausted_memory_cannot_be_caught() {
         "local s = ('a'):rep(2^24) redis.call(s, s, s, s, s)",
         "local s = ('a'):rep(2^24) struct.pack('sss', s, s, s)",
     ] {
-        for catch in ["pcall(f)", "xpcall(f, type)", "coroutine.resume(coroutine.create(f))", "f()"] {
+        for catch in
+            first_or_all(["pcall(f)", "xpcall(f, type)", "coroutine.resume(coroutine.create(f))", "f()"])
+        {
             lua.assert_fails(&format!("local function f() {body} end {catch} return 1"), "memory limit");
         }
     }

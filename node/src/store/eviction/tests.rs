@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
 use super::INDEX_ENTRY_BYTES;
-use crate::base::trials::effort;
+use crate::base::trials::{effort, first_or_all};
 use crate::store::disk::{DiskSettings, DiskStorage};
 use crate::store::disk_index::OnDisk;
 use crate::store::tests::{get, limited, store, write};
@@ -62,7 +62,8 @@ fn unacknowledged_and_recently_used_keys_are_not_evicted() {
 }
 
 #[test]
-fn one_off_keys_do_not_evict_frequently_used_keys() {
+#[ignore = "can take over 20 s"]
+fn release_only_one_off_keys_do_not_evict_frequently_used_keys() {
     let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 150_000);
     let mut ask = |key: String| {
         let is_there = get(&store, key.as_bytes(), 1000).is_some();
@@ -91,7 +92,7 @@ fn one_off_keys_do_not_evict_frequently_used_keys() {
 
 #[test]
 fn keys_read_at_another_owner_are_not_evicted() {
-    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+    for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
         let [reader, replica] = [(); 2].map(|()| limited(policy, 400_000).0);
         reader.collect_hints(true);
         let mut minter = Minter::new(ActorId::new(1));
@@ -250,7 +251,7 @@ const LARGE_BYTES: u64 = 2_500_000;
 
 #[test]
 fn large_store_takes_several_victims_from_each_shard_and_stays_full() {
-    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+    for policy in first_or_all([EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu]) {
         let (store, mut minter) = limited(policy, LARGE_BYTES);
         for n in 0..30_000 {
             let key = format!("k{n}");
@@ -273,7 +274,7 @@ fn large_store_takes_several_victims_from_each_shard_and_stays_full() {
 
 #[test]
 fn batches_spare_used_pinned_and_unacknowledged_keys() {
-    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+    for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
         let (store, mut minter) = limited(policy, LARGE_BYTES);
         let named = |prefix: &str| Vec::from_iter((0..500).map(|n| Bytes::from(format!("{prefix}{n}"))));
         let (used, pinned) = (named("used"), named("pinned"));

@@ -187,10 +187,19 @@ impl Store {
 
     /// Returns the slot and the first bucket of each step. No shard may be locked while the iterator advances.
     fn compaction_steps(&self) -> impl Iterator<Item = (usize, usize)> {
-        (0..SHARDS * SLOTS_PER_SHARD).flat_map(move |slot| {
+        (0..SHARDS).flat_map(move |shard| self.slots_with_records(shard)).flat_map(move |slot| {
             let buckets = self.shard(slot).slot(slot % SLOTS_PER_SHARD).records.num_buckets();
             (0..buckets).step_by(BUCKETS_PER_STEP).map(move |first_bucket| (slot, first_bucket))
         })
+    }
+
+    /// Returns a shard's slots that have records. Most slots of a small store have none.
+    fn slots_with_records(&self, shard: usize) -> impl Iterator<Item = usize> + use<> {
+        let first = shard * SLOTS_PER_SHARD;
+        let shard = self.shard(first);
+        let is_empty: [bool; SLOTS_PER_SHARD] =
+            std::array::from_fn(|index| shard.slot(index).records.is_empty());
+        (first..first + SLOTS_PER_SHARD).filter(move |slot| !is_empty[slot - first])
     }
 
     fn regions(&self) -> Regions {

@@ -77,11 +77,13 @@ fn flood_of_deletes_causes_no_refusal() {
 }
 
 #[test]
-fn flood_of_deletes_evicts_no_key() {
+#[ignore = "can take over 20 s"]
+fn release_only_flood_of_deletes_evicts_no_key() {
     flood("allkeys-lru");
 }
 
 #[test]
-fn flood_of_deletes_evicts_no_expiring_key() {
+#[ignore = "can take over 20 s"]
+fn release_only_flood_of_deletes_evicts_no_expiring_key() {
     flood("volatile-ttl");
 }

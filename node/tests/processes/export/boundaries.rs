@@ -111,7 +111,7 @@ fn assert_boundaries(program: &'static str, target: &str, servers: &str) {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn every_boundary_works_in_redis() {
+fn release_only_every_boundary_works_in_redis() {
     assert_boundaries("redis-server", "redis", "before Redis 8.8 or Valkey 9.1");
 }
 

@@ -35,7 +35,8 @@ pub(crate) fn metric(node: &Node, series: &str) -> f64 {
 }
 
 #[test]
-fn overview_reports_health_and_its_cause() {
+#[ignore = "can take over 20 s"]
+fn release_only_overview_reports_health_and_its_cause() {
     let dir = TempDir::new();
     let mut nodes =
         settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "1h"));

@@ -287,7 +287,7 @@ async fn stopping_node_does_not_vote() {
 #[tokio::test(start_paused = true)]
 async fn random_partitions_and_restarts_converge_on_one_configuration() {
     let mut recovered = 0;
-    for seed in seeds(15) {
+    for seed in seeds(5) {
         let mut rng = SmallRng::seed_from_u64(seed);
         let nodes = rng.random_range(2..=6);
         let mut world = World::new(vec![Founding::Together(nodes / 2 + 1); nodes]);

@@ -34,7 +34,8 @@ fn cost(a: &Arc<Replica>, b: &Arc<Replica>) -> String {
 /// Returns the session costs for 0, 1, 10 and 1,000 changed keys, and for filling an empty node.
 fn costs(keys: usize) -> [String; 5] {
     let filled = engine_at(1, WRITTEN_MS);
-    (0..keys).for_each(|key| set(&filled, &format!("key{key}"), "value"));
+    let engine = filled.engine();
+    (0..keys).for_each(|key| engine.set_plain(format!("key{key}"), "value"));
     let [none, one, ten, many] = [0, 1, 10, 1_000].map(|changed: usize| {
         let pair = differing(&filled, (0..keys).step_by(keys / changed.max(1)).take(changed));
         for node in &pair {

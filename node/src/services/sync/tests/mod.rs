@@ -353,10 +353,11 @@ fn recreated_key_wins_over_an_uncollected_tombstone() {
 #[test]
 fn tombstones_are_collected_in_bounded_batches() {
     let node = engine_at(1, WRITTEN_MS);
+    let engine = node.engine();
     for number in 0..12_000 {
         let key = format!("k{number}");
-        set(&node, &key, "v");
-        delete(&node, &key);
+        engine.set_plain(&key, "v");
+        engine.delete(key.as_bytes()).expect("serves");
     }
     node.collect(Instant::now());
     assert_eq!(node.store.tombstones(), 12_000, "they are dated when they are first looked at");
