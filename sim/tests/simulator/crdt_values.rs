@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::determinism::WALL_BUDGET;
-
 use crate::{is_long_form, output_of};
 
 type Counter = PNCounter<u64>;
