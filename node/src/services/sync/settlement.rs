@@ -182,11 +182,13 @@ impl SyncService {
                 // New owners may have copied stale values that this node has evicted since.
                 store.progress().request_repairs_if_gained(handover.debt.oldest(), clock);
             }
-            tracing::info!(
-                purged.dropped,
-                purged.kept,
-                "dropped keys whose latest writes a peer had evicted"
-            );
+            if purged.dropped > 0 || purged.kept > 0 {
+                tracing::info!(
+                    purged.dropped,
+                    purged.kept,
+                    "dropped keys whose latest writes a peer had evicted"
+                );
+            }
         }
         Ok(self.replica.clock.send_time())
     }

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use rumour::MemberState;
 use tokio::time::{Instant, sleep_until};
 
 use super::Run;
@@ -69,10 +70,20 @@ fn statuses(run: &Run) -> Vec<NodeStatus> {
             let at = members.binary_search_by(|member| member.node.as_str().cmp(&node.name));
             at.ok().map(|at| members[at].state)
         }));
-        let seen_as = seen.iter().max_by_key(|state| seen.iter().filter(|other| other == state).count());
-        NodeStatus { process: run.fleet.process(number), seen_as: seen_as.copied().flatten() }
+        NodeStatus { process: run.fleet.process(number), seen_as: prevailing_state(&seen) }
     };
     run.plan.nodes.iter().enumerate().map(status).collect()
+}
+
+/// Returns the most frequent state. In a tie, the peers that reach the node prevail, because they form a majority
+/// together with it.
+fn prevailing_state(seen: &[Option<MemberState>]) -> Option<MemberState> {
+    let rank = |state: &Option<MemberState>| {
+        let votes = seen.iter().filter(|other| *other == state).count();
+        let is_reached = !matches!(state, None | Some(MemberState::Suspect | MemberState::Down));
+        (votes, is_reached)
+    };
+    seen.iter().copied().max_by_key(rank).flatten()
 }
 
 fn bytes_between_zones(run: &Run) -> u64 {
@@ -80,4 +91,19 @@ fn bytes_between_zones(run: &Run) -> u64 {
     let links =
         links_between(&all, &all, true).into_iter().filter(|(from, to)| nodes[*from].zone != nodes[*to].zone);
     links.map(|(from, to)| run.world.network().link_bytes(node_address(from), node_address(to))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn isolated_node_does_not_make_the_majority_look_suspect() {
+        let healthy = Some(MemberState::Healthy);
+        for lost in [Some(MemberState::Suspect), Some(MemberState::Down), None] {
+            assert_eq!(prevailing_state(&[healthy, lost]), healthy);
+            assert_eq!(prevailing_state(&[lost, healthy]), healthy);
+            assert_eq!(prevailing_state(&[lost, lost, healthy]), lost);
+        }
+    }
 }
