@@ -29,6 +29,10 @@ const SHRINKING_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 50;
 /// The minimum amount of memory worth returning, unless a tenth of the used memory is more.
 const TRIM_BYTES_MIN: u64 = 8 * 1024 * 1024;
+/// A process below this size is also trimmed regularly. Its heap has few gaps to visit, and the buffers that a
+/// transfer of slots leaves behind are a large share of it, although they stay below `TRIM_BYTES_MIN`.
+const SMALL_PROCESS_BYTES: u64 = 96 * 1024 * 1024;
+const REGULAR_TRIM_INTERVAL: Duration = Duration::from_secs(30);
 /// The resident memory that a process needs besides its entries, even without fragmentation.
 const BASE_BYTES: u64 = 30 * 1024 * 1024;
 /// Compaction ends after this many rounds in a row have gained nothing.
@@ -146,6 +150,7 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
     let engine = &heap.engine;
     let mut known = Excess::default();
     let mut rests_until = Instant::now();
+    let mut trimmed_at = Instant::now();
     let mut removal = MassRemoval::default();
     loop {
         // The measurement fails while the process has no file descriptor to spare.
@@ -163,7 +168,12 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
             if tokio::task::spawn_blocking(move || moved.reclaim(is_full)).await.unwrap_or(true) {
                 known = Excess { left: excess_of(engine).unwrap_or(before), used: allocated_bytes(engine) };
             }
-            rests_until = Instant::now() + (began.elapsed() * REST_FACTOR).min(RECHECK_INTERVAL);
+            trimmed_at = Instant::now();
+            rests_until = trimmed_at + (began.elapsed() * REST_FACTOR).min(RECHECK_INTERVAL);
+        } else if !is_shrinking && is_regular_trim_due(before, used, trimmed_at.elapsed()) {
+            // This fails only while the runtime shuts down.
+            let _ = tokio::task::spawn_blocking(trim).await;
+            trimmed_at = Instant::now();
         }
         let pause = if is_full {
             FULL_RECHECK_INTERVAL
@@ -174,6 +184,10 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
         };
         let _ = timeout(pause, heap.reached_ceiling.notified()).await;
     }
+}
+
+fn is_regular_trim_due(excess: u64, used: u64, since_trim: Duration) -> bool {
+    excess > BASE_BYTES && used + excess < SMALL_PROCESS_BYTES && since_trim >= REGULAR_TRIM_INTERVAL
 }
 
 fn excess_of(engine: &Engine) -> Option<u64> {
@@ -278,6 +292,16 @@ mod tests {
         assert!((0..=POSTPONED_CHECKS_LIMIT).any(|_| !removal.handle_check(10 * MB, 200_000)));
         assert!(!removal.handle_check(5_000 * MB, 0));
         assert!((0..100).rev().all(|left| removal.handle_check(left * 50 * MB, 0)), "a long removal");
+    }
+
+    #[test]
+    fn small_process_returns_buffers_that_were_in_use_at_the_last_trim() {
+        let known = Excess { left: 60 * MB, used: 4 * MB };
+        assert!(!known.is_worth_it(60 * MB, 4 * MB), "freeing them does not change the excess");
+        assert!(is_regular_trim_due(60 * MB, 4 * MB, REGULAR_TRIM_INTERVAL));
+        assert!(!is_regular_trim_due(60 * MB, 4 * MB, RECHECK_INTERVAL));
+        assert!(!is_regular_trim_due(60 * MB, 1_000 * MB, REGULAR_TRIM_INTERVAL));
+        assert!(!is_regular_trim_due(20 * MB, 4 * MB, REGULAR_TRIM_INTERVAL));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use rumour_transport::NodeId;
 
-use super::{Configuration, Replicas, RingEpoch, Share, Table, memo};
+use super::{Assignment, Configuration, Replicas, RingEpoch, Share, memo};
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
 
@@ -45,7 +45,7 @@ struct Kinds {
 enum Rows {
     /// Every slot has the same owners.
     Alike(Vec<u8>),
-    Table(Arc<Table>),
+    Table(Arc<Assignment>),
 }
 
 impl Rows {
@@ -68,8 +68,8 @@ impl Rows {
 }
 
 impl Owners {
-    /// Computes the owners. Takes as long as [`Table::new`] unless this process has cached the table for
-    /// these members.
+    /// Computes the owners. Takes as long as [`Table::new`](super::Table::new) unless this process has cached
+    /// the table for these members.
     pub(crate) fn of(configuration: &Configuration) -> Self {
         let former = configuration.former().map(|former| &former.members[..]).unwrap_or_default();
         Self {

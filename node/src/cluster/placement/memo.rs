@@ -10,12 +10,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Share, Table};
+use super::{Assignment, Share, Table};
 
 /// The maximum number of cached tables.
 const TABLES_LIMIT: usize = 16;
 
-static TABLES: Memo<u128, Table> = Memo::new(TABLES_LIMIT);
+static TABLES: Memo<u128, Assignment> = Memo::new(TABLES_LIMIT);
 
 /// The latest results of a pure function.
 pub(super) struct Memo<K, V> {
@@ -49,8 +49,8 @@ impl<K: PartialEq, V> Memo<K, V> {
 }
 
 /// Returns the table for `members` with `per_slot` owners per slot.
-pub(super) fn table(members: &[Share], per_slot: usize) -> Arc<Table> {
-    TABLES.get_or_compute(key(members, per_slot), || Table::among(members, per_slot))
+pub(super) fn table(members: &[Share], per_slot: usize) -> Arc<Assignment> {
+    TABLES.get_or_compute(key(members, per_slot), || Table::among(members, per_slot).assignment)
 }
 
 /// Returns a hash of all the inputs to placement.

@@ -68,12 +68,26 @@ pub(crate) use suspension::Suspension;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Table {
     nodes: Vec<NodeId>,
-    /// The owners of each slot in rank order, as `per_slot` indices into `nodes` per slot.
+    assignment: Assignment,
+    spread: Spread,
+}
+
+/// The part of a [`Table`] that a running node keeps. The draws behind it are several times larger.
+#[derive(Debug, Clone, PartialEq)]
+struct Assignment {
+    /// The owners of each slot in rank order, as `per_slot` indices into the members per slot.
     owners: Vec<u8>,
     per_slot: usize,
     /// The slots that each node owns.
     of_node: Vec<SlotSet>,
-    spread: Spread,
+}
+
+impl Assignment {
+    /// Returns the owners of a slot as indices into the member list.
+    fn owner_indices(&self, slot: u16) -> &[u8] {
+        let first = usize::from(slot) * self.per_slot;
+        &self.owners[first..first + self.per_slot]
+    }
 }
 
 impl Table {
@@ -102,7 +116,7 @@ impl Table {
             chosen.iter().for_each(|owner| of_node[usize::from(*owner)].insert(slot as u16));
             owners.extend(chosen);
         }
-        Self { nodes, owners, per_slot, of_node, spread }
+        Self { nodes, assignment: Assignment { owners, per_slot, of_node }, spread }
     }
 
     /// Returns the owners of a slot in rank order.
@@ -110,13 +124,7 @@ impl Table {
     /// # Panics
     /// If there is no such slot.
     pub fn owners(&self, slot: u16) -> impl ExactSizeIterator<Item = &NodeId> {
-        self.owner_indices(slot).iter().map(|owner| &self.nodes[usize::from(*owner)])
-    }
-
-    /// Returns the owners of a slot as indices into the member list.
-    fn owner_indices(&self, slot: u16) -> &[u8] {
-        let first = usize::from(slot) * self.per_slot;
-        &self.owners[first..first + self.per_slot]
+        self.assignment.owner_indices(slot).iter().map(|owner| &self.nodes[usize::from(*owner)])
     }
 
     /// Returns all members in rank order for a slot: first its owners, then the members that would replace
@@ -142,7 +150,7 @@ impl Table {
     /// Returns the slots that a node owns, in ascending order.
     pub fn slots_of(&self, node: &NodeId) -> impl Iterator<Item = u16> {
         let member = self.nodes.iter().position(|member| member == node);
-        member.into_iter().flat_map(|member| self.of_node[member].iter())
+        member.into_iter().flat_map(|member| self.assignment.of_node[member].iter())
     }
 }
 
