@@ -29,7 +29,7 @@ fn alike(members: std::ops::Range<usize>) -> Vec<Share> {
 
 fn loads(table: &Table) -> BTreeMap<NodeId, usize> {
     let mut loads = vec![0; table.nodes.len()];
-    table.owners.iter().for_each(|owner| loads[usize::from(*owner)] += 1);
+    table.assignment.owners.iter().for_each(|owner| loads[usize::from(*owner)] += 1);
     table.nodes.iter().cloned().zip(loads).collect()
 }
 
@@ -176,7 +176,7 @@ fn a_table_is_the_same_in_every_build() {
     let members = (0..7).map(|name| member(name, 1 + name as u16 % 3, name % 3)).collect();
     let table = Table::new(&configuration(3, members));
     let mut hash = xxhash_rust::xxh3::Xxh3::new();
-    hash.update(&table.owners);
+    hash.update(&table.assignment.owners);
     assert_eq!(hash.digest(), 5_400_705_140_226_516_722);
 }
 
