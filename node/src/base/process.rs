@@ -122,7 +122,8 @@ impl ProcessorTime {
     }
 }
 
-#[cfg(all(test, feature = "door"))]
+#[cfg(test)]
+#[cfg(feature = "door")]
 mod tests {
     use super::*;
 
