@@ -29,6 +29,7 @@ FULL_SHARE = 0.9
 # A pause first lets the work of the last requests end, and then measures the idle CPU.
 DRAIN_S = 1
 IDLE_S = 2
+STOP_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
 
 HEADER = """\
        requests |    resident MB     | least | idle, % |      for each request       |
@@ -187,6 +188,14 @@ def positive(text: str) -> float:
     return number
 
 
+def exit_with_cleanup(received: int, _frame: object) -> None:
+    """Exits by an exception, so that `running` kills the nodes."""
+    # A signal to the process group is followed by one from .ci/soak, which would interrupt the cleanup.
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    sys.exit(128 + received)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="run", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("binary", help="an optimised build of rumour")
@@ -199,8 +208,10 @@ def main() -> None:
 
     enter_namespace()
     members.count_peer_bytes()
-    # The default action would leave the nodes running.
-    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    for number in STOP_SIGNALS:
+        # `nohup` and background jobs ignore some signals on purpose.
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, exit_with_cleanup)
     with running(options.binary, NODES, ["--replicas=3", f"--max-memory={options.max_memory}"]) as cluster:
         run = LongRun(cluster, PacedLoad(options.rate))
         try:
