@@ -98,7 +98,8 @@ enum Isolation<'a> {
 /// A guard that holds the lock for one connection.
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
-    /// Set during a series, or if all work is one unit. Slots must be unlocked before `shared` is dropped.
+    /// The lock that keeps other writers away across consecutive exclusive commands, or for a whole unit. Slots must
+    /// be unlocked before `shared` is dropped.
     isolation: Option<Isolation<'a>>,
     /// The read guard. It is `None` while the lock is held exclusively or released.
     shared: Option<RwLockReadGuard<'a, ()>>,

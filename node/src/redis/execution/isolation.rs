@@ -120,7 +120,8 @@ impl Executor {
         result
     }
 
-    /// Tracking begins in `run`, and would miss the changes since earlier snapshots.
+    /// Returns whether the connection's reads are tracked. They must not use snapshots that were taken before `run`,
+    /// where tracking begins, or the client would miss a change in between.
     fn is_tracked(&self) -> bool {
         self.session.tracking.is_some() || self.session.key_log.is_some()
     }

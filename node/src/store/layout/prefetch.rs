@@ -105,8 +105,8 @@ impl Store {
         }
     }
 
-    /// Prefetches what the removal of these keys of the shard `index` needs. Each has a slot within the shard, and a
-    /// hash.
+    /// Prefetches the memory of keys that are about to be removed from the shard `index`. Each key is given as its
+    /// slot within the shard and its hash.
     pub(in crate::store) fn prefetch_victims(
         &self,
         index: usize,
