@@ -1,4 +1,4 @@
-//! Tests flushes and the `RUMOUR.*` writes, which no key sends to a primary, in clusters that route everything.
+//! Tests flushes and the `RUMOUR.*` writes, most of which no key sends to a primary, in clusters that route everything.
 
 use rumour::placement::Replicas;
 use rumour::{Partition, Route};
@@ -59,6 +59,7 @@ fn only_a_majority_flushes_and_accepts_extension_writes() {
         "FLUSHALL",
         "FLUSHDB",
         "RUMOUR.SET k other",
+        "RUMOUR.SET k other TOKEN 00",
         "RUMOUR.INVALIDATE PREFIX k",
         "RUMOUR.RELEASE k TOKEN 00 NOTHING 5",
     ];

@@ -3,7 +3,7 @@
 use std::num::{NonZeroU16, NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use rumour::internals::LocalServer;
 use rumour::placement::Replicas;
 use rumour::{Partition, Route};
@@ -231,6 +231,29 @@ fn release_only_answered_unrouted_writes_of_the_minority_survive() {
         assert_everywhere(&cluster, "EXISTS own other; EXISTS page:1 tagged", ":2 :0").await;
         assert_everywhere(&cluster, "GET replaced", "$1 1").await;
         assert_everywhere(&cluster, "SMISMEMBER set a b c d", "*4 :1 :1 :0 :1").await;
+    });
+}
+
+#[test]
+fn tagged_write_is_ordered_by_the_primary_and_undone_if_unanswered() {
+    simulate(3, 0, |cluster, nodes| async move {
+        // In either order, the unconditional write remains.
+        for delay_ms in 0..10 {
+            let tagged = format!("SELECT 1; RUMOUR.SET page:{delay_ms} old TAGS 1 tag");
+            let conditional = format!("SELECT 1; SET page:{delay_ms} other NX");
+            let delayed = async {
+                sleep(Duration::from_millis(delay_ms)).await;
+                call(&cluster, nodes[0], &conditional).await
+            };
+            join(call(&cluster, nodes[1], &tagged), delayed).await;
+            sleep(SECOND / 5).await;
+            assert_everywhere(&cluster, &format!("SELECT 1; GET page:{delay_ms}"), "+OK $3 old").await;
+        }
+
+        cluster.cut(Cut::BothWays, &nodes[..1], &nodes[1..]);
+        leave_unanswered(&cluster, nodes[0], "SELECT 1; RUMOUR.SET page:0 new TAGS 1 other").await;
+        assert_undone(&cluster, &nodes, &[]).await;
+        assert_everywhere(&cluster, "SELECT 1; GET page:0; RUMOUR.TAGS page:0 tag", "+OK $3 old *1 :1").await;
     });
 }
 

@@ -221,6 +221,12 @@ impl Command {
         self
     }
 
+    /// Sets the test for requests that a primary can execute. The node that receives any other executes it.
+    pub(crate) const fn routable_if(mut self, is_routable: fn(Args<'_>) -> bool) -> Self {
+        self.routing = Routing::WithAllIf(is_routable);
+        self
+    }
+
     /// Sets how a blocking request states its timeout, and how it is rewritten before its first attempt.
     pub(crate) const fn blocks(
         mut self,

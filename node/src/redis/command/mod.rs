@@ -64,6 +64,8 @@ pub(crate) enum Routing {
     Never,
     /// Only with `route = all`.
     WithAll,
+    /// Like `WithAll` for the requests that pass the test, and like `Never` for the others.
+    WithAllIf(fn(Args<'_>) -> bool),
     /// Also with `route = decisions`, if the test says that the request's effect depends on the current
     /// value, so that two nodes could decide differently.
     Decides(fn(Args<'_>) -> bool),
@@ -177,6 +179,12 @@ impl Command {
     #[inline]
     pub(crate) fn is_coordinated(&self) -> bool {
         matches!(self.routing, Routing::Always) || self.has(flag::BLOCKING)
+    }
+
+    /// Returns whether some requests of the command are not routed under any `route` setting.
+    #[inline]
+    pub(crate) fn may_stay_unrouted(&self) -> bool {
+        matches!(self.routing, Routing::Never | Routing::WithAllIf(_))
     }
 
     /// Returns whether a request may have `len` arguments, including the name.

@@ -47,7 +47,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .extra_key_positions(set_clauses::parents)
         .key_use(|_, at| if at == 0 { KeyUse::Write } else { KeyUse::Read })
-        .never_routed()
+        // Only the node that issued a token knows it.
+        .routable_if(set_clauses::has_no_token)
         .strong_use(StrongUse::Refused)
         .sets_expiry(has_expiry_option)
         .event(|_, _| "set")

@@ -63,6 +63,11 @@ pub(crate) fn parents(args: Args<'_>) -> Range<usize> {
     SetClauses::parse(args).map(|clauses| clauses.parents).unwrap_or_default()
 }
 
+/// Returns whether the clauses are well-formed and do not include `TOKEN`.
+pub(crate) fn has_no_token(args: Args<'_>) -> bool {
+    SetClauses::parse(args).is_ok_and(|clauses| clauses.token.is_none())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

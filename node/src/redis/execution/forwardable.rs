@@ -6,7 +6,7 @@ use super::transaction::{Transaction, TransactionState};
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::Access;
-use crate::redis::command::{Command, Keys, Routing, flag};
+use crate::redis::command::{Command, Keys, flag};
 use crate::redis::protocol::{Args, Protocol, Reply};
 use crate::redis::session::Session;
 
@@ -28,7 +28,7 @@ pub(super) fn has_other_owner(
             || command.has(flag::NO_MULTI) && !matches!(keys[..], [key] if !engine.loads_key(key))
     };
     let stays = |command: &Command| {
-        command.has(flag::FLUSHES) || matches!(command.routing, Routing::Never) && needs_this_node(command)
+        command.has(flag::FLUSHES) || command.may_stay_unrouted() && needs_this_node(command)
     };
     !keys.iter().all(|key| engine.serves_key(key))
         && !transaction.open().is_some_and(Transaction::has_failed)
@@ -87,7 +87,7 @@ pub(super) fn is_short(command: &Command, args: Args<'_>) -> bool {
     !command.is_blind_write(args)
         && !command.exclusive
         && !command.has(flag::MOVABLE_KEYS)
-        && !matches!(command.routing, Routing::Never)
+        && !command.may_stay_unrouted()
 }
 
 /// Returns the command and the key if the request is [short](is_short).

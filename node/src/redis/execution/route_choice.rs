@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::{Queued, TransactionState};
+use super::version_4;
 use crate::base::route::Route;
 use crate::cluster::slot::slot_of;
 use crate::redis::command::{Command, Control, Routing, flag};
@@ -19,7 +20,8 @@ pub(super) fn routed_slot(
     command: &Command,
     args: Args<'_>,
 ) -> Option<u16> {
-    if !session.authenticated || !command.accepts(args.len()) {
+    if !session.authenticated || !command.accepts(args.len()) || version_4::prevents_routing(session, command)
+    {
         return None;
     }
     let is_watching = || transaction.watched_keys().any(|key| session.route_of(key) >= Route::Decisions);
@@ -55,13 +57,17 @@ pub(super) fn routed_slot(
 pub(super) fn runs_at_receiver(command: &Command, args: Args<'_>) -> bool {
     let uses_data =
         command.may_write() || command.has(flag::READONLY) || command.key_args(args).next().is_some();
-    matches!(command.routing, Routing::Never) || !uses_data && !command.has(flag::SELECTS_DATABASE)
+    match command.routing {
+        Routing::Never => true,
+        Routing::WithAllIf(is_routable) => !is_routable(args),
+        _ => !uses_data && !command.has(flag::SELECTS_DATABASE),
+    }
 }
 
-/// Returns whether a request is a write that no primary can execute, from a client whose reads are routed. Such a
+/// Returns whether a request that has no [`routed_slot`] is a write from a client whose reads are routed. Such a
 /// client expects every node to show the write once it is answered.
 pub(super) fn bypasses_primary(session: &Session, command: &Command, args: Args<'_>) -> bool {
-    matches!(command.routing, Routing::Never)
+    command.may_stay_unrouted()
         && command.has(flag::WRITE)
         && command.accepts(args.len())
         && (command.changes_data)(args)
@@ -96,10 +102,13 @@ mod tests {
     use crate::redis::protocol::OwnedArgs;
 
     #[test]
-    fn extension_commands_run_at_the_receiver() {
+    fn extension_commands_run_at_the_receiver_except_a_set_without_a_token() {
         for name in COMMANDS.names().filter(|name| name.starts_with("rumour.")) {
             let command = COMMANDS.find_by_full_name(name.as_bytes()).unwrap();
-            assert!(runs_at_receiver(command, OwnedArgs::of(&[name, "key", "value"]).args()), "{name}");
+            let plain = OwnedArgs::of(&[name, "key", "value"]);
+            assert_eq!(runs_at_receiver(command, plain.args()), name != "rumour.set", "{name}");
+            let with_token = OwnedArgs::of(&[name, "key", "value", "token", "00"]);
+            assert!(runs_at_receiver(command, with_token.args()), "{name}");
         }
     }
 }

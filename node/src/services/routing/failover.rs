@@ -64,6 +64,13 @@ impl RoutingService {
         self.state.read().primaries.needs_majority()
     }
 
+    /// Returns whether this node or a member is connected to a node of wire version 4.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_old_member(&self) -> bool {
+        let state = self.state.read();
+        state.primaries.old_members().next().is_some()
+    }
+
     /// Returns whether routed commands should be refused at once.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.state.read().primaries.is_cut_off()

@@ -46,6 +46,10 @@ fn release_only_preset_fails_over_between_the_releases() {
     for (count, crashed) in (1..).zip([0, 0, 1, 0, 2, 0]) {
         let survivor = (crashed + 1) % nodes.len();
         nodes[survivor].client().wait_reply("INCR count", &Reply::Number(count));
+        // A primary of the previous release cannot execute this command for another node.
+        for node in &nodes {
+            node.client().wait_reply("RUMOUR.SET page text TAGS 1 layout", &Reply::ok());
+        }
         nodes[crashed].kill();
         nodes[survivor].client().wait_reply("GET count", &Reply::bulk(&count.to_string()));
         nodes[crashed] = specs[crashed].start();

@@ -82,7 +82,7 @@ impl Primaries {
     }
 
     /// Returns the nodes of wire version 4 that this node or a member is connected to, with repetitions.
-    pub(super) fn old_members(&self) -> impl Iterator<Item = &NodeId> {
+    pub(in crate::services::routing) fn old_members(&self) -> impl Iterator<Item = &NodeId> {
         let candidacies = self.members.values().filter_map(|member| member.candidacy.as_ref());
         self.old_peers.iter().chain(candidacies.flat_map(|theirs| &theirs.extension.old_peers))
     }
