@@ -46,6 +46,11 @@ impl Progress {
         debts.has_any() && !confirmations.is_joining() && copies.iter().all(awaits_sync)
     }
 
+    /// Returns whether an owner holds a slot and may lack a write to it.
+    pub(crate) fn may_lack(&self, owner: ActorId, slot: u16, writer: ActorId, time: Hlc) -> bool {
+        self.owners.lock().confirmations.lacking(slot, writer, time).any(|lacking| lacking == owner)
+    }
+
     pub(crate) fn owes_purge(&self, owner: ActorId) -> bool {
         self.owners.lock().debts.owes(owner)
     }

@@ -196,10 +196,12 @@ impl RecentEvictions {
         }
     }
 
-    /// Makes the parked writes of a key count as evicted.
-    pub(crate) fn unpark(&mut self, hash: u64) {
+    /// Makes the parked writes of a key count as evicted if they are lost, given their writer and time.
+    pub(crate) fn unpark(&mut self, hash: u64, is_lost: impl Fn(ActorId, Hlc) -> bool) {
         let all = self.waiting.items.iter_mut().chain(&mut self.settled.items);
-        all.filter(|one| one.hash == hash).for_each(|one| one.is_parked = false);
+        for one in all.filter(|one| one.hash == hash && is_lost(one.writer, one.write.time)) {
+            one.is_parked = false;
+        }
     }
 
     /// Records the settlement time of a write that is not remembered individually.

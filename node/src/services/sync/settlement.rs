@@ -116,6 +116,9 @@ impl SyncService {
             while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
                 sleep(RECHECK_INTERVAL).await;
             }
+            if !self.replica.fanout.queue(peer.node()).outbox.lock().delivers_all_writes() {
+                store.unpark_own_writes(owner);
+            }
             let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
         }

@@ -131,11 +131,16 @@ impl Outbox {
         self.log.records() + self.refused.len() > USUAL_BACKLOG && self.len() > USUAL_BACKLOG
     }
 
+    /// Returns whether the peer gets all of this node's writes without a repair.
+    pub(crate) fn delivers_all_writes(&self) -> bool {
+        (self.acquainted || self.is_from_start) && !self.lacks_unlogged()
+    }
+
     /// Returns the most recently linked incarnation and the timestamp through which it has acknowledged all
     /// writes. All writes up to `queued` must have been queued. Must be called regularly, as the interval
     /// sets the precision of the result.
     pub(crate) fn confirmed(&mut self, queued: Hlc) -> Option<(u64, Hlc)> {
-        let end = ((self.acquainted || self.is_from_start) && !self.lacks_unlogged()).then(|| self.log.end());
+        let end = self.delivers_all_writes().then(|| self.log.end());
         self.progress.offer_time(end, queued);
         Some((self.progress.incarnation()?, self.progress.confirmed_until()))
     }

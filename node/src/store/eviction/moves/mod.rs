@@ -232,6 +232,16 @@ impl Store {
         named.for_each(|(_, parked)| parked.distrust_deltas());
     }
 
+    /// Makes this node's parked writes count as evicted if `owner` may lack them. Call this when a repair has to make up
+    /// for that owner's log: the repair cannot send them, but its end would confirm them.
+    pub(crate) fn unpark_own_writes(&self, owner: ActorId) {
+        for at in self.parked_keys() {
+            self.shard(usize::from(at.slot)).recent.unpark(at.hash, |writer, time| {
+                writer == self.actor && self.progress.may_lack(owner, at.slot, writer, time)
+            });
+        }
+    }
+
     /// Returns the keys whose parked entries wait for a copy.
     pub(crate) fn parked_keys(&self) -> Vec<Position> {
         self.memory.moves.parking.lock().keys.keys().copied().collect()
@@ -251,7 +261,7 @@ impl Store {
             match held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms))) {
                 None if may_wait => continue,
                 Some(true) => shard.recent.retract_parked(at.hash),
-                None | Some(false) => shard.recent.unpark(at.hash),
+                None | Some(false) => shard.recent.unpark(at.hash, |_, _| true),
             }
             parking.remove(at);
         }

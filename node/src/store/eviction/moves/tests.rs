@@ -101,6 +101,19 @@ fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_wri
 }
 
 #[test]
+fn repair_that_replaces_the_log_turns_only_own_parked_writes_into_debts() {
+    for writer in [WRITER, ME] {
+        let store = new_owner();
+        let (set, _) = add(None, 50);
+        let sender = EntrySender { actor: writer, read: at(200) };
+        store.apply(KEY, add(Some(&set), 200).1, 0, Delivery::ByReplication(sender), |_, _| false);
+        assert!(!owes_purge_at(&store, 300));
+        store.unpark_own_writes(SOURCE);
+        assert_eq!(owes_purge_at(&store, 400), writer == ME);
+    }
+}
+
+#[test]
 fn busy_key_causes_no_debt_during_a_long_move() {
     let store = new_owner();
     let (first, _) = add(None, 50);
