@@ -49,6 +49,8 @@ struct Account {
     open: Option<Arc<Debt>>,
     unpaid: Option<Arc<Debt>>,
     paid: Option<Arc<Debt>>,
+    /// The origins of `paid` that cancel an unpaid debt.
+    settled: BTreeMap<ActorId, Hlc>,
     /// The local time of the latest payment.
     paid_at: Hlc,
     /// The local time of the latest addition.
@@ -132,11 +134,17 @@ impl Account {
     }
 
     fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
+        self.pay_except(debt, None, clock);
+    }
+
+    /// Records a payment that does not cancel what the origin `excepted` owes.
+    fn pay_except(&mut self, debt: &Arc<Debt>, excepted: Option<ActorId>, clock: Hlc) {
         debt.merge_into(&mut self.paid);
         self.paid_at = clock;
-        if self.unpaid.as_ref().is_some_and(|unpaid| self.has_paid(unpaid)) {
-            self.unpaid = None;
+        for (origin, added) in debt.origins.iter().filter(|(origin, _)| Some(**origin) != excepted) {
+            raise(&mut self.settled, *origin, *added);
         }
+        self.unpaid.take_if(|unpaid| unpaid.is_within(&self.settled));
     }
 }
 
@@ -246,7 +254,9 @@ impl Debts {
         if !account.has_paid(debt) {
             account.changed = clock;
             if *is_paid || *creditor == self.me {
-                account.pay(debt, clock);
+                // A creditor also reports as paid the debts that it has inherited from others. Their origins do not
+                // show that it has received this node's debt to it.
+                account.pay_except(debt, Some(self.me), clock);
             } else {
                 debt.merge_into(&mut account.unpaid);
             }

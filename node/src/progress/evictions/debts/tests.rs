@@ -62,6 +62,25 @@ fn handed_over_debt_is_applied_once_and_does_not_circulate() {
 }
 
 #[test]
+fn debt_that_the_creditor_has_inherited_does_not_cancel_the_debt_to_it() {
+    let (mut debtor, of_debtor) = node(DEBTOR);
+    let (mut creditor, of_creditor) = node(CREDITOR);
+    owe(&mut debtor, 7, 1);
+    debtor.add(THIRD, 0, 8, DEBTOR, EvictedWrite { time: at(1), version: 0 }, at(2));
+    let [own, inherited] = debtor.handovers(CREDITOR, true, &of_debtor).try_into().unwrap();
+
+    // Only the debt to the third node arrives.
+    creditor.note_applied(&inherited, at(3), at(4));
+    let reported = creditor.handovers(DEBTOR, true, &of_creditor).remove(0);
+    assert!(reported.is_paid && reported.creditor == CREDITOR);
+    debtor.take_over(&reported, at(5));
+    assert!(debtor.owes(CREDITOR));
+
+    debtor.note_paid(CREDITOR, &own.debt, at(6));
+    assert!(!debtor.owes(CREDITOR));
+}
+
+#[test]
 fn new_owner_is_doubted_and_sent_paid_debts_only_until_it_is_repaired() {
     let (mut debts, mut confirmations) = node(DEBTOR);
     owe(&mut debts, 7, 1);
