@@ -7,9 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The reservations of one node. Each thread has at most one.
@@ -46,6 +49,19 @@ impl ReservedKeys {
         self.groups.lock().push(Arc::clone(&group));
         self.count.fetch_add(1, Relaxed);
         Reservation { all: self, group }
+    }
+
+    /// Waits for the present reservations of these keys, but not for later ones. Returns how long that took.
+    #[cold]
+    pub(crate) fn await_keys(&self, keys: &[&[u8]]) -> BoxFuture<'static, Duration> {
+        let groups = self.groups_with(keys);
+        Box::pin(async move {
+            let began = Instant::now();
+            for group in groups {
+                group.await_release().await;
+            }
+            began.elapsed()
+        })
     }
 
     /// Returns the groups that have one of these keys.

@@ -115,7 +115,9 @@ impl Replica {
 
     #[inline]
     fn on_write(&self, key: &[u8], listener: Option<u64>) {
-        self.tracked.changed(key, listener, || self.reason_for_write(key));
+        if self.tracked.has_listeners() {
+            self.tracked.written_here(key, listener, || self.reason_for_write(key));
+        }
         self.wake_waiters(key);
         let rules = self.namespaces.now().count_write(key);
         if rules.loads {

@@ -62,6 +62,14 @@ pub(super) async fn execute(
     // A separate handle confirms only the writes of this call.
     let mut own = writes.then(|| engine.at(engine.levels()));
     let is_own_write = writes && !matches!(role, Role::Owner(_) | Role::Primary(_));
+    #[cfg(feature = "redis")]
+    if writes && engine.borrow_execution_lock().reserved_keys.has_any() {
+        let waited = engine.borrow_execution_lock().reserved_keys.await_keys(&[key]).await;
+        // Only the sender knows whether its caller is still waiting.
+        if !is_own_write && waited >= crate::services::routing::HOLD_LIMIT {
+            return Ok(None);
+        }
+    }
     let gate = if is_own_write { Some(engine.enter_here(&[key]).await) } else { None };
     let job = if let Role::Primary(job) = role { job } else { None };
     let mut may_retry = true;

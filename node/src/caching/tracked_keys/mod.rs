@@ -3,6 +3,8 @@
 //! Pure state. If a listener cannot be notified precisely, it must drop everything, so it never misses a
 //! change.
 
+#[cfg(feature = "redis")]
+mod interference;
 mod notices;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +19,8 @@ use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::database::{database_of, name_of};
+#[cfg(feature = "redis")]
+pub(crate) use interference::InterferenceWatch;
 pub use notices::Cause;
 pub(crate) use notices::{Changed, Notices, Reason};
 
@@ -37,6 +41,9 @@ pub(crate) trait Recipient: Debug + Send + Sync + 'static {
     fn push(&self, key: Bytes, reason: Reason);
 
     fn push_everything(&self, reason: Reason);
+
+    /// Called for every write that this node executes, if the listener has prefixes.
+    fn note_local_write(&self, _key: &[u8]) {}
 }
 
 /// The pending notifications of one listener.
@@ -332,6 +339,16 @@ impl TrackedKeys {
             self.notify_listeners(key, reason(), &ids, |id, listener| {
                 !(listener.skips_own && by == Some(id))
             });
+        }
+    }
+
+    /// Like [`changed`](Self::changed), for a write that this node has executed.
+    #[inline(never)]
+    pub(crate) fn written_here(&self, key: &[u8], by: Option<u64>, reason: impl FnOnce() -> Reason) {
+        self.changed(key, by, reason);
+        let listeners = self.listeners.read();
+        for listener in listeners.broad.iter().filter_map(|id| listeners.all.get(id)) {
+            listener.inbox.note_local_write(key);
         }
     }
 

@@ -232,6 +232,14 @@ impl Engine {
         let mut own = self.at(self.levels);
         let level = operation.keys().map(|key| own.level(key, Access::Write)).max().unwrap_or_default();
         let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
+        #[cfg(feature = "redis")]
+        if visit.is_none() && self.borrow_execution_lock().reserved_keys.has_any() {
+            let waited = self.borrow_execution_lock().reserved_keys.await_keys(&keys).await;
+            // Only the sender knows whether its caller is still waiting.
+            if id.is_some() && waited >= crate::services::routing::HOLD_LIMIT {
+                return None;
+            }
+        }
         let gate = if id.is_none() { Some(self.enter_here(&keys).await) } else { None };
         // Nothing is pinned before the first eviction, which the push of a move could cause.
         let _moved = (keys.len() > 1 && !self.has_evicted_keys())

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, Kind};
 
 use super::WriteEffect;
+use crate::caching::tracked_keys::InterferenceWatch;
 use crate::engine::{Engine, View, Writer};
 use crate::error::CacheError;
 use crate::progress::{LongWrite, Transfer};
@@ -25,9 +26,22 @@ pub(crate) struct Built {
     change: Option<OutboundChange>,
     /// The change has its stamps, but reaches the peers only once it is committed.
     pending: (Transfer, LongWrite),
+    merges: bool,
+}
+
+impl Built {
+    /// Lets a replacement of the key merge with the updates since the build, as it will at the peers. The caller must
+    /// know that none of them is this node's own.
+    pub(crate) fn merging(self) -> Self {
+        Self { merges: true, ..self }
+    }
 }
 
 impl Engine {
+    pub(crate) fn watch_interference<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> InterferenceWatch {
+        InterferenceWatch::new(&self.inner.tracked, keys)
+    }
+
     /// Takes a snapshot of a key. This handle reads the snapshot until it is [dropped](Self::drop_snapshots).
     pub(crate) fn take_snapshot(&mut self, key: &[u8]) {
         let store = &self.inner.store;
@@ -110,13 +124,13 @@ impl Engine {
         let mut writer = Writer::new(key, &mut after, &self.inner, rules, now_ms, lacks);
         let reply = write(&mut writer);
         let change = writer.finish();
-        Ok((reply, Built { before, after, change, pending }))
+        Ok((reply, Built { before, after, change, pending, merges: false }))
     }
 
     /// Applies a [built](Self::build) change unless the key has changed since. Returns whether it was
     /// applied.
     pub(crate) fn commit_built(&self, key: &[u8], built: Built) -> bool {
-        let Built { before, mut after, change, pending } = built;
+        let Built { before, mut after, change, pending, merges } = built;
         let store = &self.inner.store;
         let changing = store.changing(key);
         let is_current = store.modify(key, self.now_ms(), |present, _| {
@@ -124,10 +138,20 @@ impl Engine {
             // An entry older than a concurrent flush or invalidation would survive here, but peers would
             // reject it.
             let is_above = after.as_ref().is_none_or(|entry| entry.stamp() >= store.floor(key));
-            if is_same && is_above {
-                *present = after.take();
+            if !is_above {
+                return false;
             }
-            is_same && is_above
+            if is_same {
+                *present = after.take();
+                return true;
+            }
+            let Some((entry, built)) = present.as_mut().zip(after.as_ref()) else { return false };
+            // A later epoch would cut off a part of the new value.
+            let may_merge = merges && entry.stamp() < built.stamp();
+            if may_merge {
+                store.change_entry(key, entry, |entry| _ = entry.merge(built));
+            }
+            may_merge
         });
         if is_current {
             self.finish_write(key, WriteEffect::Change(change), changing);

@@ -259,6 +259,8 @@ pub(crate) enum CommandError {
         "TRYAGAIN the keys have no primary, or this node reaches no majority; the command was not executed"
     )]
     NoPrimary,
+    #[error("TRYAGAIN another node took too long to build the result; the command was not executed")]
+    Overdue,
     /// The command may have been executed.
     #[error("UNCONFIRMED the owner of the key did not reply; the command may have been executed")]
     OwnerLost,

@@ -36,7 +36,7 @@ pub(crate) use key_search::{KeySearch, SCAN_COUNT_LIMIT, redis_type};
 pub(crate) use reply_mode::ReplyMode;
 pub(crate) use tracking::{Tracking, TrackingMode};
 
-/// The outcome that a command has computed from snapshots. It is used only if no key has changed since.
+/// The outcome that a command has computed from snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedStore {
     pub(crate) destination: Option<(Bytes, Built)>,
@@ -102,6 +102,8 @@ pub(crate) struct Session {
     pub(crate) deferred: Option<DeferredReply>,
     /// Set while a large result is built, and until it is applied.
     pub(crate) prepared_store: Option<Box<PreparedStore>>,
+    /// For the requests of another node, the time after which that node may have given up on them.
+    pub(crate) deadline: Option<Instant>,
     /// The command of the latest request, even if it was queued or refused.
     pub(crate) last_command: &'static str,
     /// The latest command that ran, which may be one of a transaction.
@@ -147,6 +149,7 @@ impl Session {
             select_refused: false,
             deferred: None,
             prepared_store: None,
+            deadline: None,
             last_command: "NULL",
             last_executed: "NULL",
             has_grown: false,
@@ -248,6 +251,10 @@ impl Session {
             None => _ = self.engine.delete(key)?,
         }
         Ok(())
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
     /// Updates the entry in the client list.

@@ -83,6 +83,10 @@ pub(crate) struct Job {
     #[serde(skip)]
     #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "only Redis clients track keys"))]
     pub(crate) sender: Option<u64>,
+    /// The time after which the sender may give up before a reply reaches it.
+    #[serde(skip)]
+    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "only Redis commands take that long"))]
+    pub(crate) deadline: Option<Instant>,
     #[serde(skip)]
     pub(crate) commands: Bytes,
     #[serde(skip)]
@@ -384,6 +388,7 @@ impl RoutingService {
         jobs.iter_mut().zip(extensions).for_each(|((job, _), extension)| job.extension = extension);
         let arrived_at = Instant::now();
         let is_large = has_uploads(&jobs);
+        let deadline = arrived_at + if is_large { REPLICATION_LIMIT } else { FETCH_LIMIT };
         let execute = &execute;
         let outcomes = join_all(jobs.into_iter().map(|(job, commands)| async move {
             let is_kept = matches!(commands, Payload::Kept(_));
@@ -406,11 +411,10 @@ impl RoutingService {
                         // An empty reply makes the sender run the call without a primary.
                         return Ok(JobResult { executed: 1, ..JobResult::default() });
                     }
-                    let deadline = arrived_at + if is_large { REPLICATION_LIMIT } else { FETCH_LIMIT };
                     let job = Job { commands, is_relayed: true, ..job };
                     self.send_job(&earlier, job, Some((peer, deadline))).await
                 }
-                _ => Some(execute(Job { commands, sender, ..job }).await)
+                _ => Some(execute(Job { commands, sender, deadline: Some(deadline), ..job }).await)
                     .filter(|it| !it.is_void)
                     .ok_or(RouteError),
             }

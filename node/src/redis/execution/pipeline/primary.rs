@@ -26,7 +26,13 @@ impl Pipeline {
         };
         self.routing.routed_for = Some(job.slot);
         let routing = self.executor.session.engine.routing().clone();
-        let deadline = Instant::now() + CLAIM_PATIENCE;
+        let began = Instant::now();
+        // An earlier job of the same request may have taken long.
+        if job.deadline.is_some_and(|deadline| began >= deadline) {
+            return JobResult::default();
+        }
+        self.executor.session.deadline = job.deadline;
+        let deadline = began + CLAIM_PATIENCE;
         let mut parser = Parser::default();
         let mut input = BytesMut::new();
         let mut output = BytesMut::new();
@@ -54,6 +60,10 @@ impl Pipeline {
                 }
                 // The job must not delay the others of its request, nor the attempts that it waits for.
                 Batch::Reserved if self.turns.is_overdue() => break,
+                Batch::Reserved => {
+                    _ = self.wait(Batch::Reserved, &mut output, pending).await;
+                    self.executor.session.closing |= self.executor.session.is_overdue();
+                }
                 // A job has no client that could leave or be disconnected.
                 batch => _ = self.wait(batch, &mut output, pending).await,
             }

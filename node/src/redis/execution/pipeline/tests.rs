@@ -86,6 +86,17 @@ async fn large_results_are_built_under_a_reservation() {
 }
 
 #[tokio::test]
+async fn overdue_job_discards_its_large_result_and_ends() {
+    let engine = engine_at(1, 1_000_000).engine();
+    engine.add_members("a", 0..6_000);
+    let mut pipeline = connect(&engine);
+    pipeline.executor.session.deadline = Some(Instant::now());
+    let (batch, reply) = answer(&mut pipeline, b"RENAME a b\r\nDEL a\r\n");
+    assert!(batch == Batch::Closing && reply.starts_with("-TRYAGAIN"), "{reply}");
+    assert_eq!(["a", "b"].map(|key| engine.member_count(key)), [Some(6_000), None]);
+}
+
+#[tokio::test]
 async fn interrupted_unit_releases_the_exclusive_lock_and_takes_it_again() {
     let lock = engine_at(1, 1_000_000).engine().execution_lock();
     let is_free = || lock.between_units(|| ()).is_some();
