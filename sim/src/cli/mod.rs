@@ -2,6 +2,7 @@
 
 mod built_in;
 mod files;
+mod manual;
 mod output;
 mod progress;
 
@@ -54,6 +55,10 @@ enum Command {
     Replay(ReplayArguments),
     /// Explains why a seed of a built-in scenario violates an invariant: shrinks the run and prints the history of the affected key.
     Explain(ExplainArguments),
+    /// Prints a shell completion script.
+    Completions { shell: clap_complete::Shell },
+    /// Writes manual pages to a folder.
+    Man { folder: PathBuf },
 }
 
 #[derive(Debug, Clone)]
@@ -179,6 +184,8 @@ impl Arguments {
                 Target::File(path) => files::sweep(path, &arguments),
             },
             Command::Compare(arguments) => files::compare(&arguments),
+            Command::Completions { shell } => Ok(manual::completions(shell)),
+            Command::Man { folder } => Ok(manual::man(&folder)),
         };
         done.unwrap_or_else(|error| {
             complain!("error: {error}");

@@ -30,6 +30,21 @@ fn lists_the_scenarios() {
 }
 
 #[test]
+fn completions_and_manual_pages_name_the_flags() {
+    let mut script = String::from_utf8(rumour_sim("completions bash").stdout).unwrap();
+    script.push_str("COMP_WORDS=(rumour-sim sweep --jo) COMP_CWORD=2\n");
+    script.push_str("_rumour__sim rumour-sim --jo sweep; echo $COMPREPLY");
+    let completed = Command::new("bash").arg("-c").arg(script).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&completed.stdout), "--jobs\n", "{}", errors(&completed));
+
+    let folder = std::env::temp_dir().join(format!("rumour-sim-man-{}", std::process::id()));
+    assert_eq!(code(&rumour_sim(&format!("man {}", folder.display()))), 0);
+    let page = std::fs::read_to_string(folder.join("rumour-sim-sweep.1")).unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
+    assert!(page.contains("jobs"), "{page}");
+}
+
+#[test]
 fn run_reports_its_parameters_and_results() {
     let output = rumour_sim("run network --seed 7 --nodes 4 --json");
     let report = json(&output);
