@@ -2,6 +2,7 @@
 
 use crate::accept::accept;
 use crate::config::{Binding, Limits, TransportConfig};
+use crate::connection::StreamCredit;
 use crate::datagram::Addresses;
 use crate::dial::dial;
 use crate::error::{DialError, IdentityError, OpenError};
@@ -287,7 +288,7 @@ fn stream_config(limits: &Limits, options: NetworkOptions) -> quinn::TransportCo
     config
         .max_idle_timeout(Some(VarInt::from_u32(idle_ms).into()))
         .keep_alive_interval(Some(limits.keep_alive))
-        .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_per_peer))
+        .max_concurrent_bidi_streams(VarInt::from_u32(StreamCredit::initial(limits.streams_per_peer)))
         .max_concurrent_uni_streams(VarInt::from_u32(GOSSIP_STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(limits.window_bytes.min(STREAM_WINDOW_BYTES_MAX)))
         .receive_window(VarInt::from_u32(limits.window_bytes.saturating_mul(2).min(1 << 30)))

@@ -2,6 +2,7 @@
 
 mod admin_client;
 mod advice;
+mod arenas;
 mod args;
 mod bench;
 mod client;

@@ -15,7 +15,7 @@ use super::args::RunArgs;
 use super::reload::Reloader;
 use super::server::Server;
 use super::signals::{self, Hangups, shutdown_signal};
-use super::{Failure, config, files, logging, otlp, run_nodes};
+use super::{Failure, arenas, config, files, logging, otlp, run_nodes};
 
 /// The addresses of the Redis port and the admin port.
 const DEFAULT_PORTS: [&str; 2] = ["127.0.0.1:6379", "127.0.0.1:7480"];
@@ -64,6 +64,9 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
     let (settings, prepared) = read_settings(given).inspect_err(|_| config::print_variable_warnings())?;
     let Prepared { node, doors, watched, credentials: (files, credentials) } = prepared;
     let args = &settings.args;
+    if let Some(limit) = args.max_memory {
+        arenas::fit_to(limit.as_u64());
+    }
     let log = logging::start(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER), args.log_json)?;
     variables::log_warnings();
     run_nodes(async {

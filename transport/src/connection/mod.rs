@@ -1,6 +1,9 @@
 //! Serves one connection, passing everything that the peer sends to the node until the connection closes.
 
+mod credit;
 mod lane;
+
+pub(crate) use credit::StreamCredit;
 
 use crate::codec;
 use crate::error::{FrameError, RequestRefused, StreamError};
@@ -13,11 +16,12 @@ use crate::shared::Shared;
 use crate::stats::{Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, OVERFLOW, StreamKind, UNREADABLE};
 use bytes::Bytes;
-use quinn::{RecvStream, SendStream};
+use quinn::{RecvStream, SendStream, VarInt};
 use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// Serves `peer` until its connection closes, then removes it from the peer table.
 pub(crate) async fn serve(shared: Arc<Shared>, peer: Peer, handler: Arc<dyn Handler>) {
@@ -92,15 +96,25 @@ impl Serving {
     }
 
     async fn bidirectional(self: &Arc<Self>, requests: &mut JoinSet<()>) {
+        let mut credit = StreamCredit::new(self.shared.limits.streams_per_peer, Instant::now());
         loop {
             tokio::select! {
                 biased;
                 Some(_) = requests.join_next() => {}
                 opened = self.peer.connection().accept_bi() => {
                     let Ok((tx, rx)) = opened else { return };
+                    self.adjust_credit(&mut credit, requests.len());
                     requests.spawn(Process::current().adopt(Box::pin(self.clone().stream(tx, rx))));
                 }
             }
+        }
+    }
+
+    fn adjust_credit(&self, credit: &mut StreamCredit, requests: usize) {
+        // A channel outlives the task that has accepted it.
+        let channels = self.shared.limits.channels_per_peer - self.channels.available_permits();
+        if let Some(streams) = credit.handle_stream(requests + channels, self.peer.rtt(), Instant::now()) {
+            self.peer.connection().set_max_concurrent_bi_streams(VarInt::from_u32(streams));
         }
     }
 

@@ -31,7 +31,7 @@ pub async fn a_request_brings_a_reply(network: &impl Network) {
 
 /// Slow requests do not hold up others.
 pub async fn many_requests_run_at_once(network: &impl Network) {
-    let (_a, _b, peer) = pair(network, &Setup::default()).await;
+    let (_a, b, peer) = pair(network, &Setup::default()).await;
     let start = Instant::now();
     let mut running = JoinSet::new();
     for number in 0..200_u64 {
@@ -46,6 +46,16 @@ pub async fn many_requests_run_at_once(network: &impl Network) {
     }
     // Run sequentially, the requests would take 40 seconds.
     assert_within(network, start, Duration::from_secs(10));
+
+    // These need more streams than the handshake has granted.
+    for _ in 0..300 {
+        let peer = peer.clone();
+        running.spawn(async move {
+            let _ = peer.request(HANG, Bytes::new(), PATIENCE).await;
+        });
+    }
+    eventually("all requests have arrived", || b.transport.stats().requests_in == 500).await;
+    echo(&peer, b"still here").await;
 }
 
 /// Under bulk traffic, datagrams soon grow to the largest size that both the network and the transport
