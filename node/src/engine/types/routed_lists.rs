@@ -236,7 +236,7 @@ impl Engine {
         if visit.is_none() && self.borrow_execution_lock().reserved_keys.has_any() {
             let waited = self.borrow_execution_lock().reserved_keys.await_keys(&keys).await;
             // Only the sender knows whether its caller is still waiting.
-            if id.is_some() && waited >= crate::services::routing::HOLD_LIMIT {
+            if id.is_some() && waited >= HOLD_LIMIT {
                 return None;
             }
         }
