@@ -15,6 +15,9 @@ use crate::workload::routed::RoutedClient;
 const BURST: usize = 32;
 const LARGE_BYTES: usize = 20_000;
 const DRAIN_BOUND: Duration = Duration::from_secs(2);
+/// Separates the attempts, so that one event cannot disturb them all. A cluster's first list, for example, starts the
+/// election of the primaries of all slots.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 
 /// Commands that take turns on one key, for which `K` stands. `N` stands for the number of the turn.
 const SMALL_WRITES: [&[&str]; 8] = [
@@ -75,6 +78,7 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
         Vec::from_iter(links.map(bytes))
     };
     let (mut client, mut least) = (RoutedClient::connect(cluster, writer, "local").await?, u64::MAX);
+    let bytes_max = 2 * request_bytes(&pipeline) as u64 - 1;
     // The cheapest attempt has the least background traffic.
     for _ in 0..3 {
         let before = sent();
@@ -83,6 +87,9 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
         stage.within("queues drain", DRAIN_BOUND, || undrained(stage)).await?;
         let grown = sent().into_iter().zip(before).map(|(after, before)| after - before);
         least = least.min(grown.max().unwrap_or(0));
+        if least > bytes_max {
+            sleep(ATTEMPT_PAUSE).await;
+        }
     }
-    require_in(RULE, format_args!("{commands:?}"), least, 0..=2 * request_bytes(&pipeline) as u64 - 1)
+    require_in(RULE, format_args!("{commands:?}"), least, 0..=bytes_max)
 }
