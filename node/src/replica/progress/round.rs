@@ -439,6 +439,10 @@ impl Replica {
 
 #[cfg(test)]
 impl Replica {
+    pub(crate) fn stop_awaiting(&self, member: ActorId) {
+        self.set_unawaited(&mut self.removals.state.lock(), vec![member]);
+    }
+
     /// Removes all dead records as if the other members had been left behind. Returns their number.
     pub(crate) fn remove_dead_without_members(&self) -> u64 {
         self.cover(&mut self.removals.state.lock(), &[], Instant::now());

@@ -262,7 +262,7 @@ impl Outbox {
         }
     }
 
-    /// Records that `key` was evicted before its record was sent. Its waiters are dropped unacknowledged, and
+    /// Records that `key` was evicted or removed before its record was sent. Its waiters are dropped unacknowledged, and
     /// only a sync session can repair the loss.
     pub(crate) fn lost(&mut self, link: u64, key: &[u8]) {
         if link == self.link {

@@ -359,7 +359,8 @@ impl<'a> Builder<'a> {
 
     /// Handles a logged key that has been evicted, flushed, or deleted and removed.
     fn note_absent(&self, key: &[u8]) {
-        if self.may_be_lost(key) {
+        // A tombstone that was removed without the peer has never reached it, so its answer must not confirm the delete.
+        if self.may_be_lost(key) || self.replica.has_left_behind(self.peer) {
             self.queue.outbox.lock().lost(self.link, key);
         }
     }
