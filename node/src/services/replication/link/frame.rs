@@ -334,6 +334,9 @@ impl<'a> Builder<'a> {
             {
                 return self.push(Item::Entry(segment.share(record.key), dead));
             }
+            self.note_replaced(record.key, || {
+                Some(logged().filter(|entry| !entry.is_visible())?.newest().time)
+            });
             joined.is_read = true;
             return self.read_whole(segment, record.key);
         }
@@ -365,6 +368,14 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Handles a change that the stored key replaces in the frame, and that may have `ended` the key at some time. If
+    /// the tombstone was removed without the peer, a new life of the key does not carry that removal.
+    fn note_replaced(&self, key: &[u8], ended: impl FnOnce() -> Option<Hlc>) {
+        if self.replica.has_left_behind(self.peer) && ended().is_some_and(|time| time <= self.collected()) {
+            self.queue.outbox.lock().lost(self.link, key);
+        }
+    }
+
     /// Returns whether a logged key that is absent may have been evicted.
     fn may_be_lost(&self, key: &[u8]) -> bool {
         self.replica.store.has_evicted_keys() && self.replica.store.may_have_evicted_since(key, Hlc::ZERO)
@@ -375,6 +386,9 @@ impl<'a> Builder<'a> {
             Some(delta) => self.check(key, delta, joined.since),
             None => self.copy(key).map(Checked::Whole),
         };
+        if matches!(checked, Some(Checked::Whole(_))) {
+            self.note_replaced(key, || Some(joined.since));
+        }
         // Later frames may have more stale deltas of the key, and must not each send all of it.
         let is_postponed = |entry: &Entry| {
             self.is_full(has_units, has_units) || !has_units && entry.heap_bytes() > INLINE_BYTES_LIMIT

@@ -218,18 +218,23 @@ fn delta_whose_base_was_evicted_is_neither_shown_nor_acknowledged() {
 
 #[test]
 fn delete_whose_tombstone_was_removed_without_the_peer_is_not_acknowledged() {
-    let [a, b] = linked(engines());
-    a.engine().add_members(KEY, 0..2);
-    carry(&a, &b);
-    assert_eq!(a.engine().delete(KEY), Ok(true));
-    let tracker = Arc::<AckTracker>::default();
-    a.fanout.enqueue(KEY, &OutboundChange::Whole, Priority::Awaited, Some(&tracker));
+    for new_members in [0, 1] {
+        let [a, b] = linked(engines());
+        a.engine().add_members(KEY, 0..2);
+        carry(&a, &b);
+        assert_eq!(a.engine().delete(KEY), Ok(true));
+        let tracker = Arc::<AckTracker>::default();
+        a.fanout.enqueue(KEY, &OutboundChange::Whole, Priority::Awaited, Some(&tracker));
 
-    a.stop_awaiting(ActorId::new(b.incarnation));
-    assert_eq!(a.remove_dead_without_members(), 1);
-    carry(&a, &b);
-    assert_eq!(b.engine().member_count(KEY), Some(2));
-    assert!(!tracker.is_held_by(b.incarnation) && a.fanout.lacks_unlogged(&b.node));
+        a.stop_awaiting(ActorId::new(b.incarnation));
+        assert_eq!(a.remove_dead_without_members(), 1);
+        if new_members > 0 {
+            a.engine().add_members(KEY, 2..3);
+        }
+        carry(&a, &b);
+        assert_eq!(b.engine().member_count(KEY), Some(2 + new_members));
+        assert!(!tracker.is_held_by(b.incarnation) && a.fanout.lacks_unlogged(&b.node), "{new_members}");
+    }
 }
 
 #[test]
