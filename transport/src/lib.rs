@@ -15,6 +15,7 @@ mod accept;
 mod bulk;
 #[doc(hidden)]
 pub mod certificates;
+mod closing_window;
 pub mod codec;
 mod config;
 mod connection;

@@ -1,5 +1,6 @@
 //! Settings that adapt QUIC to a network. They affect only what this node sends, so peers may differ.
 
+use crate::closing_window::LiftableFactory;
 use quinn::congestion::{BbrConfig, CubicConfig};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -47,10 +48,11 @@ impl NetworkOptions {
 
     pub(crate) fn apply(self, config: &mut quinn::TransportConfig) {
         config.enable_segmentation_offload(!self.is_offload_disabled);
-        match self.congestion {
-            Congestion::Cubic => config.congestion_controller_factory(Arc::new(CubicConfig::default())),
-            Congestion::Bbr => config.congestion_controller_factory(Arc::new(BbrConfig::default())),
+        let factory = match self.congestion {
+            Congestion::Cubic => LiftableFactory(Arc::new(CubicConfig::default())),
+            Congestion::Bbr => LiftableFactory(Arc::new(BbrConfig::default())),
         };
+        config.congestion_controller_factory(Arc::new(factory));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The handle through which the node sends requests and gossip to a connected peer and opens channels.
 
 use crate::bulk::{Bulk, unless_stalled};
+use crate::closing_window;
 use crate::codec;
 use crate::config::Limits;
 use crate::error::{FrameError, RequestError, RequestRefused, StreamError};
@@ -320,6 +321,7 @@ impl Peer {
     }
 
     pub(crate) fn close_with(&self, code: VarInt, reason: &str) {
+        closing_window::lift(&self.0.connection);
         self.0.connection.close(code, plain(reason).as_bytes());
     }
 

@@ -155,6 +155,10 @@ pub async fn a_new_incarnation_replaces_the_old(network: &impl Network) {
 pub async fn closing_says_goodbye(network: &impl Network) {
     let (a, b, peer) = pair(network, &patient()).await;
     eventually("b knows a", || b.recorder.met("a") == 1).await;
+    // The notice must also pass a full congestion window.
+    let busy = b.transport.peer(&node_id("a")).expect("a");
+    tokio::spawn(async move { busy.request(HANG, Bytes::from(vec![0; 1 << 20]), PATIENCE).await });
+    tokio::time::sleep(Duration::from_millis(2)).await;
     let start = Instant::now();
     b.transport.close().await;
     eventually("a hears of it", || a.recorder.lost("b") == 1).await;
