@@ -226,6 +226,9 @@ fn delete_whose_tombstone_was_removed_without_the_peer_is_not_acknowledged() {
         let tracker = Arc::<AckTracker>::default();
         a.fanout.enqueue(KEY, &OutboundChange::Whole, Priority::Awaited, Some(&tracker));
 
+        let queue = a.fanout.queue(&b.node);
+        let link = queue.outbox.lock().connected(b.incarnation);
+        queue.outbox.lock().disconnected(link);
         a.stop_awaiting(ActorId::new(b.incarnation));
         assert_eq!(a.remove_dead_without_members(), 1);
         if new_members > 0 {
