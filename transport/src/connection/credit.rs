@@ -7,7 +7,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The credit of a calm connection. The rest of a larger burst waits for a round trip or two.
+/// The number of streams that a peer may open without a raised credit. Further ones wait for a round trip or two.
 const CALM_STREAMS: u32 = 128;
 /// The credit is at least this multiple of the demand, so that it rises before the peer runs out.
 const HEADROOM: usize = 4;

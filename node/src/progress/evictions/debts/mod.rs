@@ -49,7 +49,7 @@ struct Account {
     open: Option<Arc<Debt>>,
     unpaid: Option<Arc<Debt>>,
     paid: Option<Arc<Debt>>,
-    /// The origins of `paid` that cancel an unpaid debt.
+    /// For each node that evicted, the time through which the creditor has applied its debts.
     settled: BTreeMap<ActorId, Hlc>,
     /// The local time of the latest payment.
     paid_at: Hlc,
@@ -137,7 +137,7 @@ impl Account {
         self.pay_except(debt, None, clock);
     }
 
-    /// Records a payment that does not cancel what the origin `excepted` owes.
+    /// Records a payment. Debts from the evictions of the node `excepted` stay unpaid.
     fn pay_except(&mut self, debt: &Arc<Debt>, excepted: Option<ActorId>, clock: Hlc) {
         debt.merge_into(&mut self.paid);
         self.paid_at = clock;

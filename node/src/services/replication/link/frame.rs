@@ -368,8 +368,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Handles a change that the stored key replaces in the frame, and that may have `ended` the key at some time. If
-    /// the tombstone was removed without the peer, a new life of the key does not carry that removal.
+    /// Marks a logged removal as lost if its tombstone was removed without the peer. The frame then carries the recreated
+    /// key, which says nothing of the removal. `ended` returns the time of the change if it may be a removal.
     fn note_replaced(&self, key: &[u8], ended: impl FnOnce() -> Option<Hlc>) {
         if self.replica.has_left_behind(self.peer) && ended().is_some_and(|time| time <= self.collected()) {
             self.queue.outbox.lock().lost(self.link, key);
