@@ -153,7 +153,8 @@ impl Executor {
         if let Some((key, built)) = destination
             && !engine.commit_built(&key, built.merging())
         {
-            return None;
+            // The handler would build the result again, and write it even after the job's deadline.
+            return self.session.deadline.map(|_| Err(CommandError::Overdue));
         }
         if let Some(key) = source
             && let Err(error) = engine.delete(&key)
@@ -179,6 +180,12 @@ mod tests {
     use crate::redis::server_state::ServerState;
     use crate::replica::Replica;
 
+    fn executor(replica: &Replica) -> Executor {
+        let addr = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let server = Arc::new(ServerState::new(replica.engine(), addr, Arc::default(), COMMANDS.names()));
+        Executor::new(server.clone(), server.clients.unlisted(addr, addr, Instant::now()))
+    }
+
     /// Adds a member to `key` after each build. Returns the attempt that took effect, and the sizes of `a` and `b`.
     fn race(words: &[&'static str], key: &str, is_local: bool) -> Option<(usize, [Option<usize>; 2])> {
         let [here, peer] = engines();
@@ -189,9 +196,7 @@ mod tests {
             }
         };
         engine.add_members("a", 0..10);
-        let addr = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let server = Arc::new(ServerState::new(engine.clone(), addr, Arc::default(), COMMANDS.names()));
-        let mut executor = Executor::new(server.clone(), server.clients.unlisted(addr, addr, Instant::now()));
+        let mut executor = executor(&here);
         let request = OwnedArgs::of(words);
         let args = request.args();
         let command = COMMANDS.named(args).expect("it exists");
@@ -222,6 +227,27 @@ mod tests {
         assert_eq!(race(&["copy", "a", "b"], "a", false), Some((1, [Some(11), Some(10)])));
         assert_eq!(race(&["rename", "a", "b"], "a", false), Some((3, [None, Some(12)])));
         assert_eq!(race(&["sunionstore", "b", "a"], "b", false), Some((3, [Some(10), Some(11)])));
+    }
+
+    #[tokio::test]
+    async fn routed_job_does_not_rebuild_a_refused_result() {
+        let [here] = engines();
+        let engine = here.engine();
+        engine.add_members("a", 0..10);
+        engine.add_members("b", 0..1);
+        let mut executor = executor(&here);
+        executor.session.deadline = Some(Instant::now());
+        let request = OwnedArgs::of(&["rename", "a", "b"]);
+        let args = request.args();
+        let command = COMMANDS.named(args).expect("it exists");
+
+        executor.snapshot_keys(command, args).expect("it serves");
+        executor.prepare_store(command, args);
+        engine.delete(b"b").expect("it serves");
+        let mut output = BytesMut::new();
+        let result = executor.handle(command, true, args, &mut Reply::new(&mut output, Protocol::Resp2));
+        assert!(matches!(result, Err(CommandError::Overdue)));
+        assert_eq!(["a", "b"].map(|key| engine.member_count(key)), [Some(10), None]);
     }
 
     #[tokio::test]
