@@ -180,7 +180,7 @@ mod tests {
     use crate::redis::server_state::ServerState;
     use crate::replica::Replica;
 
-    fn executor(replica: &Replica) -> Executor {
+    fn executor(replica: &Arc<Replica>) -> Executor {
         let addr = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let server = Arc::new(ServerState::new(replica.engine(), addr, Arc::default(), COMMANDS.names()));
         Executor::new(server.clone(), server.clients.unlisted(addr, addr, Instant::now()))
