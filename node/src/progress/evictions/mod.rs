@@ -46,9 +46,9 @@ impl Progress {
         debts.has_any() && !confirmations.is_joining() && copies.iter().all(awaits_sync)
     }
 
-    /// Returns whether an owner holds a slot and may lack a write to it.
-    pub(crate) fn may_lack(&self, owner: ActorId, slot: u16, writer: ActorId, time: Hlc) -> bool {
-        self.owners.lock().confirmations.lacking(slot, writer, time).any(|lacking| lacking == owner)
+    /// Returns the owners that hold a slot and may lack a write to it.
+    pub(crate) fn owners_lacking(&self, slot: u16, writer: ActorId, time: Hlc) -> Vec<ActorId> {
+        self.owners.lock().confirmations.lacking(slot, writer, time).collect()
     }
 
     pub(crate) fn owes_purge(&self, owner: ActorId) -> bool {

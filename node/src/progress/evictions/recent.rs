@@ -189,6 +189,12 @@ impl RecentEvictions {
         }
     }
 
+    /// Returns the time of a writer's latest parked write to a key, if that still waits for its confirmation.
+    pub(crate) fn latest_parked(&self, hash: u64, writer: ActorId) -> Option<Hlc> {
+        let parked = self.waiting.of(hash).filter(|one| one.is_parked && one.writer == writer);
+        parked.map(|one| one.write.time).max()
+    }
+
     /// Forgets the parked writes of a key, because they are not lost after all.
     pub(crate) fn retract_parked(&mut self, hash: u64) {
         for queue in [&mut self.waiting, &mut self.settled] {

@@ -116,9 +116,7 @@ impl SyncService {
             while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
                 sleep(RECHECK_INTERVAL).await;
             }
-            if !self.replica.fanout.queue(peer.node()).outbox.lock().delivers_all_writes() {
-                store.unpark_own_writes(owner);
-            }
+            self.settle_parked_writes(peer).await?;
             let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
         }
@@ -141,6 +139,23 @@ impl SyncService {
             send(handover).await?;
         }
         Ok(())
+    }
+
+    /// Keeps a repair that makes up for a peer's log from confirming the writes that it has missed while they were parked.
+    async fn settle_parked_writes(&self, peer: &Peer) -> Result<(), PeerError> {
+        let queue = self.replica.fanout.queue(peer.node());
+        if queue.outbox.lock().delivers_all_writes() {
+            return Ok(());
+        }
+        let restored = self.replica.store.unpark_own_writes(actor_of(peer));
+        if restored.is_empty() {
+            return Ok(());
+        }
+        for key in &restored {
+            let is_queued = self.replica.fanout.enqueue_for(peer.node(), key, None);
+            queue.outbox.lock().record_handoff(is_queued);
+        }
+        self.await_handover(peer).await
     }
 
     /// Takes over a debt and drops this node's copies that the debt marks as possibly stale. Returns this

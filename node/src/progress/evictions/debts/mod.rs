@@ -49,7 +49,8 @@ struct Account {
     open: Option<Arc<Debt>>,
     unpaid: Option<Arc<Debt>>,
     paid: Option<Arc<Debt>>,
-    /// For each node that evicted, the time through which the creditor has applied its debts.
+    /// For each node that evicted, the time through which the creditor has applied its debts. Payments that peers
+    /// report do not count, because they include the debts that the creditor has only inherited from others.
     settled: BTreeMap<ActorId, Hlc>,
     /// The local time of the latest payment.
     paid_at: Hlc,
@@ -134,14 +135,9 @@ impl Account {
     }
 
     fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
-        self.pay_except(debt, None, clock);
-    }
-
-    /// Records a payment. Debts from the evictions of the node `excepted` stay unpaid.
-    fn pay_except(&mut self, debt: &Arc<Debt>, excepted: Option<ActorId>, clock: Hlc) {
         debt.merge_into(&mut self.paid);
         self.paid_at = clock;
-        for (origin, added) in debt.origins.iter().filter(|(origin, _)| Some(**origin) != excepted) {
+        for (origin, added) in &debt.origins {
             raise(&mut self.settled, *origin, *added);
         }
         self.unpaid.take_if(|unpaid| unpaid.is_within(&self.settled));
@@ -199,7 +195,11 @@ impl Debts {
                         .iter()
                         .all(|(writer, time)| confirmations.until(*writer, *creditor) >= *time)
             };
-            if account.outstanding().all(is_confirmed) {
+            // A creditor that is gone cannot be asked, so a reported payment must do for the debts of other nodes.
+            let is_gone = !confirmations.is_owner(*creditor) && !confirmations.is_joining();
+            let is_reported =
+                |debt: &Arc<Debt>| account.has_paid(debt) && !debt.origins.contains_key(&self.me);
+            if account.outstanding().all(is_confirmed) || is_gone && account.outstanding().all(is_reported) {
                 account.close();
                 account.unpaid.clone().into_iter().for_each(|debt| account.pay(&debt, clock));
             }
@@ -251,15 +251,16 @@ impl Debts {
             return None;
         }
         let account = self.accounts.entry(*creditor).or_default();
+        let is_owed = !*is_paid && *creditor != self.me;
         if !account.has_paid(debt) {
             account.changed = clock;
-            if *is_paid || *creditor == self.me {
-                // A creditor also reports as paid the debts that it has inherited from others. Their origins do not
-                // show that it has received this node's debt to it.
-                account.pay_except(debt, Some(self.me), clock);
-            } else {
-                debt.merge_into(&mut account.unpaid);
+            if !is_owed {
+                debt.merge_into(&mut account.paid);
+                account.paid_at = clock;
             }
+        }
+        if is_owed && !debt.is_within(&account.settled) {
+            debt.merge_into(&mut account.unpaid);
         }
         if debt.is_within(&account.applied) {
             return None;

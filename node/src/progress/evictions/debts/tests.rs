@@ -80,6 +80,46 @@ fn debt_that_the_creditor_has_inherited_does_not_cancel_the_debt_to_it() {
     assert!(!debtor.owes(CREDITOR));
 }
 
+/// Returns an unpaid debt to the creditor, and the creditor's report of a later debt that it has inherited.
+fn direct_and_reported() -> [Handover; 2] {
+    let (mut debtor, of_debtor) = node(DEBTOR);
+    let (mut creditor, of_creditor) = node(CREDITOR);
+    owe(&mut debtor, 7, 1);
+    debtor.add(THIRD, 0, 8, DEBTOR, EvictedWrite { time: at(1), version: 0 }, at(2));
+    let [direct, inherited] = debtor.handovers(CREDITOR, true, &of_debtor).try_into().unwrap();
+    creditor.note_applied(&inherited, at(3), at(4));
+    [direct, creditor.handovers(THIRD, true, &of_creditor).remove(0)]
+}
+
+#[test]
+fn third_node_keeps_a_debt_whose_creditor_has_inherited_a_later_one() {
+    let [direct, reported] = direct_and_reported();
+    for [first, second] in [[&direct, &reported], [&reported, &direct]] {
+        let (mut third, of_third) = node(THIRD);
+        third.take_over(first, at(5));
+        third.take_over(second, at(6));
+        third.review(&of_third, at(6));
+        assert_eq!(third.handovers(CREDITOR, false, &of_third).first(), Some(&direct));
+
+        third.note_paid(CREDITOR, &direct.debt, at(7));
+        third.take_over(&direct, at(8));
+        assert!(!third.owes(CREDITOR));
+    }
+}
+
+#[test]
+fn reported_payment_ends_a_debt_whose_creditor_is_gone() {
+    let [direct, reported] = direct_and_reported();
+    let (mut third, mut of_third) = node(THIRD);
+    third.take_over(&reported, at(5));
+    third.take_over(&direct, at(6));
+    of_third.track(&[OwnerView { actor: DEBTOR, is_connected: true }], at(7));
+    third.review(&of_third, at(7));
+    third.take_over(&direct, at(8));
+    assert!(!third.owes(CREDITOR));
+    assert!(third.doubt(7, &of_third).is_some(), "other owners may have copied from the creditor");
+}
+
 #[test]
 fn new_owner_is_doubted_and_sent_paid_debts_only_until_it_is_repaired() {
     let (mut debts, mut confirmations) = node(DEBTOR);

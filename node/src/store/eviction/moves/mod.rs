@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Entry, Hlc};
@@ -37,6 +38,8 @@ const PROTECTION_LIMIT: Duration = Duration::from_secs(900);
 const PARKING_BYTES_MIN: usize = 4 << 20;
 /// Maximum number of keys in use that are recalled together. A full node cannot evict them meanwhile.
 const RECALLED_LIMIT: usize = 32;
+/// Maximum number of restored writes that are remembered for all owners together. Further ones count as evicted.
+const RESTORED_LIMIT: usize = 8192;
 
 /// The store's knowledge of the current move.
 #[derive(Default)]
@@ -57,6 +60,9 @@ struct Parking {
     gained: Option<SlotSet>,
     keys: BTreeMap<Position, ParkedKey>,
     bytes: usize,
+    /// The times of this node's parked writes that are stored again, for each owner that may lack them. A running
+    /// repair may have passed their keys while they were absent.
+    restored: BTreeMap<(ActorId, Position), Hlc>,
 }
 
 impl Parking {
@@ -221,7 +227,23 @@ impl Store {
             return parked.distrust_deltas();
         };
         *copy = completed;
-        parking.remove(position);
+        drop(parking);
+        self.note_restored(shard, position);
+    }
+
+    /// Ends the parking of a key whose parked writes are not lost after all.
+    fn note_restored(&self, shard: &mut Shard, at: Position) {
+        let written = shard.recent.latest_parked(at.hash, self.actor);
+        let unconfirmed = written.map(|time| (time, self.progress.owners_lacking(at.slot, self.actor, time)));
+        let mut parking = self.memory.moves.parking.lock();
+        if let Some((time, owners)) = unconfirmed {
+            if parking.restored.len() + owners.len() <= RESTORED_LIMIT {
+                parking.restored.extend(owners.into_iter().map(|owner| ((owner, at), time)));
+            } else {
+                shard.recent.unpark(at.hash, |writer, _| writer == self.actor);
+            }
+        }
+        parking.remove(at);
         shard.recent.retract_parked(at.hash);
     }
 
@@ -234,12 +256,45 @@ impl Store {
 
     /// Makes this node's parked writes count as evicted if `owner` may lack them. Call this when a repair has to make up
     /// for that owner's log: the repair cannot send them, but its end would confirm them.
-    pub(crate) fn unpark_own_writes(&self, owner: ActorId) {
+    ///
+    /// Returns the keys of such writes that are stored again. The caller must send them.
+    pub(crate) fn unpark_own_writes(&self, owner: ActorId) -> Vec<Bytes> {
+        let unpark = |shard: &mut Shard, at: Position| {
+            shard
+                .recent
+                .unpark(at.hash, |writer, time| writer == self.actor && self.may_lack_own(owner, at, time));
+        };
         for at in self.parked_keys() {
-            self.shard(usize::from(at.slot)).recent.unpark(at.hash, |writer, time| {
-                writer == self.actor && self.progress.may_lack(owner, at.slot, writer, time)
-            });
+            unpark(&mut self.shard(usize::from(at.slot)), at);
         }
+
+        let mut restored: Vec<Position> = Vec::new();
+        self.memory.moves.parking.lock().restored.retain(|(lacking, at), _| {
+            restored.extend((*lacking == owner).then_some(*at));
+            *lacking != owner
+        });
+        let mut keys = Vec::new();
+        for at in restored {
+            let slot = usize::from(at.slot);
+            let mut shard = self.shard(slot);
+            // The key may just have been parked again.
+            unpark(&mut shard, at);
+            let records = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash);
+            keys.extend(records.map(|record| Bytes::copy_from_slice(record.key())));
+        }
+        keys
+    }
+
+    fn may_lack_own(&self, owner: ActorId, at: Position, time: Hlc) -> bool {
+        self.progress.owners_lacking(at.slot, self.actor, time).contains(&owner)
+    }
+
+    /// Forgets the restored writes that have been confirmed.
+    fn review_restored(&self) {
+        let parking = &self.memory.moves.parking;
+        let mut confirmed = parking.lock().restored.clone();
+        confirmed.retain(|(owner, at), time| !self.may_lack_own(*owner, *at, *time));
+        parking.lock().restored.retain(|write, time| confirmed.get(write).copied() != Some(*time));
     }
 
     /// Returns the keys whose parked entries wait for a copy.
@@ -258,13 +313,21 @@ impl Store {
             let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PROTECTION_LIMIT)
                 || !self.held.contains(slot) && clock < later(parked.since, MOVE_GRACE);
             let held = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next();
-            match held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms))) {
-                None if may_wait => continue,
-                Some(true) => shard.recent.retract_parked(at.hash),
-                None | Some(false) => shard.recent.unpark(at.hash, |_, _| true),
+            let is_stored =
+                held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms)));
+            match is_stored {
+                None if may_wait => {}
+                Some(true) => {
+                    drop(parking);
+                    self.note_restored(&mut shard, at);
+                }
+                None | Some(false) => {
+                    shard.recent.unpark(at.hash, |_, _| true);
+                    parking.remove(at);
+                }
             }
-            parking.remove(at);
         }
+        self.review_restored();
         let parking = moves.parking.lock();
         moves.has_parked.store(!parking.keys.is_empty(), Relaxed);
     }

@@ -2,6 +2,7 @@ use rumour_crdt::{Contents, Data, Fields, Kind, Minter, Origin, Stamp};
 
 use super::*;
 use crate::cluster::slot::slot_of;
+use crate::progress::Confirmed;
 use crate::progress::evidence::{DirectAccess, OwnerView};
 use crate::store::tests::{at, store_with, write};
 use crate::store::{EntrySender, EvictionPolicy, MemoryLimit, SlotContents};
@@ -110,6 +111,27 @@ fn repair_that_replaces_the_log_turns_only_own_parked_writes_into_debts() {
         assert!(!owes_purge_at(&store, 300));
         store.unpark_own_writes(SOURCE);
         assert_eq!(owes_purge_at(&store, 400), writer == ME);
+    }
+}
+
+#[test]
+fn own_parked_write_that_is_stored_again_is_sent_once_unless_it_is_confirmed() {
+    for (writer, confirmed_ms, is_sent) in [(ME, 199, true), (ME, 200, false), (WRITER, 199, false)] {
+        let store = new_owner();
+        let (set, _) = add(None, 50);
+        let sender = EntrySender { actor: writer, read: at(200) };
+        store.apply(KEY, add(Some(&set), 200).1, 0, Delivery::ByReplication(sender), |_, _| false);
+        sync(&store, &set, SOURCE);
+        assert_eq!(members(&store), Some(2));
+
+        let report = Confirmed([(WRITER, at(confirmed_ms)), (SOURCE, at(confirmed_ms))].into());
+        store.progress().owners().confirmations.report(ME, &report, at(1_000));
+        store.review_parked(at(1_000), 0);
+        for owner in [WRITER, SOURCE] {
+            assert_eq!(store.unpark_own_writes(owner).contains(&Bytes::from_static(KEY)), is_sent);
+            assert!(store.unpark_own_writes(owner).is_empty());
+        }
+        assert!(!owes_purge_at(&store, 1_000_000));
     }
 }
 
