@@ -3,6 +3,7 @@
 //! The initiator asks for the peer's [`Outline`] of each key. If one copy replaces the other, the session exchanges only
 //! that one. Otherwise the initiator pulls the difference, and then asks the peer to do the same.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -13,10 +14,12 @@ use rumour_crdt::{ActorId, Difference, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use super::backlogs::NOTICE_PATIENCE;
 use super::sending::await_units;
-use super::{STALE, SyncService, SyncSession, merge_with};
+use super::turns::{PAUSE_MAX, PAUSE_MIN};
+use super::{SETTLED_AFTER, STALE, SyncService, SyncSession, merge_with};
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, malformed, unavailable};
 use crate::replica::Replica;
@@ -118,6 +121,11 @@ impl Outline {
         })?
     }
 
+    async fn ask(link: &Peer, key: &ReadKey) -> Option<Self> {
+        let mut outlines = OutlineRequest(vec![key.name.clone()]).send(link, NOTICE_PATIENCE).await.ok()?;
+        outlines.pop()?.1
+    }
+
     fn for_peer(replica: &Replica, key: &[u8], asker: ActorId) -> Option<Self> {
         let store = &replica.store;
         let outline = Self::of(replica, key)?;
@@ -193,7 +201,17 @@ impl SyncService {
                     return Ok(Remainder::Neither);
                 }
                 if let Some(remainder) = mine.remainder(&theirs, &self.replica) {
-                    return Ok(remainder);
+                    let has_arrived = match remainder {
+                        Remainder::Theirs => {
+                            self.await_replacement(link, &theirs, began, || ready(outline())).await
+                        }
+                        Remainder::Mine if !differing.is_left_out => {
+                            let ask = || Outline::ask(link, &differing.key);
+                            self.await_replacement(link, &mine, began, ask).await
+                        }
+                        _ => false,
+                    };
+                    return Ok(if has_arrived { Remainder::Neither } else { remainder });
                 }
                 // A key in use differs in every session, nearly always by changes in flight.
                 if let Some(positions) = positions.filter(|_| differing.is_left_out)
@@ -207,6 +225,30 @@ impl SyncService {
         let remainders = try_join_all(comparisons).await?;
         keys.iter().zip(remainders).for_each(|(differing, remainder)| exchange.resume(differing, remainder));
         Ok(bytes.load(Relaxed))
+    }
+
+    /// Waits briefly for a writer's log to bring the `older` copy up to the `newer` one, and returns whether it has.
+    ///
+    /// The log sends an edit of a string as a small patch, whereas a session would send the whole value. If the log
+    /// takes longer, its backlog is announced meanwhile, and the session gives way to it.
+    async fn await_replacement<F: Future<Output = Option<Outline>>>(
+        &self,
+        link: &Peer,
+        newer: &Outline,
+        began: Instant,
+        older: impl Fn() -> F,
+    ) -> bool {
+        let writer = newer.epoch.actor.get();
+        let age_ms = self.replica.clock.now_ms().saturating_sub(newer.epoch.time.millis());
+        let is_in_flight = Duration::from_millis(age_ms) < SETTLED_AFTER
+            && (writer == self.peers.me.incarnation || self.peers.by_incarnation(writer).is_some());
+        while is_in_flight && began.elapsed() < NOTICE_PATIENCE && self.may_await_logs(link) {
+            sleep(began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            if older().await.is_some_and(|outline| outline.covers(newer)) {
+                return true;
+            }
+        }
+        false
     }
 
     async fn exchange_differences(

@@ -125,6 +125,10 @@ impl SyncService {
         self.syncing.lock().under_way.get(peer).map(|session| session.begun.elapsed())
     }
 
+    pub(super) fn gives_way(&self, peer: &NodeId) -> bool {
+        self.syncing.lock().under_way.get(peer).is_some_and(|session| session.check_at.is_some())
+    }
+
     /// Returns whether any running session passes a test.
     pub(crate) fn any_session(&self, test: impl Fn(&UnderWay) -> bool) -> bool {
         self.syncing.lock().under_way.values().any(test)

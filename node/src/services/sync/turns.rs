@@ -210,6 +210,15 @@ impl SyncService {
         Err(PeerError::Protocol(DEFERRED))
     }
 
+    /// Returns whether the running session with a peer takes turns, and is not urgent.
+    pub(super) fn may_await_logs(&self, link: &Peer) -> bool {
+        let facts = self.facts(link);
+        let is_requested = self.turns.requested.lock().contains(&facts.peer);
+        (is_requested || self.gives_way(link.node()))
+            && facts.may_await_backlogs()
+            && !self.turns.gate.lock().is_urgent(&facts, Instant::now())
+    }
+
     fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
         let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
         let facts = self.facts(link);
