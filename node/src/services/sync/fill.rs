@@ -54,8 +54,15 @@ impl SyncService {
     }
 
     /// Waits while a key that was requested from its writer `is_behind`, and a log may still be delivering it.
-    pub(super) async fn await_requested(&self, at: Position, began: Instant, is_behind: impl Fn() -> bool) {
+    pub(super) async fn await_requested(
+        &self,
+        source: &Peer,
+        at: Position,
+        began: Instant,
+        is_behind: impl Fn() -> bool,
+    ) {
         while self.replica.handed.requested_at(at).is_some() && is_behind() {
+            self.turns.gate.lock().handle_awaited_key(actor_of(source));
             let has_backlog = self.turns.gate.lock().receives_backlog(Instant::now());
             let patience = if has_backlog { REQUESTED_PATIENCE } else { NOTICE_PATIENCE };
             if began.elapsed() >= patience {

@@ -113,6 +113,8 @@ struct LogRounds {
 struct RunningCopy {
     /// Whether it is the fill's first with that peer. Later ones have little to transfer.
     is_first: bool,
+    /// Whether it has waited for a large key that a writer is sending.
+    has_awaited_key: bool,
     /// Identifies the fill whose slots it copies.
     slot_changes: u64,
     began: Instant,
@@ -293,7 +295,8 @@ impl SessionGate {
 
     /// Returns whether a session with a peer would bring keys that the fill brings too.
     pub(super) fn overlaps_fill(&self, peer: ActorId, now: Instant) -> bool {
-        self.expects_copy_from(peer, now) || self.live_copies(now).any(|copy| copy.is_first)
+        self.expects_copy_from(peer, now)
+            || self.live_copies(now).any(|copy| copy.is_first || copy.has_awaited_key)
     }
 
     fn live_copies(&self, now: Instant) -> impl Iterator<Item = &RunningCopy> {
@@ -315,7 +318,13 @@ impl SessionGate {
     pub(super) fn begin_copy(&mut self, source: ActorId, now: Instant) {
         let is_first = !self.fill.done.contains(&source);
         let slot_changes = self.fill.slot_changes;
-        self.copies.insert(source, RunningCopy { is_first, slot_changes, began: now, answered_at: now });
+        let copy =
+            RunningCopy { is_first, has_awaited_key: false, slot_changes, began: now, answered_at: now };
+        self.copies.insert(source, copy);
+    }
+
+    pub(super) fn handle_awaited_key(&mut self, source: ActorId) {
+        self.copies.entry(source).and_modify(|copy| copy.has_awaited_key = true);
     }
 
     pub(super) fn is_copying_from(&self, source: ActorId) -> bool {
@@ -483,6 +492,21 @@ mod tests {
         assert!(gate.try_begin_copy(far, &[near], now));
         gate.end_copy(far, true, now);
         assert!(!gate.overlaps_fill(far, now));
+    }
+
+    #[test]
+    fn repeated_copy_delays_other_sessions_only_if_it_awaits_a_key() {
+        let mut gate = SessionGate::default();
+        let source = ActorId::new(1);
+        let now = Instant::now();
+        gate.pass_over(source);
+        gate.begin_copy(source, now);
+        assert!(!gate.overlaps_fill(source, now));
+
+        gate.handle_awaited_key(source);
+        assert!(gate.overlaps_fill(source, now));
+        gate.end_copy(source, true, now);
+        assert!(!gate.overlaps_fill(source, now));
     }
 
     #[test]

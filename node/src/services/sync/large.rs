@@ -190,7 +190,7 @@ impl SyncService {
                 let outline = || Outline::of(&self.replica, &differing.key.name);
                 if is_copy && let Some(theirs) = &theirs {
                     let is_behind = || outline().is_none_or(|mine| theirs.epoch > mine.latest);
-                    self.await_requested(differing.key.at, began, is_behind).await;
+                    self.await_requested(link, differing.key.at, began, is_behind).await;
                 }
                 let Some((mine, theirs)) = outline().zip(theirs) else {
                     let is_absent = is_copy && earlier.is_none();

@@ -210,13 +210,11 @@ impl SyncService {
         Err(PeerError::Protocol(DEFERRED))
     }
 
-    /// Returns whether the running session with a peer takes turns, and is not urgent.
+    /// Returns whether the running session with a peer takes turns. Those of a stop or a failover do not.
     pub(super) fn may_await_logs(&self, link: &Peer) -> bool {
         let facts = self.facts(link);
         let is_requested = self.turns.requested.lock().contains(&facts.peer);
-        (is_requested || self.gives_way(link.node()))
-            && facts.may_await_backlogs()
-            && !self.turns.gate.lock().is_urgent(&facts, Instant::now())
+        (is_requested || self.gives_way(link.node())) && facts.may_await_backlogs()
     }
 
     fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
