@@ -221,7 +221,7 @@ impl Exchange {
         let count = self.give.len().min(self.give_limit);
         let give = &self.give.make_contiguous()[..count];
         let clock = replica.clock.send_time();
-        let Collected { entries, answered, handed, handed_keys } =
+        let Collected { entries, answered, handed, handed_keys, absent } =
             collect(replica, &self.peer, give, self.halvings, |_| false);
         let given = self.give.drain(..answered).collect();
         self.report.sent += entries.len() as u64;
@@ -234,6 +234,9 @@ impl Exchange {
             self.mine.hand_over(Hlc::MAX);
         }
         self.want.extend(handed.iter().filter(|at| !self.superseding.contains(at)));
+        // The peer answers each entry with its own. If the entry has gone since it was queued, the session would
+        // otherwise count the peer's as merged without having seen it.
+        self.want.extend(absent);
         let want_limit =
             replica.store.fault_points().limit(Limit::SyncWantedKeys, WANT_LIMIT >> self.halvings);
         let mut want: Vec<_> = self.want.drain(..self.want.len().min(want_limit)).collect();

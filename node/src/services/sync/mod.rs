@@ -95,6 +95,8 @@ struct Collected {
     handed: Vec<Position>,
     /// The keys at those positions.
     handed_keys: Vec<Bytes>,
+    /// The answered positions that have no entry in memory.
+    absent: Vec<Position>,
 }
 
 /// Collects the entries at these positions until the message is full. Entries too large for any message are
@@ -127,6 +129,7 @@ fn collect(
             }
             match replica.store.entries_at(*at, entry_limit, now_ms, &mut copies) {
                 Found::Entries(found) => {
+                    collected.absent.extend(found.is_empty().then_some(*at));
                     let size = |(key, entry): &(Bytes, Entry)| key.len() + entry.payload_bytes() + 64;
                     bytes += found.iter().map(size).sum::<usize>();
                     collected.entries.extend(found);
@@ -141,7 +144,7 @@ fn collect(
                     collected.handed_keys.extend(keys);
                 }
                 // The entry was not loaded from disk, so it counts as evicted.
-                Found::OnDisk(_) => {}
+                Found::OnDisk(_) => collected.absent.push(*at),
             }
             collected.answered += 1;
         }

@@ -334,6 +334,32 @@ fn collected_tombstone_is_ignored_when_received_again() {
 }
 
 #[test]
+fn peers_write_is_fetched_whenever_the_older_tombstone_goes() {
+    for steps in 0.. {
+        let (a, b) = acquainted_pair();
+        delete(&a, "k");
+        run_to(&a, &b, false);
+        set(&b, "k", "again");
+        let mut session = SyncSession::new(b.node.clone(), actor(&b), 99, false);
+        for step in 0.. {
+            if step == steps {
+                a.remove_dead_without_members();
+            }
+            match session.step(&a, Instant::now()).expect("goes on") {
+                Step::Send(number, request) => {
+                    let reply = answer(&b, &a, request).expect("valid request");
+                    session.reply(&a, number, reply, Instant::now()).expect("valid reply");
+                }
+                Step::Done(_) if step < steps => return,
+                Step::Done(_) => break,
+                _ => {}
+            }
+        }
+        assert!(a.engine().exists(b"k"), "the tombstone went after {steps} steps");
+    }
+}
+
+#[test]
 fn recreated_key_wins_over_an_uncollected_tombstone() {
     for begun_by_the_one_behind in [true, false] {
         let (a, b) = pair_of_which_one_has_collected();
