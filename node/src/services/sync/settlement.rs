@@ -28,6 +28,8 @@ const PURGE_CONCURRENCY: usize = 4;
 /// Pause before debts are sent again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a repair sends restored writes before it fails. Their keys may be parked again while it waits.
+const RESTORED_ROUNDS: usize = 8;
 /// How long the end of a repair waits for its large entries while no link is sending them.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// The number of keys and slots that a pass over the store visits between two yields.
@@ -116,7 +118,7 @@ impl SyncService {
             while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
                 sleep(RECHECK_INTERVAL).await;
             }
-            self.settle_parked_writes(peer).await?;
+            let until = until.max(self.settle_parked_writes(peer).await?);
             let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
         }
@@ -142,20 +144,26 @@ impl SyncService {
     }
 
     /// Keeps a repair that makes up for a peer's log from confirming the writes that it has missed while they were parked.
-    async fn settle_parked_writes(&self, peer: &Peer) -> Result<(), PeerError> {
+    /// Returns the time until which the log may have found one of their keys evicted.
+    async fn settle_parked_writes(&self, peer: &Peer) -> Result<Hlc, PeerError> {
         let queue = self.replica.fanout.queue(peer.node());
+        let mut sent_at = Hlc::ZERO;
         if queue.outbox.lock().delivers_all_writes() {
-            return Ok(());
+            return Ok(sent_at);
         }
-        let restored = self.replica.store.unpark_own_writes(actor_of(peer));
-        if restored.is_empty() {
-            return Ok(());
+        for _ in 0..RESTORED_ROUNDS {
+            let restored = self.replica.store.unpark_own_writes(actor_of(peer));
+            if restored.is_empty() {
+                return Ok(sent_at);
+            }
+            for key in &restored {
+                let is_queued = self.replica.fanout.enqueue_for(peer.node(), key, None);
+                queue.outbox.lock().record_handoff(is_queued);
+            }
+            self.await_handover(peer).await?;
+            sent_at = self.replica.clock.send_time();
         }
-        for key in &restored {
-            let is_queued = self.replica.fanout.enqueue_for(peer.node(), key, None);
-            queue.outbox.lock().record_handoff(is_queued);
-        }
-        self.await_handover(peer).await
+        Err(PeerError::Timeout)
     }
 
     /// Takes over a debt and drops this node's copies that the debt marks as possibly stale. Returns this

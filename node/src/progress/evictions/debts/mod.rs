@@ -260,6 +260,7 @@ impl Debts {
             }
         }
         if is_owed && !debt.is_within(&account.settled) {
+            account.changed = clock;
             debt.merge_into(&mut account.unpaid);
         }
         if debt.is_within(&account.applied) {
