@@ -88,6 +88,20 @@ fn is_upgraded(client: &mut Client) -> bool {
     String::from_utf8_lossy(&client.say("INFO server").bytes()).contains(this_version)
 }
 
+/// Checks that a node has refused no message, except that 0.4.0 refuses delayed gossip that repeats its own state,
+/// from peers of any version. Only 0.4.0 logs that reason.
+fn assert_accepts_messages(node: &Node) {
+    // A refusal is counted before it is logged.
+    wait_for(&format!("{} has refused only delayed gossip", node.spec.name), PATIENCE, || {
+        let log = node.log();
+        // The log continues across restarts, but the counter does not.
+        let (_, since_start) = log.rsplit_once("serving the admin port").unwrap_or_default();
+        let delayed = since_start.matches("it contains changes to this node's own state").count() as u64;
+        let refused = node.refused("messages");
+        if refused == delayed { Ok(()) } else { Err(format!("{refused} refused, {delayed} delayed")) }
+    });
+}
+
 /// Waits until all nodes are members and hold all keys that they own.
 fn wait_settled(nodes: &[Node]) {
     for node in nodes {
@@ -154,7 +168,7 @@ fn replace_under_load<T: Send, const N: usize>(
                 wait_settled(nodes);
                 observe(nodes);
                 for node in nodes.iter() {
-                    assert_eq!(node.refused("messages"), 0, "{}", node.log());
+                    assert_accepts_messages(node);
                 }
             }
         }
@@ -230,7 +244,7 @@ fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
                 // Every mix of versions must be able to take a snapshot.
                 save(&nodes[at]);
                 for node in &nodes {
-                    assert_eq!(node.refused("messages"), 0, "{}", node.status()["refused"]);
+                    assert_accepts_messages(node);
                 }
             }
         }

@@ -27,8 +27,8 @@ const BLOCK_COMPRESSED: u8 = 1;
 const CHANGE_NODE: u8 = 0;
 const CHANGE_KEY_VALUE: u8 = 1;
 
-/// Rejects a message that no well-behaved node would send to `me`.
-pub(super) fn check(message: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
+/// Rejects a message that no well-behaved node would send to `me`, whose state is at `own_version`.
+pub(super) fn check(message: &[u8], me: &ChitchatId, own_version: u64) -> anyhow::Result<()> {
     let Some((head, mut rest)) = message.split_at_checked(HEAD_BYTES + 1) else { anyhow::bail!("too short") };
     match head[HEAD_BYTES] {
         TYPE_SYN => return read_digest(&mut rest).map(drop),
@@ -36,7 +36,7 @@ pub(super) fn check(message: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
         TYPE_ACK => {}
         _ => return Ok(()),
     }
-    check_changes(&expand(rest)?, me)
+    check_changes(&expand(rest)?, me, own_version)
 }
 
 /// Returns whether a message is the last of an exchange and has no changes, so that its receiver would do nothing.
@@ -106,19 +106,18 @@ fn expand(mut blocks: &[u8]) -> anyhow::Result<Vec<u8>> {
     anyhow::bail!("more than {BLOCKS_LIMIT} blocks")
 }
 
-/// Checks that each node's versions do not decrease, and that no change is about `me`: no peer can have newer
-/// state for this node.
-fn check_changes(mut changes: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
+/// Checks that each node's versions do not decrease, and that none of `me` is above `own_version`. Older ones are
+/// legitimate, and chitchat ignores them: the reply to a delayed digest repeats what this node has published since.
+fn check_changes(mut changes: &[u8], me: &ChitchatId, own_version: u64) -> anyhow::Result<()> {
     let changes = &mut changes;
     let mut latest = 0;
+    let mut is_own = false;
     while !changes.is_empty() {
         let version = match u8::deserialize(changes)? {
             CHANGE_NODE => {
-                anyhow::ensure!(
-                    ChitchatId::deserialize(changes)? != *me,
-                    "it contains changes to this node's own state"
-                );
-                let _collected = u64::deserialize(changes)?;
+                is_own = ChitchatId::deserialize(changes)? == *me;
+                let collected = u64::deserialize(changes)?;
+                anyhow::ensure!(!is_own || collected <= own_version, "it would reset this node's own state");
                 let _from = u64::deserialize(changes)?;
                 latest = 0;
                 continue;
@@ -136,6 +135,7 @@ fn check_changes(mut changes: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
             (latest..VERSION_LIMIT).contains(&version),
             "version {version} is invalid after version {latest}"
         );
+        anyhow::ensure!(!is_own || version <= own_version, "it is ahead of this node's own state");
         latest = version;
     }
     Ok(())
@@ -184,26 +184,39 @@ mod tests {
     #[test]
     fn messages_that_would_expand_without_bound_are_refused() {
         let blocks = |blocks: usize| ack(&vec![Vec::new(); blocks]);
-        assert!(check(&blocks(0), &id("me")).is_ok());
-        assert!(check(&blocks(BLOCKS_LIMIT - 1), &id("me")).is_ok());
-        assert!(check(&blocks(BLOCKS_LIMIT), &id("me")).is_err());
-        assert!(check(&blocks(5000), &id("me")).is_err());
-        assert!(check(&blocks(3)[..9], &id("me")).is_err());
-        assert!(check(&[], &id("me")).is_err());
+        assert!(check(&blocks(0), &id("me"), 0).is_ok());
+        assert!(check(&blocks(BLOCKS_LIMIT - 1), &id("me"), 0).is_ok());
+        assert!(check(&blocks(BLOCKS_LIMIT), &id("me"), 0).is_err());
+        assert!(check(&blocks(5000), &id("me"), 0).is_err());
+        assert!(check(&blocks(3)[..9], &id("me"), 0).is_err());
+        assert!(check(&[], &id("me"), 0).is_err());
         let bomb = zstd::bulk::compress(&vec![0; 10 * BLOCK_BYTES_LIMIT], 3).expect("it compresses");
         let mut message = ack(&[bomb]);
         message[4] = BLOCK_COMPRESSED;
-        assert!(check(&message, &id("me")).is_err());
+        assert!(check(&message, &id("me"), 0).is_err());
     }
 
     #[test]
     fn versions_that_would_crash_gossip_are_refused() {
         let is_taken = |of: &str, versions: &[u64], highest| {
-            check(&ack(&[changes(of, versions, highest)]), &id("me")).is_ok()
+            check(&ack(&[changes(of, versions, highest)]), &id("me"), 0).is_ok()
         };
         assert!(is_taken("other", &[1, 2, 9], None) && is_taken("other", &[], Some(7)));
         assert!(!is_taken("other", &[5], Some(4)), "below what it follows");
         assert!(!is_taken("other", &[u64::MAX], None) && !is_taken("other", &[], Some(u64::MAX)));
         assert!(!is_taken("me", &[1], None));
+    }
+
+    #[test]
+    fn own_state_may_be_repeated_but_not_changed() {
+        let is_taken = |blocks: &[Vec<u8>]| check(&ack(blocks), &id("me"), 3).is_ok();
+        assert!(is_taken(&[changes("me", &[2, 3], None), changes("other", &[9], None)]));
+        assert!(!is_taken(&[changes("me", &[3, 4], None)]));
+        assert!(!is_taken(&[changes("me", &[], Some(4))]));
+        let mut reset = vec![CHANGE_NODE];
+        id("me").serialize(&mut reset);
+        4_u64.serialize(&mut reset);
+        0_u64.serialize(&mut reset);
+        assert!(!is_taken(&[reset]));
     }
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
-    FailureDetectorConfig, Serializable,
+    FailureDetectorConfig, NodeState, Serializable,
 };
 use parking_lot::Mutex;
 use rumour_transport::{NodeId, PeerInfo, Process};
@@ -170,7 +170,8 @@ impl GossipTransport {
 impl GossipSocket {
     /// Decodes a message. chitchat handles it before it receives the next, so `known` is up to date.
     fn decode(&self, body: &[u8], known: &Chitchat) -> anyhow::Result<ChitchatMessage> {
-        check::check(body, &self.me)?;
+        let own_version = known.node_state(&self.me).map_or(0, NodeState::max_version);
+        check::check(body, &self.me, own_version)?;
         let limited = check::limit_incarnations(body, known)?;
         ChitchatMessage::deserialize(&mut &limited[..])
     }
@@ -241,7 +242,7 @@ mod tests {
             let from = me.addr;
             let receiver = id_of(peer);
             let send: SendGossip = Arc::new(move |_to, body: Bytes| {
-                check::check(&body, &receiver).expect("honest messages pass");
+                check::check(&body, &receiver, 0).expect("honest messages pass");
                 let _ = out.try_send((from, body));
             });
             let transport = GossipTransport::new(me, send, incoming, Arc::default());
