@@ -51,6 +51,7 @@ use crate::config::WHOLE_ENTRY_BYTES_MAX;
 use crate::progress::CollectedKey;
 use crate::replica::Replica;
 use crate::replica::outbox::{OutboundChange, Priority};
+use crate::services::replication::LARGE_ENTRY_BYTES;
 use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT};
 
 pub(crate) use backlogs::BacklogNotice;
@@ -74,6 +75,8 @@ const ENTRIES_BYTES_LIMIT: usize = 1024 * 1024;
 const CHUNK_BYTES: usize = 16 * 1024;
 /// Entries younger than this are left to replication, which is already delivering them.
 pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// How long after an edit of a string another is likely.
+const EDITED_WITHIN_MS: u64 = 10_000;
 const STALE: &str = "the message was sent too long ago";
 const INVALID_COMPARISON: &str = "the digest comparison is invalid";
 const OUT_OF_ORDER: &str = "the reply does not match the request";
@@ -97,6 +100,23 @@ struct Collected {
     handed_keys: Vec<Bytes>,
     /// The answered positions that have no entry in memory.
     absent: Vec<Position>,
+}
+
+/// Hands over a large string whose value or expiry this node has edited lately. Its next patch could overtake a
+/// session's message, and the peer would then request a second copy.
+fn leave_edited_string_to_log(replica: &Replica, found: Found) -> Found {
+    if let Found::Entries(entries) = &found
+        && let [(key, entry)] = &entries[..]
+        && entry.contents().is_none()
+        && entry.payload_bytes() >= LARGE_ENTRY_BYTES
+        && entry.newest().actor == replica.store.actor()
+        && (replica.store.is_own_edit(key, entry.stamp()) || entry.expiry().stamp != entry.stamp())
+        && replica.clock.now_ms().saturating_sub(entry.newest().time.millis()) < EDITED_WITHIN_MS
+        && !replica.store.has_evicted_keys()
+    {
+        return Found::TooLarge(vec![key.clone()]);
+    }
+    found
 }
 
 /// Collects the entries at these positions until the message is full. Entries too large for any message are
@@ -127,7 +147,8 @@ fn collect(
                 collected.answered += 1;
                 continue;
             }
-            match replica.store.entries_at(*at, entry_limit, now_ms, &mut copies) {
+            let found = replica.store.entries_at(*at, entry_limit, now_ms, &mut copies);
+            match leave_edited_string_to_log(replica, found) {
                 Found::Entries(found) => {
                     collected.absent.extend(found.is_empty().then_some(*at));
                     let size = |(key, entry): &(Bytes, Entry)| key.len() + entry.payload_bytes() + 64;
