@@ -113,7 +113,7 @@ struct LogRounds {
 struct RunningCopy {
     /// Whether it is the fill's first with that peer. Later ones have little to transfer.
     is_first: bool,
-    /// Whether it has waited for a large key that a writer is sending.
+    /// Whether the session has waited for a large key that a writer is sending.
     has_awaited_key: bool,
     /// Identifies the fill whose slots it copies.
     slot_changes: u64,

@@ -143,8 +143,8 @@ impl SyncService {
         Ok(())
     }
 
-    /// Keeps a repair that makes up for a peer's log from confirming the writes that it has missed while they were parked.
-    /// Returns the time until which the log may have found one of their keys evicted.
+    /// Sends a peer this node's writes that were parked during its repair, or counts them as evicted. Otherwise the
+    /// repair would confirm them although they were never sent. Returns when the last was sent, or zero.
     async fn settle_parked_writes(&self, peer: &Peer) -> Result<Hlc, PeerError> {
         let queue = self.replica.fanout.queue(peer.node());
         let mut sent_at = Hlc::ZERO;

@@ -195,7 +195,7 @@ impl Debts {
                         .iter()
                         .all(|(writer, time)| confirmations.until(*writer, *creditor) >= *time)
             };
-            // A creditor that is gone cannot be asked, so a reported payment must do for the debts of other nodes.
+            // A former owner can no longer confirm a payment, so a peer's report settles other nodes' debts to it.
             let is_gone = !confirmations.is_owner(*creditor) && !confirmations.is_joining();
             let is_reported =
                 |debt: &Arc<Debt>| account.has_paid(debt) && !debt.origins.contains_key(&self.me);

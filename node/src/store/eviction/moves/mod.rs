@@ -289,7 +289,7 @@ impl Store {
         self.progress.owners_lacking(at.slot, self.actor, time).contains(&owner)
     }
 
-    /// Forgets the restored writes that have been confirmed.
+    /// Stops tracking a formerly parked write for each owner that has confirmed it.
     fn review_restored(&self) {
         let parking = &self.memory.moves.parking;
         let mut confirmed = parking.lock().restored.clone();
