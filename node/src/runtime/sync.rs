@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::Runtime;
-use crate::services::sync::Thoroughness;
+use crate::services::sync::{SessionRetries, Thoroughness};
 
-/// Interval of the check for backlogs, and for queues that have overflowed and are empty again.
+/// Interval of the check for backlogs, for failed first sessions, and for queues that have overflowed and are empty again.
 const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long replication must be idle before this node syncs with a peer that has returned.
 const QUIET: Duration = Duration::from_secs(1);
@@ -48,6 +48,7 @@ impl Runtime {
         let mut look = interval(OVERFLOW_CHECK_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut behind = BTreeSet::new();
+        let mut retries = SessionRetries::default();
         loop {
             tokio::select! {
                 biased;
@@ -62,12 +63,31 @@ impl Runtime {
                     let peers = self.connected_peers().into_iter();
                     let drained = peers.filter(|peer| self.replica.fanout.has_drained(peer));
                     drained.for_each(|peer| self.spawn_session(peer, Thoroughness::Everything));
+                    self.retry_first_sessions(&mut retries);
                 }
                 () = sleep_until(next) => {
                     next = Instant::now() + self.jittered_interval();
                     self.peers.timer("sync");
                     self.spawn_due_sessions();
                 }
+            }
+        }
+    }
+
+    /// Starts sessions with the peers that have had no complete one. Both nodes must have caught up, or the session
+    /// would compete with a fill.
+    fn retry_first_sessions(self: &Arc<Self>, retries: &mut SessionRetries) {
+        let mut peers = self.peers.connected_owners();
+        peers.retain(|peer| self.replica.fanout.needs_first_session(peer.node()));
+        peers.retain(|peer| {
+            let cluster = self.replica.cluster.lock();
+            cluster.has_caught_up() && cluster.is_caught_up(peer.info().incarnation)
+        });
+        retries.retain(|incarnation| peers.iter().any(|peer| peer.info().incarnation == incarnation));
+
+        for peer in peers.iter().filter(|peer| !self.services.sync.is_syncing(peer.node())) {
+            if retries.try_begin(peer.info().incarnation, Instant::now()) {
+                self.spawn_session(peer.node().clone(), Thoroughness::Everything);
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rumour::Tuning;
+use rumour::internals::FaultPoint;
 use rumour_sim::Simulation;
 use tokio::time::{Instant, sleep};
 
@@ -73,4 +74,32 @@ fn restarted_node_is_sent_one_copy() {
     });
     let sent = output_of(outcome);
     assert!((KEYS..=KEYS * 13 / 10).contains(&sent), "{sent} entries for {KEYS} keys");
+}
+
+#[test]
+fn restarted_node_counts_for_wait_although_its_first_sessions_fail() {
+    const SYNC_REQUEST: FaultPoint = FaultPoint::Request(3);
+    let tuning = Tuning { sync_interval: Duration::from_secs(3_600), ..Tuning::default() };
+    let outcome = Simulation::new(3).nodes(4).tuning(tuning).run(|cluster| async move {
+        let sessions =
+            || Vec::from_iter((0..4).map(|node| cluster.engine(node).unwrap().status().sync.sessions));
+        cluster.crash(3);
+        // The node's admission overtakes these requests, which then name an old configuration.
+        cluster.delay_next(6, SYNC_REQUEST, Duration::from_secs(1));
+        cluster.start(3).await.unwrap();
+        cluster.wait_until_serving(3).await;
+
+        let mut holders = Vec::new();
+        for node in 0..4 {
+            cluster.cache(node).unwrap().set(format!("key-{node}"), "value").await.unwrap();
+            holders.push(cluster.engine(node).unwrap().wait_for(3, Some(Duration::from_secs(5))).await);
+        }
+        sleep(Duration::from_secs(5)).await;
+        let before = sessions();
+        sleep(Duration::from_secs(35)).await;
+        (holders, before, sessions())
+    });
+    let (holders, before, after) = output_of(outcome);
+    assert_eq!(holders, [3; 4]);
+    assert_eq!(before, after, "the sessions went on");
 }

@@ -26,6 +26,7 @@ mod listing;
 mod messages;
 mod rerouted;
 mod respond;
+mod retries;
 mod sending;
 mod serve;
 mod service;
@@ -58,6 +59,7 @@ pub(crate) use backlogs::BacklogNotice;
 pub(crate) use large::{OutlineRequest, PullDifference, SyncDifference};
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
 pub(crate) use rerouted::IncludeWrite;
+pub(crate) use retries::SessionRetries;
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
 pub(crate) use turns::TurnQuery;
 

@@ -28,6 +28,11 @@ impl Fanout {
         self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().is_all_queued())
     }
 
+    /// Returns whether `peer` is linked, and may lack writes from before its log tracked them.
+    pub(crate) fn needs_first_session(&self, peer: &NodeId) -> bool {
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().needs_first_session())
+    }
+
     /// Returns the timestamp after which an owner of `slot` may lack writes that are not in its queue, or `None`
     /// if no owner lacks such a write.
     pub(crate) fn missed_after(&self, slot: u16) -> Option<Hlc> {

@@ -39,6 +39,11 @@ impl Outbox {
         self.acquainted && !self.lacks_unlogged()
     }
 
+    /// Returns whether the peer is linked, and may lack writes from before this log tracked them.
+    pub(in crate::replica::outbox) fn needs_first_session(&self) -> bool {
+        self.linked.is_some() && !self.acquainted
+    }
+
     /// Returns whether the log has had every foreign copy that waits for another owner, so that the peer has those
     /// that are not in it.
     pub(crate) fn has_all_waiting(&self) -> bool {
