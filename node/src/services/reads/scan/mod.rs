@@ -41,6 +41,7 @@ const LATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The nodes whose keys a scan lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanScope {
+    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis clients scan a single node"))]
     Node,
     /// This node if it has all keys, and otherwise the cluster. Like a local read, it may miss writes in flight.
     Nearest,
