@@ -84,10 +84,12 @@ fn restarted_node_counts_for_wait_although_its_first_sessions_fail() {
         let sessions =
             || Vec::from_iter((0..4).map(|node| cluster.engine(node).unwrap().status().sync.sessions));
         cluster.crash(3);
-        // The node's admission overtakes these requests, which then name an old configuration.
-        cluster.delay_next(6, SYNC_REQUEST, Duration::from_secs(1));
+        // The first session of each connection times out, in both directions.
+        let delay = Duration::from_secs(65);
+        cluster.delay_next(6, SYNC_REQUEST, delay);
         cluster.start(3).await.unwrap();
         cluster.wait_until_serving(3).await;
+        sleep(delay).await;
 
         let mut holders = Vec::new();
         for node in 0..4 {
