@@ -14,7 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use super::Runtime;
 use crate::services::sync::{SessionRetries, Thoroughness};
 
-/// Interval of the check for backlogs, for failed first sessions, and for queues that have overflowed and are empty again.
+/// Interval of the check for backlogs, failed first sessions, and queues that have overflowed and are empty again.
 const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long replication must be idle before this node syncs with a peer that has returned.
 const QUIET: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ impl Runtime {
         });
         retries.retain(|incarnation| peers.iter().any(|peer| peer.info().incarnation == incarnation));
 
-        for peer in peers.iter().filter(|peer| !self.services.sync.is_syncing(peer.node())) {
+        for peer in peers.iter().filter(|peer| !self.services.sync.has_session_with(peer)) {
             if retries.try_begin(peer.info().incarnation, Instant::now()) {
                 self.spawn_session(peer.node().clone(), Thoroughness::Everything);
             }

@@ -90,6 +90,7 @@ fn restarted_node_counts_for_wait_although_its_first_sessions_fail() {
         cluster.start(3).await.unwrap();
         cluster.wait_until_serving(3).await;
         sleep(delay).await;
+        assert!(cluster.engine(0).unwrap().status().sync.failed > 0);
 
         let mut holders = Vec::new();
         for node in 0..4 {

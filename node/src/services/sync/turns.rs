@@ -111,6 +111,11 @@ impl SyncService {
         self.request_sync(peer);
     }
 
+    /// Returns whether a session with a peer is running or waits for its turn.
+    pub(crate) fn has_session_with(&self, link: &Peer) -> bool {
+        self.is_syncing(link.node()) || self.turns.requested.lock().contains(&actor_of(link))
+    }
+
     /// Like [`sync_with`](Self::sync_with), but lets logs and copies deliver first.
     pub(crate) async fn sync_in_turn(self: &Arc<Self>, peer: &NodeId, care: Thoroughness) -> bool {
         let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else {
