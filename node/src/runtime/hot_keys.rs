@@ -52,7 +52,7 @@ impl Runtime {
             let keys = || keys.iter().map(|(_, key)| &key[..]);
             let pinned = engine.recall_existing(keys().map(Bytes::copy_from_slice).collect()).await;
             for _ in 0..(USES_MAX * (done + 1)).div_ceil(chunks) {
-                keys().for_each(|key| _ = store.look(key, || self.replica.clock.due_ms(), |_, _| ()));
+                keys().for_each(|key| store.count_local_use(key, self.replica.clock.due_ms()));
             }
             drop(pinned);
             worker::yield_between_steps().await;

@@ -75,6 +75,12 @@ impl Store {
         hints
     }
 
+    /// Counts a use that no client has made. It sends no hint, or a full owner would fetch the key and evict one
+    /// that is in use.
+    pub(crate) fn count_local_use(&self, key: &[u8], now_ms: u64) {
+        self.apply_hints(vec![Hint { at: self.position(key), uses: 0 }], now_ms);
+    }
+
     /// Gives a key that has arrived without its use count that of a key in use.
     pub(crate) fn mark_in_use(&self, key: &[u8], now_ms: u64) {
         let (slot, hash) = self.locate(key);

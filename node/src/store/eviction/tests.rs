@@ -110,6 +110,24 @@ fn keys_read_at_another_owner_are_not_evicted() {
 }
 
 #[test]
+fn local_uses_protect_keys_and_send_no_hints() {
+    for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
+        let (store, mut minter) = limited(policy, 400_000);
+        store.collect_hints(true);
+        let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
+        for key in hot().chain((0..5_000).map(|n| format!("cold{n}").into_bytes())) {
+            put(&store, &mut minter, &key);
+            if key.ends_with(b"0") {
+                hot().for_each(|key| store.count_local_use(&key, 1000));
+            }
+        }
+        assert!(store.take_hints().is_empty(), "{policy}");
+        let kept = hot().filter(|key| get(&store, key, 1000).is_some()).count();
+        assert!(kept >= 95, "{policy}: {kept} of 100");
+    }
+}
+
+#[test]
 fn new_key_is_not_evicted_by_its_own_write() {
     for bytes in [100, 80_000] {
         let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 1_000_000);
