@@ -4,8 +4,8 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use rumour::internals::SetOptions;
-use rumour::{Consistency, Tuning};
+use rumour::internals::{Access, Engine, SetOptions};
+use rumour::{CacheError, Consistency, Tuning};
 
 use super::{call, end};
 use crate::check::SEQUENTIAL_MARK;
@@ -147,9 +147,10 @@ impl Episode {
     async fn miss_increment(&self) {
         let Self { ref cluster, away, deleter, third_owner, non_owner } = *self;
         let key = format!("{SEQUENTIAL_MARK}{{slot}}counter");
-        let Some(cache) = cluster.cache(non_owner) else { return };
         let add = async |level: Consistency, amount: i64| {
-            let added = cache.with(level).counter(key.clone()).add(amount).await;
+            let added = self
+                .change_copies(level, &key, |engine, key| engine.write(key, |counter| counter.add(amount))?)
+                .await;
             require(cluster, added.is_ok(), SUCCEEDS, || format!("adding {amount}: {added:?}"));
         };
         add(Consistency::All, 1).await;
@@ -198,6 +199,22 @@ impl Episode {
 
     async fn write(&self, node: usize, level: Consistency, name: &str) {
         self.expect(node, level, &format!("MSET {}", group(&[name], " value")), Reply::Status).await;
+    }
+
+    /// Makes the non-owner the writer of `keys`, which are separated by spaces. It would forward a plain command.
+    async fn change_copies<R>(
+        &self,
+        level: Consistency,
+        keys: &str,
+        change: impl Fn(&Engine, &[u8]) -> Result<R, CacheError>,
+    ) -> Result<(), CacheError> {
+        let mut engine = self.cluster.engine(self.non_owner).ok_or(CacheError::Closed)?.at(level.into());
+        let keys = Vec::from_iter(keys.split(' ').map(str::as_bytes));
+        let _pins = engine.prepare(keys.clone(), Access::Write, level).await?;
+        for key in keys {
+            change(&engine, key)?;
+        }
+        engine.confirm().await
     }
 
     async fn delete(&self, node: usize, groups: &[&str]) {
