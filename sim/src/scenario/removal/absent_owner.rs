@@ -132,10 +132,10 @@ impl Episode {
             require(cluster, set.is_ok(), "a healthy node accepts writes", || format!("{key}: {set:?}"));
         }
         pass(cluster, PAUSE).await;
-        self.write(non_owner, Consistency::All, "after-gap").await;
+        self.write_copies(Consistency::All, "after-gap").await;
         pass(cluster, PAUSE).await;
         cluster.isolate(away);
-        self.write(non_owner, Consistency::Quorum, "twice").await;
+        self.write_copies(Consistency::Quorum, "twice").await;
         let groups = ["known", "twice"];
         self.delete(deleter, &groups).await;
         self.await_removal(&[deleter, third_owner], GROUP_KEYS).await;
@@ -199,6 +199,12 @@ impl Episode {
 
     async fn write(&self, node: usize, level: Consistency, name: &str) {
         self.expect(node, level, &format!("MSET {}", group(&[name], " value")), Reply::Status).await;
+    }
+
+    async fn write_copies(&self, level: Consistency, name: &str) {
+        let set = |engine: &Engine, key: &[u8]| engine.set(key, "value".into(), SetOptions::default());
+        let written = self.change_copies(level, &group(&[name], ""), set).await;
+        require(&self.cluster, written.is_ok(), SUCCEEDS, || format!("writing {name}: {written:?}"));
     }
 
     /// Makes the non-owner the writer of `keys`, which are separated by spaces. It would forward a plain command.
