@@ -1,5 +1,6 @@
 //! Strings, counters and hashes whose old, new and partial states can be told apart.
 
+use rumour::internals::Engine;
 use rumour::{Cache, CacheError};
 
 use super::require;
@@ -90,6 +91,17 @@ impl Key {
             Shape::Counter => cache.counter(self.name.clone()).add(EXTENSION).await.map(drop),
             Shape::Hash => cache.map(self.name.clone()).put("extension", "extended").await.map(drop),
         }
+    }
+
+    /// Extends a node's own copy of a counter or hash, which must be pinned. A cache would forward the call to an owner.
+    pub(super) fn extend_copy(&self, engine: &Engine) -> Result<(), CacheError> {
+        engine.write(self.name.as_bytes(), |key| {
+            if self.shape == Shape::Counter {
+                key.add(EXTENSION).map(drop)
+            } else {
+                key.map().map(|mut fields| fields.put(b"extension", "extended".into(), None))
+            }
+        })?
     }
 
     pub(super) async fn read(&self, cache: &Cache) -> Result<Shown, CacheError> {

@@ -5,6 +5,7 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use rumour::internals::Access;
 use rumour::{Consistency, Tuning};
 use tokio::time::{sleep, timeout};
 
@@ -47,10 +48,13 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     for key in read {
         key.extend(&owner.with(Consistency::All)).await?;
     }
+    let written_names = Vec::from_iter(written.iter().map(|key| key.name.as_bytes()));
+    let pins = writer.engine().recall(written_names, Access::Write).await;
     cluster.slow_down(WRITER, LATE, Some(LinkFaults { latency_ms: LATENCY_MS, ..LinkFaults::NONE }));
     for key in written {
-        key.extend(&writer).await?;
+        key.extend_copy(writer.engine())?;
     }
+    drop(pins);
     let reader = writer.with(Consistency::Quorum);
     for key in read {
         // Only one owner answers before the read is abandoned.
