@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rand::Rng;
+use rumour::internals::Access;
 use rumour::{Cache, CacheError, Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::{Instant, sleep};
 
@@ -54,7 +55,8 @@ async fn steps(cluster: &Cluster) -> Result<(), CacheError> {
         keys.find(|key| !cache.engine().holds(key.as_bytes())).unwrap_or_default()
     };
     let (counter, set) = (foreign("string"), foreign("set"));
-    check_growth(cluster, &cache, &counter, &set).await?;
+    let fetched = foreign("fetched");
+    check_growth(cluster, &cache, &counter, &set, &fetched).await?;
 
     let requests = cluster.recall_requests();
     let read = async || cache.with(Consistency::Quorum).get(&counter).await;
@@ -82,10 +84,16 @@ async fn steps(cluster: &Cluster) -> Result<(), CacheError> {
     }
     cluster.crash((writer + 1) % cluster.len());
     sleep(DISCONNECTED).await;
-    check_growth(cluster, &cache, &counter, &set).await
+    check_growth(cluster, &cache, &counter, &set, &fetched).await
 }
 
-async fn check_growth(cluster: &Cluster, cache: &Cache, counter: &str, set: &str) -> Result<(), CacheError> {
+async fn check_growth(
+    cluster: &Cluster,
+    cache: &Cache,
+    counter: &str,
+    set: &str,
+    fetched: &str,
+) -> Result<(), CacheError> {
     let bytes = |key: &str| {
         let read = |node| cluster.engine(node)?.read(key.as_bytes(), |view| Some(view?.heap_bytes()));
         cluster.running().into_iter().filter_map(read).max()
@@ -96,10 +104,17 @@ async fn check_growth(cluster: &Cluster, cache: &Cache, counter: &str, set: &str
         cache.set_of(set.to_owned()).insert("member").await?;
         cache.set_of(set.to_owned()).insert("other").await?;
         cache.set_of(set.to_owned()).remove("member").await?;
+        increment_copy(cache, fetched.as_bytes()).await?;
         sleep(SPREAD).await;
-        sizes.push((bytes(counter), bytes(set)));
+        sizes.push((bytes(counter), bytes(set), bytes(fetched)));
     }
     let rule = "writes at a non-owner leave nothing behind";
     require(cluster, sizes[1] == sizes[sizes.len() - 1], rule, || format!("the sizes were {sizes:?}"));
     Ok(())
+}
+
+/// Increments a counter in a foreign copy, like a command that cannot be forwarded.
+async fn increment_copy(cache: &Cache, key: &[u8]) -> Result<i64, CacheError> {
+    let _pinned = cache.engine().recall([key], Access::Write).await;
+    cache.engine().write(key, |counter| counter.add(1))?
 }
