@@ -341,7 +341,20 @@ async fn idle(cluster: &Cluster, first_leader: usize) -> Option<()> {
     require(cluster, took <= bound, "a change at the leader takes one round trip", || {
         format!("{CHANGES} took {took:?}")
     });
-    Some(())
+    check_waiting_writer(cluster, first_leader).await
+}
+
+/// Checks that a reader cannot join another one while a writer waits.
+async fn check_waiting_writer(cluster: &Cluster, node: usize) -> Option<()> {
+    let cache = cluster.cache(node)?;
+    let reader = cache.read_lock("shared").await.ok()?;
+    let writer = tokio::spawn(cache.write_lock("shared").into_future());
+    sleep(Duration::from_millis(700)).await;
+    let late = cache.read_lock("shared").wait(Duration::ZERO).await;
+    require(cluster, late.is_err(), "waiters are served in order", || format!("{late:?}"));
+    drop((reader, late));
+    let guard = writer.await.ok()?.ok()?;
+    guard.release().await.ok()
 }
 
 async fn forgetful_voter(cluster: &Cluster, leader: usize) -> Option<()> {
