@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all, try_join, try_join_all};
 use rand::Rng;
 use rumour::Tuning;
+use rumour::internals::Access;
 use tokio::time::{Instant, sleep};
 
 use super::common::{all_settled, require, start_settled};
@@ -78,7 +79,8 @@ impl Receiver<'_> {
         for fault in [Fault::Crash, Fault::CrashWhileIdle, Fault::Stop] {
             self.check_failure(fault).await?;
         }
-        Ok(())
+        self.set_links(None, Some(SHUFFLING)).await;
+        self.check_fetch_after_write().await
     }
 
     async fn connect(&self) -> Result<RoutedClient, Failed> {
@@ -185,7 +187,6 @@ impl Receiver<'_> {
                 (&["INCR", &key], Some(11)),
                 (&["GET", &key], Some(11)),
                 (&["DEL", &key], Some(1)),
-                // A command with two keys fetches them.
                 (&["EXISTS", &key, &key], Some(0)),
                 (&["INCRBY", &key, "5"], Some(5)),
                 (&["EXISTS", &key, &key], Some(2)),
@@ -206,6 +207,22 @@ impl Receiver<'_> {
                 "a client reads its writes, and a pipeline keeps its order",
                 || format!("{commands:?} returned {replies:?}"),
             );
+        }
+        Ok(())
+    }
+
+    /// A command that cannot be forwarded fetches its keys, and the fetch may overtake an earlier write.
+    async fn check_fetch_after_write(&self) -> Result<(), Failed> {
+        let mut client = self.connect().await?;
+        let engine = self.cluster.engine(self.node);
+        let engine = engine.ok_or_else(|| Failed::Other("the receiver is down".to_owned()))?;
+        for round in 0..40 {
+            sleep(SECOND / 10).await;
+            let key = self.key(format_args!("fetched-{round}"), false);
+            client.call(&["SET", &key, "1"]).await?;
+            let _pinned = engine.recall([key.as_bytes()], Access::Write).await;
+            let rule = "a fetch shows the node's earlier writes";
+            require(self.cluster, engine.exists(key.as_bytes()), rule, || format!("{key} is missing"));
         }
         Ok(())
     }
