@@ -3,12 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::time::Duration;
 
-use futures_util::future::{Either, FutureExt, select, try_join_all};
+use futures_util::future::{Either, FutureExt, join, select, try_join_all};
 use rand::Rng;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::faults::{Fault, primary_of, repeat_during};
+use super::faults::{Fault, await_one_primary, primary_of, repeat_during};
 use super::interleavings::links_from_primary;
 use super::{SECOND, SHUFFLING, SLOW, key_named, with_links};
 use crate::check::SEQUENTIAL_MARK;
@@ -54,6 +55,7 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     }
     if cluster.owners() > 2 {
         check_lost_sender(cluster).await?;
+        check_unsent_message(cluster).await?;
     }
     Ok(())
 }
@@ -73,6 +75,43 @@ async fn check_lost_sender(cluster: &Cluster) -> Result<(), Failed> {
         Ok(())
     };
     channel.check(&receive_during(cluster, &[receiver], &channel.name, publish).await?, Some(Fault::Crash));
+    Ok(())
+}
+
+/// Crashes a primary that has replicated a script's write and receipt, but has not sent its message yet.
+async fn check_unsent_message(cluster: &Cluster) -> Result<(), Failed> {
+    await_one_primary(cluster).await;
+    let channel = Channel::new(cluster, "unsent");
+    let key = key_named("unsent");
+    let primary = primary_of(cluster, &key)?;
+    let others = Vec::from_iter((0..cluster.len()).filter(|node| *node != primary));
+    let has_key = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.exists(key.as_bytes()));
+    let crash = async {
+        let deadline = Instant::now() + SECOND;
+        while !others.iter().any(has_key) && Instant::now() < deadline {
+            sleep(Duration::from_millis(1)).await;
+        }
+        // The write reaches the remaining owners.
+        sleep(Duration::from_millis(20)).await;
+        cluster.crash(primary);
+    };
+    let publish = async {
+        let command = ["EVAL", STORE_AND_PUBLISH, "1", &key, &channel.name, &key];
+        let call = call_once(cluster, others[0], "decisions", &command);
+        // The message waits for the acknowledgements of the write.
+        let links = Vec::from_iter(others.iter().map(|node| (*node, primary)));
+        let (reply, ()) = with_links(cluster, &links, SLOW, join(call, crash)).await;
+        if reply.is_ok() {
+            channel.answered.borrow_mut().push((key.clone(), None));
+        }
+        start(cluster, primary).await;
+        all_settled(cluster, &cluster.running()).await;
+        sleep(REPLY_BOUND).await;
+        Ok(())
+    };
+    let received = receive_during(cluster, &others, &channel.name, Box::pin(publish)).await?;
+    channel.check(&received, Some(Fault::Crash));
+    await_one_primary(cluster).await;
     Ok(())
 }
 
