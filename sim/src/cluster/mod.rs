@@ -279,6 +279,11 @@ impl Cluster {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.engine())
     }
 
+    /// Returns the number of foreign copies on a running node.
+    pub(crate) fn foreign_copies(&self, node: usize) -> Option<usize> {
+        self.shared.members.lock()[node].running.as_ref().map(|running| running.node.foreign_copies())
+    }
+
     /// Returns the cache of a running node.
     pub fn cache(&self, node: usize) -> Option<Cache> {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.cache())

@@ -94,10 +94,16 @@ async fn outlast_tombstone(
         cluster.cut(Cut::BothWays, &[writer], &owners[2..]);
         ACCEPT_LOSS_AFTER + DETECTION
     };
-    expect(cluster, writer, Consistency::Quorum, &format!("SADD {key} third"), 1).await;
+    // Only a blind write leaves a copy. An update would be forwarded to an owner.
+    let reply = call(cluster, writer, Consistency::One, &format!("SET {key} third")).await;
+    require(cluster, reply.is_ok(), "one owner is enough for a write", || format!("{reply:?}"));
     pass(cluster, PAUSE).await;
     expect(cluster, owners[0], Consistency::Quorum, &format!("DEL {key}"), 1).await;
     check_removal(cluster, &owners[..2], delay).await;
+    let copies = cluster.foreign_copies(writer);
+    require(cluster, copies == Some(0), "a foreign copy does not outlive its key's tombstone", || {
+        format!("{} has {copies:?} foreign copies", node_name(writer))
+    });
     expect(cluster, writer, Consistency::Quorum, &format!("SADD {key} new"), 1).await;
     expect(cluster, writer, Consistency::Quorum, &format!("SCARD {key}"), 1).await;
 }
