@@ -117,7 +117,7 @@ async fn cut_off(cluster: Cluster, delay: Duration) {
 }
 
 async fn orphaned(cluster: &Cluster, _: &Written) {
-    let [first, second, _] = NEW;
+    let [first, second, third] = NEW;
     start(cluster, first).await;
     cluster.wait_until_serving(first).await;
     let was_admitted = cluster.is_listed(first);
@@ -143,6 +143,26 @@ async fn orphaned(cluster: &Cluster, _: &Written) {
         await_ready(cluster, node, STEP_BOUND, async || ()).await;
     }
     cluster.check_quorums().await;
+    orphan_admitted(cluster, third, [first, second]).await;
+}
+
+/// The members crash just after they have admitted a node. Only that node can still serve, so it must stop waiting.
+async fn orphan_admitted(cluster: &Cluster, new: usize, members: [usize; 2]) {
+    start(cluster, new).await;
+    let name = node_name(new);
+    let is_admitted = || {
+        let known = cluster.engine(new).and_then(|engine| engine.configuration());
+        known.is_some_and(|known| known.members().iter().any(|member| member.node.as_str() == name))
+    };
+    let deadline = Instant::now() + STEP_BOUND;
+    while !is_admitted() && Instant::now() < deadline {
+        // It catches up within a few round trips.
+        sleep(Duration::from_millis(2)).await;
+    }
+    for member in members {
+        cluster.crash(member);
+    }
+    await_ready(cluster, new, STEP_BOUND, async || ()).await;
 }
 
 fn is_ready(cluster: &Cluster, node: usize) -> bool {
