@@ -39,6 +39,8 @@ pub(super) const LOST: Scenario = Scenario {
     name: "lost-writer",
     summary: "a node crashes after its writes reached one peer, and that peer is stopped: the peer forwards \
               them",
+    // One of three nodes would hand its slots over, which delivers the writes as well.
+    nodes_default: 5,
     script: |world, nodes| -> Script { Box::pin(lost(world, nodes)) },
     ..EARLY
 };
