@@ -82,7 +82,12 @@ async fn replaced(world: World, nodes: usize) -> Figures {
 
 async fn early(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
-    let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Workload);
+    let mut tuning = Tuning::default();
+    // A removed writer syncs its slots before it stops. One that is still a member relies on its queues.
+    if world.seed().is_multiple_of(2) {
+        tuning.rebalance_after = Duration::from_secs(3_600);
+    }
+    let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
     start_and_cut(&cluster).await;
     cluster.jump_clock(WRITER, rng.random_range(5_000..60_000));
     pass(&cluster, ALONE_AFTER).await;
