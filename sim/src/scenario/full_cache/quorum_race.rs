@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::keys::{Key, expect, keys, names};
 use super::stale::{NEW_OR_MISS, NO_OLD_VALUE};
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play, require};
 use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
 use crate::scenario::Scenario;
@@ -56,6 +56,9 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     for key in &keys {
         key.write_new(&writer.with(Consistency::Quorum)).await?;
     }
+    let (strings, others): (Vec<Key>, Vec<Key>) = keys.iter().cloned().partition(Key::is_string);
+    // A read of one key is forwarded to an owner, and only a read at `All` asks the late owner at once.
+    let direct_reader = reader.with(Consistency::All);
     let reader = reader.with(Consistency::Quorum);
     let deliver_and_evict = async {
         sleep(Duration::from_millis(rng.random_range(20..100))).await;
@@ -63,7 +66,13 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
         sleep(Duration::from_millis(700)).await;
         evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await
     };
-    let (failed, evicted) =
-        tokio::join!(expect(cluster, &reader, &keys, NEW_OR_MISS, NO_OLD_VALUE), deliver_and_evict);
+    let (values, failed, evicted) = tokio::join!(
+        direct_reader.get_many(names(&strings)),
+        expect(cluster, &reader, &others, NEW_OR_MISS, NO_OLD_VALUE),
+        deliver_and_evict
+    );
+    let values = values?;
+    let are_new = values.iter().flatten().all(|value| value == "new");
+    require(cluster, are_new, NO_OLD_VALUE, || format!("n{READER} shows {values:?}"));
     if failed > 0 { Err(format!("{failed} quorum reads failed").into()) } else { evicted }
 }
