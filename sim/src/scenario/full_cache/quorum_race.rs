@@ -6,7 +6,8 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rand::Rng;
-use rumour::{Consistency, Tuning};
+use rumour::internals::Access;
+use rumour::{Cache, CacheError, Consistency, Tuning};
 use tokio::time::sleep;
 
 use super::keys::{Key, expect, keys, names};
@@ -57,8 +58,6 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
         key.write_new(&writer.with(Consistency::Quorum)).await?;
     }
     let (strings, others): (Vec<Key>, Vec<Key>) = keys.iter().cloned().partition(Key::is_string);
-    // A read of one key is forwarded to an owner, and only a read at `All` asks the late owner at once.
-    let direct_reader = reader.with(Consistency::All);
     let reader = reader.with(Consistency::Quorum);
     let deliver_and_evict = async {
         sleep(Duration::from_millis(rng.random_range(20..100))).await;
@@ -66,13 +65,23 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
         sleep(Duration::from_millis(700)).await;
         evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await
     };
-    let (values, failed, evicted) = tokio::join!(
-        direct_reader.get_many(names(&strings)),
+    let (fetched, failed, evicted) = tokio::join!(
+        fetch_and_check(cluster, &reader, &strings),
         expect(cluster, &reader, &others, NEW_OR_MISS, NO_OLD_VALUE),
         deliver_and_evict
     );
-    let values = values?;
+    fetched?;
+    if failed > 0 { Err(format!("{failed} quorum reads failed").into()) } else { evicted }
+}
+
+/// Reads strings through the engine, because a [`Cache`] would forward the read to an owner.
+async fn fetch_and_check(cluster: &Cluster, reader: &Cache, strings: &[Key]) -> Result<(), CacheError> {
+    let engine = reader.engine();
+    let keys = Vec::from_iter(strings.iter().map(|key| key.name.as_bytes()));
+    // At `Quorum`, the late owner may not be among the first that are asked.
+    let _pins = engine.prepare(keys.clone(), Access::Read, Consistency::All).await?;
+    let values = Vec::from_iter(keys.into_iter().map(|key| engine.get(key)));
     let are_new = values.iter().flatten().all(|value| value == "new");
     require(cluster, are_new, NO_OLD_VALUE, || format!("n{READER} shows {values:?}"));
-    if failed > 0 { Err(format!("{failed} quorum reads failed").into()) } else { evicted }
+    Ok(())
 }
