@@ -156,7 +156,7 @@ async fn orphan_admitted(cluster: &Cluster, new: usize, members: [usize; 2]) {
     };
     let deadline = Instant::now() + STEP_BOUND;
     while !is_admitted() && Instant::now() < deadline {
-        // It catches up within a few round trips.
+        // The members must crash before the new node catches up, which takes only a few round trips.
         sleep(Duration::from_millis(2)).await;
     }
     for member in members {

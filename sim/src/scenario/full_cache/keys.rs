@@ -93,7 +93,7 @@ impl Key {
         }
     }
 
-    /// Extends a node's own copy of a counter or hash, which must be pinned. A cache would forward the call to an owner.
+    /// Extends a node's own copy of a counter or hash, which must be pinned. [`Cache`] would forward the call to an owner.
     pub(super) fn extend_copy(&self, engine: &Engine) -> Result<(), CacheError> {
         engine.write(self.name.as_bytes(), |key| {
             if self.shape == Shape::Counter {

@@ -57,7 +57,7 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
     drop(pins);
     let reader = writer.with(Consistency::Quorum);
     for key in read {
-        // A cache would forward the read instead of fetching a copy.
+        // The engine is called directly, because `Cache` would forward the read instead of fetching a copy.
         let fetch = reader.engine().prepare([key.name.as_bytes()], Access::Read, Consistency::Quorum);
         // Only one owner answers before the read is abandoned.
         let _ = timeout(HOP, fetch).await;

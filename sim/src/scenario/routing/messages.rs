@@ -98,7 +98,7 @@ async fn check_unsent_message(cluster: &Cluster) -> Result<(), Failed> {
     let publish = async {
         let command = ["EVAL", STORE_AND_PUBLISH, "1", &key, &channel.name, &key];
         let call = call_once(cluster, others[0], "decisions", &command);
-        // The message waits for the acknowledgements of the write.
+        // The primary publishes only after the write is acknowledged, so slow links to it delay the message.
         let links = Vec::from_iter(others.iter().map(|node| (*node, primary)));
         let (reply, ()) = with_links(cluster, &links, SLOW, join(call, crash)).await;
         if reply.is_ok() {
