@@ -209,6 +209,7 @@ pub fn all() -> &'static [Scenario] {
         removal::PREVIOUS_LIFE,
         removal::ONLY_OWNER,
         removal::UNSEEN_WRITES,
+        removal::LATE_EXPIRY,
         removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,
