@@ -210,6 +210,7 @@ pub fn all() -> &'static [Scenario] {
         removal::ONLY_OWNER,
         removal::UNSEEN_WRITES,
         removal::LATE_EXPIRY,
+        removal::WAITING_SWEEP,
         removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,

@@ -10,6 +10,7 @@ mod only_owner;
 mod replacement;
 mod reuse;
 mod unseen;
+mod waiting_sweep;
 
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ pub(super) use only_owner::SCENARIO as ONLY_OWNER;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
 pub(super) use unseen::SCENARIO as UNSEEN_WRITES;
+pub(super) use waiting_sweep::SCENARIO as WAITING_SWEEP;
 
 /// Sends one command, whose words are separated by spaces.
 async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {
