@@ -42,6 +42,7 @@ mod pubsub;
 mod removed_increments;
 mod routed_tracking;
 mod routing;
+mod script_runtimes;
 mod scripts;
 mod sentinel;
 mod serialization;

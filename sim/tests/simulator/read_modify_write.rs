@@ -10,6 +10,7 @@ use rumour::cache::{Computed, Op};
 use rumour::{CacheError, EvictionPolicy, Partition, Route, TypedCache};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
+use rumour_sim::net::LinkFaults;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{first_or_all, output_of};
@@ -187,5 +188,36 @@ fn update_continues_from_a_value_that_one_owner_has_evicted() {
             assert_eq!(cache.engine().get(b"count:key"), None, "the key was not evicted");
             assert_eq!(handles[small].update("key", None, |count| count.unwrap() + 1).await, Ok(1));
         }));
+    }
+}
+
+/// Node 1 sets the value to 100 while node 0, the primary, increments it from zero.
+#[test]
+fn update_replaces_a_concurrent_set_unless_the_set_is_routed() {
+    for (is_routed, expected) in [(false, 1), (true, 101)] {
+        output_of(Simulation::new(1).nodes(2).configure(|_, node| node.route(Route::All)).run(
+            move |cluster| async move {
+                let handles = handles(&cluster).await;
+                let cache = cluster.cache(1).unwrap();
+                let cache = if is_routed { cache.routed() } else { cache };
+                let setter = &cache.typed::<usize>("count:");
+                cluster.slow_down(1, 0, Some(LinkFaults { latency_ms: 200, ..LinkFaults::NONE }));
+
+                let add_one = |count: Option<usize>| async move {
+                    if count == Some(0) {
+                        setter.set("key", &100).unwrap().await.unwrap();
+                        // The pause gives the update the later timestamp.
+                        sleep(SECOND / 20).await;
+                    }
+                    Op::Put(count.unwrap() + 1)
+                };
+                assert_eq!(handles[0].compute("key", add_one).await, Ok(Computed::Stored(expected)));
+
+                sleep(2 * SECOND).await;
+                for handle in &handles {
+                    assert_eq!(handle.get("key").await, Ok(Some(expected)));
+                }
+            },
+        ));
     }
 }
