@@ -10,6 +10,7 @@ pub(super) mod restart;
 pub(super) mod restart_in_outage;
 pub(super) mod scan;
 pub(super) mod snapshot;
+pub(super) mod spare_room;
 pub(super) mod stale;
 
 use std::time::Duration;
