@@ -261,6 +261,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::restart_in_outage::SCENARIO,
         full_cache::notices::SCENARIO,
         full_cache::scan::SCENARIO,
+        full_cache::small_newcomer::SCENARIO,
         full_cache::spare_room::SCENARIO,
         divergent_views::SCENARIO,
         quorum::SCENARIO,

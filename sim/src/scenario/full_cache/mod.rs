@@ -9,6 +9,7 @@ pub(super) mod quorum_race;
 pub(super) mod restart;
 pub(super) mod restart_in_outage;
 pub(super) mod scan;
+pub(super) mod small_newcomer;
 pub(super) mod snapshot;
 pub(super) mod spare_room;
 pub(super) mod stale;
