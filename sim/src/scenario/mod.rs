@@ -259,6 +259,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::outage::REFILL,
         full_cache::restart::SCENARIO,
         full_cache::restart_in_outage::SCENARIO,
+        full_cache::restart_in_outage::READY_IN_OUTAGE,
         full_cache::notices::SCENARIO,
         full_cache::scan::SCENARIO,
         full_cache::small_newcomer::SCENARIO,

@@ -27,6 +27,21 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     },
 };
 
+pub(in crate::scenario) const READY_IN_OUTAGE: Scenario = Scenario {
+    name: "ready-in-outage",
+    summary: "a restarted node serves while it is still purged of an absent member's debts: it is ready only afterwards",
+    script: |world, _| {
+        let tuning = Tuning {
+            rebalance_after: Duration::from_secs(3_600),
+            // The wait for the absent seed would otherwise outlast the purges.
+            join_patience: Duration::from_secs(1),
+            ..Tuning::default()
+        };
+        play(cluster_of(&world, &[SMALL, None, LARGE, None, None], tuning), ready_in_outage)
+    },
+    ..SCENARIO
+};
+
 const NODES: usize = 5;
 const SMALL_NODE: usize = 0;
 const ABSENT: usize = 1;
@@ -42,12 +57,24 @@ const WATCHED: Duration = Duration::from_secs(13);
 const RULE: &str = "a restarted node's repairs end during an outage";
 
 async fn restart_in_outage(cluster: &Cluster) -> Result<(), Setback> {
+    during_outage(cluster, restart_and_watch(cluster)).await
+}
+
+async fn ready_in_outage(cluster: &Cluster) -> Result<(), Setback> {
+    during_outage(cluster, restart_and_count_purges(cluster)).await
+}
+
+/// Runs `steps` while a member is absent and the small node evicts counters.
+async fn during_outage(
+    cluster: &Cluster,
+    steps: impl Future<Output = Result<(), Setback>>,
+) -> Result<(), Setback> {
     found(cluster, NODES).await;
     // The outage begins so soon that the founders count as just filled, and inherit the debt too.
     cluster.isolate(ABSENT);
     let is_over = Cell::new(false);
     let watch = async {
-        let watched = restart_and_watch(cluster).await;
+        let watched = steps.await;
         is_over.set(true);
         watched
     };
@@ -55,11 +82,38 @@ async fn restart_in_outage(cluster: &Cluster) -> Result<(), Setback> {
     watched.and(counted)
 }
 
-async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
+async fn restart(cluster: &Cluster) {
     sleep(OUTAGE).await;
     // The handover to the absent member may fail.
     let _ = cluster.stop(RESTARTED).await;
     start(cluster, RESTARTED).await;
+}
+
+async fn restart_and_count_purges(cluster: &Cluster) -> Result<(), Setback> {
+    restart(cluster).await;
+    let cache = cache_of(cluster, RESTARTED)?;
+    let deadline = Instant::now() + 2 * READY_BOUND;
+    while let Err(reason) = cache.engine().check_ready() {
+        if Instant::now() >= deadline {
+            return Err(format!("{} is not ready: {reason}", node_name(RESTARTED)).into());
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    let meter = cluster.meter();
+    sleep(WATCHED / 2).await;
+    let purged = meter.read().get(Count::Purged);
+    // One later repair may still purge each counter, both as it begins and as it ends.
+    require(
+        cluster,
+        purged <= 2 * COUNTERS as u64,
+        "a restarted node is ready only after its purges",
+        || format!("{purged} keys were purged after {} was ready", node_name(RESTARTED)),
+    );
+    Ok(())
+}
+
+async fn restart_and_watch(cluster: &Cluster) -> Result<(), Setback> {
+    restart(cluster).await;
     cluster.wait_until_serving(RESTARTED).await;
     let (cache, deadline) = (cache_of(cluster, RESTARTED)?, Instant::now() + READY_BOUND);
     while cache.engine().check_ready().is_err() && Instant::now() < deadline {
