@@ -67,6 +67,17 @@ impl KeyHashFilter {
         is_set.then_some(EvictedWrite { time: self.until, version: 0 })
     }
 
+    /// Returns whether this set has every key of `other`, with a write that is no earlier.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        if other.bits.is_empty() {
+            let mut writes = other.exact.iter();
+            return writes.all(|(hash, write)| self.get(*hash).is_some_and(|own| own.time >= write.time));
+        }
+        !self.bits.is_empty()
+            && self.until >= other.until
+            && self.bits.iter().zip(&other.bits).all(|(own, other)| other & !own == 0)
+    }
+
     pub(crate) fn merge(&mut self, other: &Self) {
         if !other.bits.is_empty() {
             self.convert_to_filter();
@@ -132,5 +143,21 @@ mod tests {
             [is_stale(4, 1), is_stale(5, 1), is_stale(5, 7), is_stale(6, 1)],
             [true, true, false, false]
         );
+    }
+
+    #[test]
+    fn set_includes_only_its_own_keys_and_times_in_either_form() {
+        let set = |keys: u64, time: u64| {
+            let mut set = KeyHashFilter::default();
+            for key in 0..keys {
+                set.insert(key << 8, EvictedWrite { time: Hlc::from_bits(time), version: 0 });
+            }
+            set
+        };
+        for (fewer, more) in [(10, 20), (10, 400), (300, 400)] {
+            assert!(set(more, 5).includes(&set(fewer, 5)));
+            assert!(!set(fewer, 5).includes(&set(more, 5)));
+            assert!(!set(more, 5).includes(&set(fewer, 6)));
+        }
     }
 }

@@ -30,8 +30,8 @@ pub(crate) struct Debt {
     oldest: Hlc,
     /// The time of each writer's latest evicted write. The debt is void once all of them are confirmed.
     writers: BTreeMap<ActorId, Hlc>,
-    /// The nodes that evicted, each with its clock at its latest addition. They distinguish a repeated debt
-    /// from a new one.
+    /// The nodes that evicted, each with its clock at its latest addition. A debt with a later time is new.
+    /// One with an earlier time is old only for its creditor, because other nodes learn of debts in any order.
     origins: BTreeMap<ActorId, Hlc>,
 }
 
@@ -58,6 +58,8 @@ struct Account {
     changed: Hlc,
     /// The origins of the creditor's debts that this node has applied to its own store.
     applied: BTreeMap<ActorId, Hlc>,
+    /// The keys of those debts, if this node has inherited them.
+    applied_keys: KeyHashFilter,
     /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
     inherited: Option<(Arc<Debt>, Hlc)>,
 }
@@ -110,6 +112,10 @@ impl Debt {
         self.origins.iter().all(|(origin, added)| origins.get(origin) >= Some(added))
     }
 
+    fn is_part_of(&self, other: &Self) -> bool {
+        self.is_within(&other.origins) && other.keys.includes(&self.keys)
+    }
+
     fn merge_into(self: &Arc<Self>, other: &mut Option<Arc<Self>>) {
         let Some(other) = other else { return *other = Some(Arc::clone(self)) };
         let other = Arc::make_mut(other);
@@ -132,6 +138,11 @@ impl Account {
 
     fn has_paid(&self, debt: &Debt) -> bool {
         self.paid.as_ref().is_some_and(|paid| debt.is_within(&paid.origins))
+    }
+
+    fn forget_applied(&mut self) {
+        self.applied.clear();
+        self.applied_keys = KeyHashFilter::default();
     }
 
     fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
@@ -187,7 +198,10 @@ impl Debts {
         self.accounts
             .retain(|_, account| account.changed >= floor || was_filled && !account.applied.is_empty());
         for (creditor, account) in &mut self.accounts {
-            account.inherited.take_if(|_| !was_filled);
+            if !was_filled {
+                account.inherited = None;
+                account.applied_keys = KeyHashFilter::default();
+            }
             let is_confirmed = |debt: &Arc<Debt>| {
                 !confirmations.may_have_copied(*creditor, debt.oldest)
                     && debt
@@ -251,22 +265,19 @@ impl Debts {
             return None;
         }
         let account = self.accounts.entry(*creditor).or_default();
-        let is_owed = !*is_paid && *creditor != self.me;
-        if !account.has_paid(debt) {
-            account.changed = clock;
-            if !is_owed {
-                debt.merge_into(&mut account.paid);
-                account.paid_at = clock;
-            }
-        }
-        if is_owed && !debt.is_within(&account.settled) {
+        let is_own = *creditor == self.me;
+        if !*is_paid && !is_own && !debt.is_within(&account.settled) {
             account.changed = clock;
             debt.merge_into(&mut account.unpaid);
+        } else if !account.paid.as_ref().is_some_and(|paid| debt.is_part_of(paid)) {
+            account.changed = clock;
+            debt.merge_into(&mut account.paid);
+            account.paid_at = clock;
         }
-        if debt.is_within(&account.applied) {
+        if debt.is_within(&account.applied) && (is_own || account.applied_keys.includes(&debt.keys)) {
             return None;
         }
-        if *creditor == self.me {
+        if is_own {
             return Some((debt.slots.clone(), Hlc::MAX));
         }
         let (slots, until) = self.filled.as_ref().filter(|(_, until)| debt.oldest <= *until)?;
@@ -309,7 +320,10 @@ impl Debts {
     ) {
         let account = self.accounts.entry(*creditor).or_default();
         debt.origins.iter().for_each(|(origin, added)| raise(&mut account.applied, *origin, *added));
-        account.inherited = (*creditor != self.me).then(|| (Arc::clone(debt), until));
+        if *creditor != self.me {
+            account.applied_keys.merge(&debt.keys);
+            account.inherited = Some((Arc::clone(debt), until));
+        }
         // Nodes that are filled from this one inherit the debt in turn.
         let own = self.accounts.entry(self.me).or_default();
         own.changed = clock;
@@ -331,14 +345,14 @@ impl Debts {
             *filled = &*filled | slots;
             // Debts that were applied before have not covered the new slots.
             let others = self.accounts.iter_mut().filter(|(creditor, _)| **creditor != self.me);
-            others.for_each(|(_, account)| account.applied.clear());
+            others.for_each(|(_, account)| account.forget_applied());
         }
     }
 
     /// Returns whether this node has taken over all of a debt before.
     pub(crate) fn knows(&self, Handover { creditor, debt, .. }: &Handover) -> bool {
         self.accounts.get(creditor).is_some_and(|account| {
-            account.paid.iter().chain(&account.unpaid).any(|known| debt.is_within(&known.origins))
+            account.paid.iter().chain(&account.unpaid).any(|known| debt.is_part_of(known))
         })
     }
 

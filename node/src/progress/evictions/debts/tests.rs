@@ -108,6 +108,25 @@ fn third_node_keeps_a_debt_whose_creditor_has_inherited_a_later_one() {
 }
 
 #[test]
+fn filled_node_applies_each_debt_once_in_any_order() {
+    let [direct, reported] = direct_and_reported();
+    let paid = Handover { is_paid: true, ..direct.clone() };
+    for order in [[&direct, &reported], [&reported, &direct], [&paid, &reported], [&reported, &paid]] {
+        let mut third = Debts::new(THIRD);
+        third.note_filling(&SlotSet::all(), at(30));
+        for handover in order {
+            assert!(!third.knows(handover));
+            assert_eq!(third.take_over(handover, at(5)), Some((SlotSet::from_iter([0]), at(30))));
+            third.note_applied(handover, at(30), at(5));
+        }
+        for handover in order {
+            assert!(third.knows(handover));
+            assert_eq!(third.take_over(handover, at(6)), None);
+        }
+    }
+}
+
+#[test]
 fn reported_payment_ends_a_debt_whose_creditor_is_gone() {
     let [direct, reported] = direct_and_reported();
     let (mut third, mut of_third) = node(THIRD);
