@@ -36,7 +36,9 @@ async fn script(world: World) -> Figures {
     pass(&cluster, IDLE).await;
 
     // The key stays, so it leaves no tombstone. A writer would drop the share at once if it removed the field itself.
-    for (node, command) in [(0, "HSET votes kept 1"), (0, "HINCRBY votes field 5"), (1, "HDEL votes field")] {
+    for (node, command) in
+        [(0, "HSET +votes kept 1"), (0, "HINCRBY +votes field 5"), (1, "HDEL +votes field")]
+    {
         let reply = call(&cluster, node, Consistency::One, command).await;
         let rule = "a healthy cluster serves its clients";
         require(&cluster, reply.is_ok(), rule, || format!("{command}: {reply:?}"));
