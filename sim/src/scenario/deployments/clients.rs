@@ -18,6 +18,8 @@ use crate::workload::routed::{REPLY_BOUND, RoutedClient};
 
 /// The first total of a hot key. A key that was reset does not reach it again.
 const START: i64 = 1_000_000;
+/// This many uses give a key LFU's highest count.
+const WARMING_USES: usize = 7;
 const JOBS: i64 = 12;
 const FILLERS_PER_PIPELINE: usize = 6;
 
@@ -61,6 +63,12 @@ impl<'a> Data<'a> {
         }
         let jobs = String::from_iter((0..JOBS).map(|job| format!(" {job}")));
         data.call(client, &format!("RPUSH {}{jobs}", data.list(false))).await?;
+        if run.cluster.evicted() > 0 {
+            // The earlier set still fills the nodes, and LFU rightly prefers its keys to those that were used less.
+            for turn in 0..WARMING_USES * run.setup.hot_keys {
+                data.increment(client, turn % run.setup.hot_keys).await?;
+            }
+        }
         if run.setup.eviction.is_some() {
             let nodes = run.cluster.running().len();
             for number in 0..MEMORY_BYTES * nodes / run.copies() / run.setup.filler_bytes {
