@@ -44,6 +44,11 @@ FILES = {
 TEST_FILES = ["**/*tests.rs", "**/tests/**", "**/testing.rs", "**/fuzzing.rs"]
 # The libraries whose unit tests run.
 LIBRARIES = ["rumour_crdt", "rumour"]
+# Optimising the node's unit tests too would use up the mutants' share of a soak on two cores.
+BUILDS = [
+    ["test", "--no-run", "--lib", "-p", "rumour-crdt", "-p", "rumour", "--config=profile.quick.package.rumour.opt-level=0"],
+    ["build", "-p", "rumour-sim"],
+]
 SWITCH = "RUMOUR_MUTANT"
 # A run that needs more than this has an endless loop: the longest seeds need less than half of it.
 HANG_CPU_S = 90
@@ -161,16 +166,21 @@ def spans_of(message: dict[str, Any]) -> list[tuple[str, int]]:
 
 def build(copy: Path, regions: list[Region]) -> Programs | set[Mutant]:
     """Builds the programs, or returns the mutants that prevent that."""
-    # The target `simulator` brings the simulator's binary into the same build, so that each dependency is compiled once.
-    targets = ["-p", "rumour-crdt", "-p", "rumour", "-p", "rumour-sim", "--lib", "--test", "simulator"]
-    command = ["cargo", "test", "--no-run", "--profile", "quick", "--locked", *targets, "--message-format=json", "--target-dir=target"]
-    built = subprocess.run(command, cwd=copy, check=False, stdout=subprocess.PIPE, text=True)
-    events = [json.loads(line) for line in built.stdout.splitlines()]
-    if built.returncode == 0:
-        programs = {(event["target"]["name"], event["profile"]["test"]): event for event in events if event.get("executable")}
-        tests = [programs[library, True] for library in LIBRARIES]
-        simulator = Path(programs["rumour-sim", False]["executable"])
-        return Programs(simulator, {Path(test["executable"]): Path(test["manifest_path"]).parent for test in tests})
+    events: list[dict[str, Any]] = []
+    for arguments in BUILDS:
+        command = ["cargo", *arguments, "--profile=quick", "--locked", "--message-format=json", "--target-dir=target"]
+        built = subprocess.run(command, cwd=copy, check=False, stdout=subprocess.PIPE, text=True)
+        events.extend(map(json.loads, built.stdout.splitlines()))
+        if built.returncode != 0:
+            return blame(events, regions)
+    programs = {(event["target"]["name"], event["profile"]["test"]): event for event in events if event.get("executable")}
+    tests = [programs[library, True] for library in LIBRARIES]
+    simulator = Path(programs["rumour-sim", False]["executable"])
+    return Programs(simulator, {Path(test["executable"]): Path(test["manifest_path"]).parent for test in tests})
+
+
+def blame(events: list[dict[str, Any]], regions: list[Region]) -> set[Mutant]:
+    """Returns the mutants that caused the errors of a build."""
     errors = [event["message"] for event in events if "message" in event and event["message"]["level"] == "error"]
     broken: set[Mutant] = set()
     for error in errors:
