@@ -26,6 +26,10 @@ async fn append_after_eviction(node: &Node, peers: usize) -> Reply {
     let addr = door.local_addr();
     tokio::spawn(door.run(node.engine(), CancellationToken::new(), Arc::default()));
 
+    // The first script starts the election. A peer leads until this node has synced with it.
+    spawn_blocking(move || Client::connect(addr).call(&["EVAL", "return 1", "0"])).await.unwrap();
+    eventually(async || peers == 0 || node.status().routing.is_some_and(|routing| routing.slots > 0)).await;
+
     let session = spawn_blocking(move || {
         let mut client = Client::connect(addr);
         let value = "x".repeat(1000);
