@@ -70,10 +70,21 @@ impl ClusterConfig {
         is_in_time
     }
 
-    /// Returns whether the sessions with the holders of a write have covered its slots so far.
+    /// Returns whether the sessions with the holders of a write have covered its slots so far. A majority of each
+    /// slot's former owners had the write, so one of them still has it unless as many have released the slot.
     pub(crate) fn is_still_held(&self, write: &ReroutedWrite) -> bool {
-        let placed = Some(write.placed);
-        self.placed() == placed && write.holders.iter().all(|holder| self.stands(*holder).moved_on < placed)
+        let Some(owners) = self.owners.as_ref().filter(|owners| owners.placed() == write.placed) else {
+            return false;
+        };
+        write.slots.iter().all(|slot| {
+            let former =
+                owners.before(slot).iter().map(|at| owners.former_members()[usize::from(*at)].incarnation);
+            let majority = Consistency::Quorum.needed(former.len());
+            let released = former
+                .filter(|node| write.holders.contains(node) && !self.owns(*node, slot))
+                .filter(|node| self.stands(*node).moved_on >= Some(write.placed));
+            released.count() < majority
+        })
     }
 
     fn placed(&self) -> Option<RingEpoch> {

@@ -48,10 +48,15 @@ impl SyncService {
             return;
         }
         let request = &IncludeWrite { write, clock: self.replica.clock.send_time() };
-        let peers = request.write.new_owners.iter().filter_map(|owner| self.peers.by_incarnation(*owner));
-        let asked = peers.map(|peer| async move {
+        let asked = request.write.new_owners.iter().map(|&owner| async move {
+            // Another member may have admitted the owner before it connects here. The write's timeout ends this wait.
+            let peer = loop {
+                match self.peers.by_incarnation(owner) {
+                    Some(peer) => break peer,
+                    None => sleep(RECHECK_INTERVAL).await,
+                }
+            };
             if request.send(&peer, self.replica.consistency_patience).await.unwrap_or(false) {
-                let owner = peer.info().incarnation;
                 let cluster = self.replica.cluster.lock();
                 tracker.count_as_holder(owner, |slot| cluster.copies_write(&request.write, owner, slot));
             }
