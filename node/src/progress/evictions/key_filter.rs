@@ -67,11 +67,11 @@ impl KeyHashFilter {
         is_set.then_some(EvictedWrite { time: self.until, version: 0 })
     }
 
-    /// Returns whether this set has every key of `other`, with a write that is no earlier.
+    /// Returns whether this set doubts every copy that `other` doubts.
     pub(crate) fn includes(&self, other: &Self) -> bool {
         if other.bits.is_empty() {
             let mut writes = other.exact.iter();
-            return writes.all(|(hash, write)| self.get(*hash).is_some_and(|own| own.time >= write.time));
+            return writes.all(|(hash, write)| self.get(*hash).is_some_and(|own| own.merged(*write) == own));
         }
         !self.bits.is_empty()
             && self.until >= other.until

@@ -58,8 +58,8 @@ struct Account {
     changed: Hlc,
     /// The origins of the creditor's debts that this node has applied to its own store.
     applied: BTreeMap<ActorId, Hlc>,
-    /// The keys of those debts, if this node has inherited them.
-    applied_keys: KeyHashFilter,
+    /// The union of those debts, if this node has inherited them.
+    all_inherited: Option<Arc<Debt>>,
     /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
     inherited: Option<(Arc<Debt>, Hlc)>,
 }
@@ -113,7 +113,10 @@ impl Debt {
     }
 
     fn is_part_of(&self, other: &Self) -> bool {
-        self.is_within(&other.origins) && other.keys.includes(&self.keys)
+        self.is_within(&other.origins)
+            && other.oldest <= self.oldest
+            && (&self.slots & &!&other.slots).is_empty()
+            && other.keys.includes(&self.keys)
     }
 
     fn merge_into(self: &Arc<Self>, other: &mut Option<Arc<Self>>) {
@@ -142,7 +145,7 @@ impl Account {
 
     fn forget_applied(&mut self) {
         self.applied.clear();
-        self.applied_keys = KeyHashFilter::default();
+        self.all_inherited = None;
     }
 
     fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
@@ -200,7 +203,7 @@ impl Debts {
         for (creditor, account) in &mut self.accounts {
             if !was_filled {
                 account.inherited = None;
-                account.applied_keys = KeyHashFilter::default();
+                account.all_inherited = None;
             }
             let is_confirmed = |debt: &Arc<Debt>| {
                 !confirmations.may_have_copied(*creditor, debt.oldest)
@@ -274,7 +277,9 @@ impl Debts {
             debt.merge_into(&mut account.paid);
             account.paid_at = clock;
         }
-        if debt.is_within(&account.applied) && (is_own || account.applied_keys.includes(&debt.keys)) {
+        if is_own && debt.is_within(&account.applied)
+            || account.all_inherited.as_ref().is_some_and(|all| debt.is_part_of(all))
+        {
             return None;
         }
         if is_own {
@@ -300,6 +305,10 @@ impl Debts {
         confirmations: &Confirmations,
     ) -> Option<Arc<Debt>> {
         let account = self.accounts.get(&handover.creditor)?;
+        if handover.debt.is_within(&account.applied) {
+            // This debt has arrived late, so the applied one is no earlier form of it.
+            return None;
+        }
         let (earlier, _) = account.inherited.as_ref().filter(|(_, applied_until)| *applied_until == until)?;
         // An origin that did not know this node as an owner owes it nothing directly for the writes that it missed.
         let has_only_later_additions = |(origin, added): (&ActorId, &Hlc)| {
@@ -319,11 +328,13 @@ impl Debts {
         clock: Hlc,
     ) {
         let account = self.accounts.entry(*creditor).or_default();
-        debt.origins.iter().for_each(|(origin, added)| raise(&mut account.applied, *origin, *added));
         if *creditor != self.me {
-            account.applied_keys.merge(&debt.keys);
-            account.inherited = Some((Arc::clone(debt), until));
+            debt.merge_into(&mut account.all_inherited);
+            if !debt.is_within(&account.applied) {
+                account.inherited = Some((Arc::clone(debt), until));
+            }
         }
+        debt.origins.iter().for_each(|(origin, added)| raise(&mut account.applied, *origin, *added));
         // Nodes that are filled from this one inherit the debt in turn.
         let own = self.accounts.entry(self.me).or_default();
         own.changed = clock;

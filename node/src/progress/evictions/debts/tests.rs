@@ -117,6 +117,7 @@ fn filled_node_applies_each_debt_once_in_any_order() {
         for handover in order {
             assert!(!third.knows(handover));
             assert_eq!(third.take_over(handover, at(5)), Some((SlotSet::from_iter([0]), at(30))));
+            assert_eq!(third.applied_part(handover, at(30), &Confirmations::new(THIRD)), None);
             third.note_applied(handover, at(30), at(5));
         }
         for handover in order {
