@@ -71,20 +71,19 @@ impl ClusterConfig {
     }
 
     /// Returns whether the sessions with the holders of a write have covered its slots so far. A majority of each
-    /// slot's former owners had the write, so one of them still has it unless as many have released the slot.
+    /// slot's former owners had the write, so one of them keeps it unless as many lose the slot.
     pub(crate) fn is_still_held(&self, write: &ReroutedWrite) -> bool {
         let Some(owners) = self.owners.as_ref().filter(|owners| owners.placed() == write.placed) else {
             return false;
         };
-        write.slots.iter().all(|slot| {
+        let stays_with_a_holder = |slot: u16| {
             let former =
                 owners.before(slot).iter().map(|at| owners.former_members()[usize::from(*at)].incarnation);
             let majority = Consistency::Quorum.needed(former.len());
-            let released = former
-                .filter(|node| write.holders.contains(node) && !self.owns(*node, slot))
-                .filter(|node| self.stands(*node).moved_on >= Some(write.placed));
-            released.count() < majority
-        })
+            former.filter(|node| write.holders.contains(node) && !self.owns(*node, slot)).count() < majority
+        };
+        write.slots.iter().all(stays_with_a_holder)
+            || write.holders.iter().all(|holder| self.stands(*holder).moved_on < Some(write.placed))
     }
 
     fn placed(&self) -> Option<RingEpoch> {
