@@ -127,7 +127,7 @@ class LongRun:
         idle_percent = self.measure_idle_percent()
 
         nodes = [members.metrics(node) for node in sorted(self.cluster.nodes)]
-        resident_mb = [node["process_resident_memory_bytes"] / 1e6 for node in nodes]
+        resident_mb = [members.resident_mb(self.cluster, node) for node in sorted(self.cluster.nodes)]
         sample = Sample(
             at_s=self.elapsed_s(),
             requests_per_s=requests / load_s,

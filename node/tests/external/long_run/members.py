@@ -5,6 +5,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 from cluster import Cluster, ask_admin
 from network import HOST, add_rules, port
@@ -47,6 +48,12 @@ def peer_bytes() -> int:
 def cpu_s(cluster: Cluster) -> float:
     """Reads the clocks that clock_getcpuclockid(3) names. The ticks in /proc are too coarse for a short pause."""
     return sum(time.clock_gettime(~process.pid << 3 | 2) for process in cluster.nodes.values())
+
+
+def resident_mb(cluster: Cluster, node: int) -> float:
+    """Omits the pages of the program's file. The kernel may drop them at any time, and their return would look like a leak."""
+    status = Path(f"/proc/{cluster.nodes[node].pid}/status").read_text()
+    return int(re.findall(r"RssAnon:\s+(\d+) kB", status)[0]) * 1024 / 1e6
 
 
 def metrics(node: int) -> dict[str, float]:
