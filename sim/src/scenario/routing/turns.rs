@@ -16,8 +16,9 @@ use crate::workload::{Failed, Reply};
 
 /// The time in which a blocked client gets its place.
 const HEAD_START: Duration = Duration::from_millis(400);
-/// How much later than its timeout a client may be answered.
-const TIMEOUT_SLACK: Duration = Duration::from_millis(100);
+/// How much later than its timeout a client may be answered. An attempt that is under way must finish, because it may
+/// have popped an element. That takes two round trips, whose packets may be held back, and a pause of 20 ms.
+const TIMEOUT_SLACK: Duration = Duration::from_millis(200);
 /// How long the waiter of a crashed node may delay the next one.
 const ABSENCE_BOUND: Duration = Duration::from_millis(2_500);
 /// The time in which every node learns of a crash.
