@@ -58,7 +58,7 @@ struct Account {
     changed: Hlc,
     /// The origins of the creditor's debts that this node has applied to its own store.
     applied: BTreeMap<ActorId, Hlc>,
-    /// The union of those debts, if this node has inherited them.
+    /// The union of the debts that this node has applied because it may have copied from the creditor.
     all_inherited: Option<Arc<Debt>>,
     /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
     inherited: Option<(Arc<Debt>, Hlc)>,
