@@ -88,6 +88,11 @@ impl Progress {
         self.owners.lock().confirmations.own_report()
     }
 
+    /// Returns whether a writer has reported the end of its writes, which it does when it stops.
+    pub(crate) fn has_last_report(&self, writer: ActorId) -> bool {
+        self.owners.lock().confirmations.has_last_report(writer)
+    }
+
     /// Returns the last reports of the writers that are disconnected.
     pub(crate) fn reports_of_absent(&self) -> Vec<(ActorId, Confirmed)> {
         self.owners.lock().confirmations.reports_of_absent()

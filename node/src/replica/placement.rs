@@ -105,7 +105,7 @@ impl Replica {
         }
         let gained = &new.holds & &!&slot_state.holds;
         if !gained.is_empty() {
-            let has_outage = self.cluster.lock().has_outage();
+            let has_outage = self.has_outage();
             self.store.gain_slots(&gained, self.clock.send_time());
             {
                 let mut filling = self.filling.lock();

@@ -232,6 +232,7 @@ pub fn all() -> &'static [Scenario] {
         deployments::GRACEFUL,
         deployments::KILLED,
         deployments::BUSY,
+        deployments::STOP_FIRST,
         deployments::SLOW,
         deployments::IN_FLIGHT,
         rollout::CALM,

@@ -59,12 +59,13 @@ impl ClusterConfig {
         holders.all(|node| *node == self.me || self.is_met(&node.node) || self.is_dead(node))
     }
 
-    /// Returns whether a member is down that may still be running. Only new members get the time to connect.
-    pub(crate) fn has_outage(&self) -> bool {
+    /// Returns the members that are down but not known to be dead. Only new members get the time to connect.
+    pub(crate) fn unexplained_absences(&self) -> Vec<u64> {
         let former = self.owners.as_ref().map(|owners| owners.former_members()).unwrap_or_default();
         let is_out =
             |member: &Share| self.is_known_down(member) || self.is_down(member) && former.contains(member);
-        self.members().iter().any(|member| is_out(member) && !self.is_dead(member))
+        let unreachable = self.members().iter().filter(|member| is_out(member) && !self.is_dead(member));
+        unreachable.map(|member| member.incarnation).collect()
     }
 
     /// Returns whether any member may be down. This check is cheap.

@@ -78,6 +78,10 @@ impl Confirmed {
         self
     }
 
+    fn is_last(&self) -> bool {
+        self.0.contains_key(&END_OF_WRITES)
+    }
+
     fn lowest(&self) -> Option<Hlc> {
         self.0.values().copied().min()
     }
@@ -240,7 +244,11 @@ impl Confirmations {
             self.floor = floor;
             self.received.retain(|_, received| *received > floor);
             let is_news = |confirmed: &Confirmed| confirmed.0.values().any(|until| *until > floor);
-            self.writers.retain(|writer, confirmed| *writer == self.me || is_news(confirmed));
+            self.writers.retain(|writer, confirmed| {
+                // Without its last report, a stopped member would look like a crashed one.
+                let is_stopped_member = confirmed.is_last() && self.owners.contains_key(writer);
+                *writer == self.me || is_news(confirmed) || is_stopped_member
+            });
         }
     }
 
@@ -404,13 +412,14 @@ impl Confirmations {
         self.owners.get(&owner).is_some_and(|owner| owner.is_connected)
     }
 
+    pub(crate) fn has_last_report(&self, writer: ActorId) -> bool {
+        self.writers.get(&writer).is_some_and(Confirmed::is_last)
+    }
+
     /// Returns whether a writer still delivers its writes to the owners itself, or has stopped after its last report.
     pub(crate) fn answers_for_writes(&self, writer: ActorId) -> bool {
         let answers = |writer: &ActorId| {
-            let has_ended = |report: &Confirmed| report.0.contains_key(&END_OF_WRITES);
-            *writer == self.me
-                || self.is_connected(*writer)
-                || self.writers.get(writer).is_some_and(has_ended)
+            *writer == self.me || self.is_connected(*writer) || self.has_last_report(*writer)
         };
         if writer == ANY_WRITER { self.owners.keys().all(answers) } else { answers(&writer) }
     }

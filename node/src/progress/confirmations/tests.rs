@@ -160,6 +160,17 @@ fn stopped_writer_holds_back_only_the_owners_that_lack_its_last_writes() {
 }
 
 #[test]
+fn last_report_is_kept_while_its_writer_is_a_member() {
+    let mut confirmations = of_three();
+    confirmations.report(WRITER, &confirmed(&[(ME, 60), (OWNER, 60)]).ended_at(at(60)), at(100));
+    confirmations.raise_floor(at(200));
+    assert!(confirmations.has_last_report(WRITER));
+    confirmations.track(&[OwnerView { actor: OWNER, is_connected: true }], at(300));
+    confirmations.raise_floor(at(300));
+    assert!(!confirmations.has_last_report(WRITER));
+}
+
+#[test]
 fn owner_that_all_writers_knew_misses_nothing_in_the_next_move() {
     let mut confirmations = with_late_writer();
     confirmations.finish_tracking(false);

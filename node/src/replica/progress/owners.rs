@@ -107,7 +107,7 @@ impl Replica {
             (cluster.routes(), places, progress, cluster.is_established(), cluster.has_caught_up())
         };
 
-        let has_outage = self.cluster.lock().has_outage();
+        let has_outage = self.has_outage();
         let has_joined = !self.cluster.lock().is_joining();
         let is_joining = !has_joined || self.awaits_purges.load(SeqCst);
         if is_joining {
@@ -172,6 +172,13 @@ impl Replica {
         let is_moving = is_any_alive && (filling.is_active || is_joining) || confirmations.is_any_moving();
         // In an outage, the debts would only come later, and purge a node that has already become ready.
         self.store.follow_move(is_moving && !has_outage, &filling.gained, clock);
+    }
+
+    /// Returns whether a member is down that has not stopped in order. A node that started after such a stop knows of
+    /// it only from the member's last report, which peers relay.
+    pub(crate) fn has_outage(&self) -> bool {
+        let unreachable = self.cluster.lock().unexplained_absences();
+        unreachable.into_iter().any(|member| !self.progress().has_last_report(ActorId::new(member)))
     }
 
     /// Returns the time up to which each peer has this node's own writes.

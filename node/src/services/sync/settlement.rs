@@ -90,7 +90,12 @@ impl SyncService {
         let clock = self.peers.advance_clock_past(settlement.clock)?;
         let others =
             settlement.reports.iter().filter(|(writer, _)| writer.get() != self.peers.me.incarnation);
+        let had_outage = self.replica.has_outage();
         others.for_each(|(writer, confirmed)| store.progress().handle_report(*writer, confirmed, clock));
+        if had_outage && !self.replica.has_outage() {
+            // The keys in use must be protected before this node inherits the peer's horizon.
+            self.peers.track_owners();
+        }
         Ok(())
     }
 

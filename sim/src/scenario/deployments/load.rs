@@ -42,7 +42,7 @@ impl Run {
             Variant::Graceful | Variant::Killed => {
                 work().await;
             }
-            Variant::Busy => {
+            Variant::Busy | Variant::StopFirst => {
                 join3(work(), data.count(is_done), data.count(is_done)).await;
             }
             Variant::Slow => {

@@ -57,6 +57,13 @@ pub(super) const BUSY: Scenario = Scenario {
     ..GRACEFUL
 };
 
+pub(super) const STOP_FIRST: Scenario = Scenario {
+    name: "deployments-stop-first",
+    summary: "nodes of a full cluster stop before their replacements start: counters and hashes in use are not reset",
+    script: |world, nodes| Box::pin(script(world, nodes, Variant::StopFirst)),
+    ..SLOW
+};
+
 pub(super) const SLOW: Scenario = Scenario {
     name: "deployments-slow",
     summary: "nodes leave and join a full cluster on overloaded machines: counters and hashes in use are not reset",

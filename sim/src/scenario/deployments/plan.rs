@@ -31,6 +31,7 @@ pub(super) enum Variant {
     Graceful,
     Killed,
     Busy,
+    StopFirst,
     Slow,
     InFlight,
 }
@@ -106,6 +107,13 @@ impl Setup {
             Variant::Busy => {
                 Self { nodes: setup.nodes.max(3).min(nodes_max), latency_ms: pick(rng, &[5, 30, 80]), ..full }
             }
+            Variant::StopFirst => Self {
+                nodes: nodes_max,
+                replicas: NonZeroU16::new(pick(rng, &[3, 3, 0])),
+                latency_ms: pick(rng, &[5, 30, 80]),
+                rebalance_after_s: setup.rebalance_after_s,
+                ..full
+            },
             Variant::Slow => Self {
                 nodes: nodes_max,
                 replicas: NonZeroU16::new(3),
@@ -147,6 +155,7 @@ impl Plan {
             Self { phases: Vec::new(), names: setup.nodes, predecessors: BTreeMap::new(), wanted, rng };
         match setup.variant {
             Variant::Graceful | Variant::Killed | Variant::Busy => plan.draw_operations(setup),
+            Variant::StopFirst => plan.stop_and_replace(),
             Variant::Slow => {
                 plan.shrink(2);
                 plan.grow(2);
@@ -188,6 +197,18 @@ impl Plan {
     fn shrink(&mut self, count: usize) {
         let leaving = self.wanted.split_off(self.wanted.len() - count);
         self.push("nodes leave", each(&leaving, Action::Leave), Goal::Settled);
+    }
+
+    /// New nodes start while the stopped ones are still members, and so never hear their goodbyes.
+    fn stop_and_replace(&mut self) {
+        let stopping = self.wanted.split_off(self.wanted.len() - self.rng.random_range(1..=2));
+        self.push("nodes stop", each(&stopping, Action::Stop), Goal::Connected);
+        let count = self.rng.random_range(1..=3);
+        self.grow(count);
+        let pause_ms = pick(&mut self.rng, &[0, 0, 5_000, 20_000]);
+        if let Some(starts) = self.phases.last_mut() {
+            starts.steps.iter_mut().for_each(|step| step.at_ms += pause_ms);
+        }
     }
 
     /// One node stays, which may still be on trial. The others restart, stop or leave, while new ones join.
