@@ -187,7 +187,7 @@ async fn reclaim_loop(heap: &Arc<Heap>) {
 }
 
 fn is_regular_trim_due(excess: u64, used: u64, since_trim: Duration) -> bool {
-    excess > BASE_BYTES && used + excess < SMALL_PROCESS_BYTES && since_trim >= REGULAR_TRIM_INTERVAL
+    used + excess < SMALL_PROCESS_BYTES && since_trim >= REGULAR_TRIM_INTERVAL
 }
 
 fn excess_of(engine: &Engine) -> Option<u64> {
@@ -301,7 +301,8 @@ mod tests {
         assert!(is_regular_trim_due(60 * MB, 4 * MB, REGULAR_TRIM_INTERVAL));
         assert!(!is_regular_trim_due(60 * MB, 4 * MB, RECHECK_INTERVAL));
         assert!(!is_regular_trim_due(60 * MB, 1_000 * MB, REGULAR_TRIM_INTERVAL));
-        assert!(!is_regular_trim_due(20 * MB, 4 * MB, REGULAR_TRIM_INTERVAL));
+        // The kernel has dropped the pages of the program.
+        assert!(is_regular_trim_due(20 * MB, 4 * MB, REGULAR_TRIM_INTERVAL));
     }
 
     #[test]
