@@ -127,6 +127,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<forwarding::AwaitDelivery>(),
     rpc::<reads::TransferQuery>(),
     rpc::<crate::services::routing::CompressedAnnouncement>(),
+    rpc::<sync::DebtOffer>(),
     [recode::<Traced>, recode::<Ack>],
 ]
 .as_flattened();

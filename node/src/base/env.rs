@@ -119,6 +119,8 @@ pub trait Observer: Send + Sync + 'static {
     /// The node made progress with a configuration, a purge or a repair. The text is a human-readable trace
     /// message.
     fn progress(&self, _node: &NodeId, _what: std::fmt::Arguments<'_>) {}
+    /// A peer has sent the node a large purge debt with this hash.
+    fn large_debt_received(&self, _node: &NodeId, _fingerprint: u128) {}
     /// A timer of the node fired.
     fn timer(&self, node: &NodeId, name: &'static str);
     /// Returns how long the node waits at a fault point that it has reached.

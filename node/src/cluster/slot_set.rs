@@ -9,7 +9,7 @@ use crate::cluster::slot::SLOTS;
 const WORDS: usize = SLOTS / 64;
 
 /// A set of slots, stored as a 2 KiB bitmap.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u64>", into = "Vec<u64>")]
 pub(crate) struct SlotSet(Box<[u64; WORDS]>);
 

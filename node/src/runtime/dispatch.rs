@@ -52,8 +52,8 @@ use crate::services::routing::{
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{
-    BacklogNotice, IncludeWrite, OutlineRequest, PullDifference, Purge, Settlement, SyncDifference,
-    SyncRequest, TurnQuery,
+    BacklogNotice, DebtOffer, IncludeWrite, OutlineRequest, PullDifference, Purge, Settlement,
+    SyncDifference, SyncRequest, TurnQuery,
 };
 use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
@@ -141,6 +141,7 @@ impl Runtime {
             PullDifference::KIND => request.serve::<PullDifference>(sync).await,
             DifferenceRequest::KIND => request.serve::<DifferenceRequest>(reads).await,
             IncludeWrite::KIND => request.serve::<IncludeWrite>(sync).await,
+            DebtOffer::KIND => request.serve::<DebtOffer>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
             Confirm::KIND => request.serve::<Confirm>(progress).await,
             LastConfirmation::KIND => request.serve::<LastConfirmation>(progress).await,

@@ -1,5 +1,7 @@
 //! An observer for nodes that the models cannot follow. It writes their changes to the trace, and checks nothing.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 use rumour::NodeId;
 use rumour::internals::{Observer, Removal};
@@ -11,16 +13,23 @@ use crate::trace::Trace;
 pub(crate) struct Tracer {
     trace: Trace,
     losses: Mutex<Vec<String>>,
+    /// How often each node was sent each large debt.
+    debts: Mutex<BTreeMap<(NodeId, u128), usize>>,
 }
 
 impl Tracer {
     pub(crate) fn new(trace: Trace) -> Self {
-        Self { trace, losses: Mutex::default() }
+        Self { trace, losses: Mutex::default(), debts: Mutex::default() }
     }
 
     /// Returns the reports of lost slots since the previous call.
     pub(crate) fn take_losses(&self) -> Vec<String> {
         std::mem::take(&mut self.losses.lock())
+    }
+
+    /// Returns the most copies of one large debt that a node has received.
+    pub(crate) fn debt_copies_max(&self) -> usize {
+        self.debts.lock().values().copied().max().unwrap_or_default()
     }
 
     fn record(&self, node: &NodeId, change: &'static str, key: &[u8], entry: &Entry) {
@@ -66,6 +75,10 @@ impl Observer for Tracer {
 
     fn progress(&self, node: &NodeId, what: std::fmt::Arguments<'_>) {
         self.trace.note(format_args!("{node} {what}"));
+    }
+
+    fn large_debt_received(&self, node: &NodeId, fingerprint: u128) {
+        *self.debts.lock().entry((node.clone(), fingerprint)).or_default() += 1;
     }
 
     fn timer(&self, _: &NodeId, _: &'static str) {}

@@ -10,9 +10,11 @@ const EXACT_LIMIT: usize = if cfg!(test) { 256 } else { 65_536 };
 /// With three probes, one million keys give 0.06 % false positives and three million 1.3 %.
 const FILTER_BYTES: usize = 4 << 20;
 const PROBES: u64 = 3;
+/// The number of keys from which a set takes several datagrams.
+const LARGE_KEYS_MIN: usize = 200;
 
 /// The write of a key that was evicted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct EvictedWrite {
     /// The time of the write. A copy of a later epoch has replaced it.
     pub(crate) time: Hlc,
@@ -21,7 +23,7 @@ pub(crate) struct EvictedWrite {
 }
 
 /// Keys by their hashes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct KeyHashFilter {
     exact: BTreeMap<u64, EvictedWrite>,
     /// Empty until the exact set has overflowed.
@@ -85,6 +87,10 @@ impl KeyHashFilter {
             self.bits.iter_mut().zip(&other.bits).for_each(|(own, other)| *own |= other);
         }
         other.exact.iter().for_each(|(hash, write)| self.insert(*hash, *write));
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        !self.bits.is_empty() || self.exact.len() >= LARGE_KEYS_MIN
     }
 
     /// Whether a filter that a peer sent can be used.

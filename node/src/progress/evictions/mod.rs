@@ -119,6 +119,15 @@ impl Progress {
         debts.take_over(handover, clock)
     }
 
+    pub(crate) fn handle_debt_received(&self, handover: &Handover, fingerprint: u128) {
+        self.owners.lock().debts.note_received(handover, fingerprint);
+    }
+
+    /// Returns whether a peer must send the debt that it offers. See [`Debts::needs`](debts::Debts::needs).
+    pub(crate) fn needs_debt(&self, creditor: ActorId, fingerprint: u128, exposed: Option<Hlc>) -> bool {
+        self.owners.lock().debts.needs(creditor, fingerprint, exposed)
+    }
+
     /// Returns the slots that this node has been filling at or after `time`.
     pub(crate) fn filled_since(&self, time: Hlc) -> SlotSet {
         self.owners.lock().debts.filled_since(time)

@@ -6,7 +6,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::Common;
-use crate::peers::{Rpc, VERSION_4};
+use crate::peers::{Rpc, VERSION_4, VERSION_5};
 use crate::progress::{Capacity, CollectedKey, Confirmed, Debt, OwnerTable};
 use crate::store::VersionItem;
 
@@ -156,4 +156,18 @@ impl<D: Serialize> Rpc for Purge<D> {
     const KIND: u8 = 30;
     const SINCE: u16 = VERSION_4;
     type Reply = Hlc;
+}
+
+/// Names a large debt to a third node, which the receiver may have already.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DebtOffer {
+    pub(crate) creditor: ActorId,
+    pub(crate) fingerprint: u128,
+}
+
+/// The reply is the receiver's clock, or `None` if it needs the [`Purge`].
+impl Rpc for DebtOffer {
+    const KIND: u8 = 122;
+    const SINCE: u16 = VERSION_5;
+    type Reply = Option<Hlc>;
 }

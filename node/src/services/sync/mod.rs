@@ -57,7 +57,7 @@ use crate::store::{Applied, Copies, Delivery, EntrySender, Found, PREFETCH_LIMIT
 
 pub(crate) use backlogs::BacklogNotice;
 pub(crate) use large::{OutlineRequest, PullDifference, SyncDifference};
-pub(crate) use messages::{Purge, Settlement, SyncRequest};
+pub(crate) use messages::{DebtOffer, Purge, Settlement, SyncRequest};
 pub(crate) use rerouted::IncludeWrite;
 pub(crate) use retries::SessionRetries;
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};

@@ -10,7 +10,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep};
 
 use super::messages::Stage;
-use super::{Purge, Settlement, SyncService};
+use super::{DebtOffer, Purge, Settlement, SyncService};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
@@ -128,7 +128,11 @@ impl SyncService {
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
         }
         let handovers = store.progress().poll_handovers(owner, stage != Stage::Routine);
-        let send = async |Handover { creditor, debt, is_paid }| {
+        let send = async |handover: Handover| {
+            if !self.offer_debt(peer, &handover).await? {
+                return Ok(());
+            }
+            let Handover { creditor, debt, is_paid } = handover;
             let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: &*debt, is_paid };
             let clock = self.peers.advance_clock_past(purge.transfer(peer, TIMEOUT).await?)?;
             if creditor == owner {
@@ -146,6 +150,18 @@ impl SyncService {
             send(handover).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether a debt must be sent to a peer. The peer is asked only about large debts to other nodes.
+    async fn offer_debt(&self, peer: &Peer, handover: &Handover) -> Result<bool, PeerError> {
+        if handover.creditor == actor_of(peer) || !DebtOffer::is_supported_by(peer) {
+            return Ok(true);
+        }
+        let Some(fingerprint) = handover.fingerprint() else { return Ok(true) };
+        let offer = DebtOffer { creditor: handover.creditor, fingerprint };
+        let Some(clock) = offer.send(peer, TIMEOUT).await? else { return Ok(true) };
+        self.peers.advance_clock_past(clock)?;
+        Ok(false)
     }
 
     /// Sends a peer this node's writes that were parked during its repair, or counts them as evicted. Otherwise the
@@ -219,6 +235,12 @@ impl SyncService {
                     purged.kept,
                     "dropped keys whose latest writes a peer had evicted"
                 );
+            }
+        }
+        if let Some(fingerprint) = handover.fingerprint() {
+            store.progress().handle_debt_received(&handover, fingerprint);
+            if let Some(observer) = &self.peers.observer {
+                observer.large_debt_received(&self.replica.node, fingerprint);
             }
         }
         Ok(self.replica.clock.send_time())
@@ -302,6 +324,14 @@ impl Serve<Settlement> for SyncService {
     ) -> Result<Settlement, RequestRefused> {
         let peer = self.peers.sender(from).map_err(unavailable)?;
         self.handle_settlement(&peer, &request).await.map_err(unavailable)
+    }
+}
+
+impl Serve<DebtOffer> for SyncService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, offer: DebtOffer) -> Result<Option<Hlc>, RequestRefused> {
+        let exposed = self.earliest_exposed_fill(offer.creditor);
+        let is_needed = self.replica.progress().needs_debt(offer.creditor, offer.fingerprint, exposed);
+        Ok((!is_needed).then(|| self.replica.clock.send_time()))
     }
 }
 

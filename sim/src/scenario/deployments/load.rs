@@ -11,7 +11,7 @@ use rumour::Consistency;
 use tokio::time::sleep;
 
 use super::clients::Data;
-use super::plan::{Phase, Variant};
+use super::plan::{Phase, SMALL_FILLER_BYTES, Variant};
 use super::{Run, SECOND};
 use crate::net::LinkFaults;
 
@@ -41,6 +41,10 @@ impl Run {
         match self.setup.variant {
             Variant::Graceful | Variant::Killed => {
                 work().await;
+            }
+            // So many evictions make the debts to the stopped nodes large.
+            Variant::StopFirst if self.setup.filler_bytes == SMALL_FILLER_BYTES => {
+                join(data.count_and_fill(0, is_done), data.count_and_fill(1, is_done)).await;
             }
             Variant::Busy | Variant::StopFirst => {
                 join3(work(), data.count(is_done), data.count(is_done)).await;

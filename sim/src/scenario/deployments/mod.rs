@@ -129,6 +129,9 @@ async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
     require(&run.cluster, is_complete, "a deployment completes", || {
         "a wait or a client's check failed".to_owned()
     });
+    if variant == Variant::StopFirst {
+        run.check_debt_copies(plan.names);
+    }
     let figures = Figures {
         acked_writes: run.acked_writes.get(),
         evicted: run.cluster.evicted(),
@@ -231,6 +234,15 @@ impl Run {
             self.check_snapshot_beside_moves(&data).await?;
         }
         Some(())
+    }
+
+    /// Each peer may send a debt before the first copy arrives, and again in each of the moves that follow a stop.
+    fn check_debt_copies(&self, nodes: usize) {
+        let copies = self.tracer.debt_copies_max();
+        self.cluster.world().parameter("copies of a large debt", copies);
+        require(&self.cluster, copies <= 3 * nodes, "repairs do not repeat large debts", || {
+            format!("a node was sent the same debt {copies} times")
+        });
     }
 
     async fn take_lock(&self) -> Option<()> {

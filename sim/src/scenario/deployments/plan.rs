@@ -76,6 +76,7 @@ pub(super) enum Goal {
     Settled,
 }
 
+pub(super) const SMALL_FILLER_BYTES: usize = 500;
 pub(super) const ROLLING: &str = "rolling restart";
 
 impl Setup {
@@ -112,6 +113,7 @@ impl Setup {
                 replicas: NonZeroU16::new(pick(rng, &[3, 3, 0])),
                 latency_ms: pick(rng, &[5, 30, 80]),
                 rebalance_after_s: setup.rebalance_after_s,
+                filler_bytes: pick(rng, &[SMALL_FILLER_BYTES, setup.filler_bytes]),
                 ..full
             },
             Variant::Slow => Self {
@@ -120,7 +122,7 @@ impl Setup {
                 latency_ms: 1,
                 hot_keys: 48,
                 // The fillers must far outnumber the hot keys, so that every sample for an eviction has one.
-                filler_bytes: 500,
+                filler_bytes: SMALL_FILLER_BYTES,
                 ..full
             },
             Variant::InFlight => Self {

@@ -5,6 +5,8 @@
 //! nodes, so that they survive the debtor and no node copies the older value in the meantime. Paid debts are
 //! kept until the watermark passes them, for owners that have copied from the creditor.
 
+mod receipts;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,6 +17,7 @@ use super::doubt::Doubt;
 use super::key_filter::{EvictedWrite, KeyHashFilter};
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::confirmations::Confirmations;
+use receipts::Receipts;
 
 /// Maximum number of creditors for which peers can hand over debts.
 const CREDITORS_LIMIT: usize = 256;
@@ -22,7 +25,7 @@ const CREDITORS_LIMIT: usize = 256;
 const FILLS_LIMIT: usize = 16;
 
 /// Keys of which one owner, the creditor, may hold stale copies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Debt {
     pub(crate) keys: KeyHashFilter,
     slots: SlotSet,
@@ -36,7 +39,7 @@ pub(crate) struct Debt {
 }
 
 /// A debt that is being sent to a peer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Handover {
     pub(crate) creditor: ActorId,
     pub(crate) debt: Arc<Debt>,
@@ -62,6 +65,7 @@ struct Account {
     all_inherited: Option<Arc<Debt>>,
     /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
     inherited: Option<(Arc<Debt>, Hlc)>,
+    receipts: Receipts,
 }
 
 /// All debts that one node knows, by creditor.
@@ -146,6 +150,7 @@ impl Account {
     fn forget_applied(&mut self) {
         self.applied.clear();
         self.all_inherited = None;
+        self.receipts.forget_applied();
     }
 
     fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
@@ -154,7 +159,9 @@ impl Account {
         for (origin, added) in &debt.origins {
             raise(&mut self.settled, *origin, *added);
         }
-        self.unpaid.take_if(|unpaid| unpaid.is_within(&self.settled));
+        if self.unpaid.take_if(|unpaid| unpaid.is_within(&self.settled)).is_some() {
+            self.receipts.forget_unpaid();
+        }
     }
 }
 

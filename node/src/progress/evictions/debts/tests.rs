@@ -285,3 +285,26 @@ fn inherited_debt_is_applied_again_only_if_more_slots_are_filled() {
         third.note_applied(&handover, at(30), at(40));
     }
 }
+
+#[test]
+fn large_debt_is_needed_again_only_if_it_has_changed_or_further_slots_are_filled() {
+    let (mut debtor, of_debtor) = node(DEBTOR);
+    let mut third = Debts::new(THIRD);
+    (0..200).for_each(|hash| owe(&mut debtor, hash, 10));
+    let handover = debtor.handovers(THIRD, true, &of_debtor).remove(0);
+    let fingerprint = handover.fingerprint().unwrap();
+    for slot in 0..3 {
+        assert!(third.needs(CREDITOR, fingerprint, None));
+        if let Some((_, until)) = third.take_over(&handover, at(11)) {
+            third.note_applied(&handover, until, at(11));
+        }
+        third.note_received(&handover, fingerprint);
+        assert!(!third.needs(CREDITOR, fingerprint, None));
+        third.note_filling(&SlotSet::from_iter([slot]), at(20));
+    }
+    assert!(!third.needs(CREDITOR, fingerprint, Some(at(21))), "the creditor started after the fill");
+
+    owe(&mut debtor, 200, 10);
+    let grown = debtor.handovers(THIRD, true, &of_debtor).remove(0);
+    assert!(third.needs(CREDITOR, grown.fingerprint().unwrap(), Some(at(21))));
+}
