@@ -130,11 +130,8 @@ impl Confirmations {
                 && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
                 && before != now
             {
-                owner.gained = clock;
-                owner.routed_after = Hlc::MAX;
-                owner.note_missed(clock);
-                owner.note_suspected(clock);
-                owner.copied_until = owner.copied_until.min(self.floor);
+                let kept = &before.owned & &now.former;
+                owner.note_gained(&(&(&now.owned | &now.former) & &!&kept), clock, self.floor);
             }
             owner.slots = slots;
         }

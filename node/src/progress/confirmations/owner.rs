@@ -33,6 +33,9 @@ pub(super) struct Owner {
     /// The local times at which this node first knew the owner, and at which the owner last gained slots.
     pub(super) met: Hlc,
     pub(super) gained: Hlc,
+    /// The slots that it has gained after the time `gains_since`, or after it was met if that is later.
+    gained_slots: SlotSet,
+    gains_since: Hlc,
     /// The nodes that this owner copied from may have lacked writes after this time. `Hlc::MAX` once a repair
     /// has delivered them.
     pub(super) copied_until: Hlc,
@@ -50,6 +53,8 @@ pub(super) struct Owner {
     pub(super) missed: Hlc,
     /// When a repair last became necessary because the owner may have copied values that a debt marks as stale.
     pub(super) suspected: Hlc,
+    /// The slots that the suspicion concerns. Debts to other nodes purge nothing in the slots that it has kept.
+    pub(super) suspected_slots: SlotSet,
     /// When this node last suspected the owner, or took over a debt that the owner may not know.
     pub(super) debts_due: Hlc,
     /// The local time by which the owner has applied those debts, if they were sent ahead of a repair.
@@ -81,6 +86,8 @@ impl Owner {
             capacity: None,
             met: clock,
             gained: clock,
+            gained_slots: SlotSet::none(),
+            gains_since: clock,
             copied_until: floor,
             routed_after: Hlc::MAX,
             follows_since: Hlc::MAX,
@@ -89,6 +96,7 @@ impl Owner {
             repaired: Hlc::ZERO,
             missed: clock,
             suspected: clock,
+            suspected_slots: SlotSet::all(),
             debts_due: clock,
             checked: None,
             before_relayed: Hlc::MAX,
@@ -140,7 +148,27 @@ impl Owner {
         self.missed = clock;
     }
 
-    pub(super) fn note_suspected(&mut self, clock: Hlc) {
+    pub(super) fn note_gained(&mut self, slots: &SlotSet, clock: Hlc, floor: Hlc) {
+        if self.gained < floor {
+            self.gains_since = self.gained;
+            self.gained_slots = SlotSet::none();
+        }
+        self.gained = clock;
+        self.gained_slots = &self.gained_slots | slots;
+        self.routed_after = Hlc::MAX;
+        self.note_missed(clock);
+        self.note_suspected(slots, clock);
+        self.copied_until = self.copied_until.min(floor);
+    }
+
+    /// Returns at least the slots that it has gained since `time`.
+    pub(super) fn gained_since(&self, time: Hlc) -> SlotSet {
+        if time > self.gains_since.max(self.met) { self.gained_slots.clone() } else { SlotSet::all() }
+    }
+
+    pub(super) fn note_suspected(&mut self, slots: &SlotSet, clock: Hlc) {
+        self.suspected_slots =
+            if self.is_suspected() { &self.suspected_slots | slots } else { slots.clone() };
         self.repair_wanted = clock;
         self.suspected = clock;
         self.note_debts_due(clock);
@@ -207,6 +235,23 @@ mod tests {
             owner.note_repaired(at(began));
             assert_eq!(owner.complete_until(), until);
         }
+    }
+
+    #[test]
+    fn owner_is_suspected_only_in_the_slots_that_it_has_gained() {
+        let mut owner = moving();
+        owner.note_repaired(at(200));
+        owner.note_gained(&SlotSet::from_iter([4]), at(300), at(50));
+        owner.note_gained(&SlotSet::from_iter([5]), at(400), at(50));
+        assert_eq!(owner.suspected_slots, SlotSet::from_iter([4, 5]));
+        assert_eq!(owner.gained_since(at(101)), SlotSet::from_iter([4, 5]));
+        assert_eq!(owner.gained_since(at(100)), SlotSet::all());
+
+        owner.note_repaired(at(500));
+        owner.note_gained(&SlotSet::from_iter([6]), at(600), at(500));
+        assert_eq!(owner.suspected_slots, SlotSet::from_iter([6]));
+        assert_eq!(owner.gained_since(at(401)), SlotSet::from_iter([6]));
+        assert_eq!(owner.gained_since(at(400)), SlotSet::all());
     }
 
     #[test]

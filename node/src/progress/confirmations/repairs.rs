@@ -4,6 +4,7 @@ use rumour_crdt::{ActorId, Hlc, Stamp};
 
 use super::Confirmations;
 use super::owner::Owner;
+use crate::cluster::slot_set::SlotSet;
 
 impl Confirmations {
     /// Whether a node counted this one among the owners when its clock read `time`. A node behind a partition may not
@@ -21,7 +22,7 @@ impl Confirmations {
             owner.met = clock;
             owner.gained = clock;
             owner.note_missed(clock);
-            owner.note_suspected(clock);
+            owner.note_suspected(&SlotSet::all(), clock);
         }
     }
 
@@ -36,10 +37,16 @@ impl Confirmations {
         self.owners.get(&owner).is_some_and(|owner| owner.suspected.max(owner.missed) >= owner.repaired)
     }
 
-    /// Returns the owners that are suspected of having copied values that were stale at `time`. Each comes with the
-    /// time by which it had applied this node's debts, if it has.
-    pub(crate) fn suspects_since(&self, time: Hlc) -> impl Iterator<Item = (ActorId, Option<Hlc>)> {
-        let is_suspect = move |owner: &Owner| owner.gained >= time && owner.is_suspected();
+    /// Returns the owners that are suspected of having copied values of a slot that were stale at `time`. Each comes
+    /// with the time by which it had applied this node's debts, if it has.
+    pub(crate) fn suspects_since(
+        &self,
+        slot: u16,
+        time: Hlc,
+    ) -> impl Iterator<Item = (ActorId, Option<Hlc>)> {
+        let is_suspect = move |owner: &Owner| {
+            owner.gained >= time && owner.is_suspected() && owner.suspected_slots.contains(slot)
+        };
         let suspects = self.owners.iter().filter(move |(_, owner)| is_suspect(owner));
         suspects.map(|(actor, owner)| (*actor, owner.checked))
     }
@@ -65,7 +72,7 @@ impl Confirmations {
     /// Requests a repair with the owners that have gained slots since `time`.
     pub(crate) fn request_repairs_if_gained(&mut self, time: Hlc, clock: Hlc) {
         let gainers = self.owners.values_mut().filter(|owner| owner.gained >= time);
-        gainers.for_each(|owner| owner.note_suspected(clock));
+        gainers.for_each(|owner| owner.note_suspected(&owner.gained_since(time), clock));
     }
 
     /// Handles a lost connection. Requests a repair with that peer, and with the owners that may lack its

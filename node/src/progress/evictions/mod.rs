@@ -25,14 +25,14 @@ impl Progress {
     pub(crate) fn doubts(&self, recent: &RecentEvictions, slot: usize, hash: u64) -> Vec<Doubt> {
         let OwnerKnowledge { confirmations, debts } = &*self.owners.lock();
         let mut doubts = recent.doubts(slot, hash, confirmations);
-        doubts.extend(debts.doubt(hash, confirmations));
+        doubts.extend(debts.doubt(slot as u16, hash, confirmations));
         doubts
     }
 
     /// Returns the doubt that debts cast on a key.
-    pub(crate) fn doubt_from_debts(&self, hash: u64) -> Option<Doubt> {
+    pub(crate) fn doubt_from_debts(&self, slot: usize, hash: u64) -> Option<Doubt> {
         let OwnerKnowledge { confirmations, debts } = &*self.owners.lock();
-        debts.doubt(hash, confirmations)
+        debts.doubt(slot as u16, hash, confirmations)
     }
 
     /// Returns whether confirmations have failed before, and every copy is on an owner that awaits a purge or a repair.

@@ -363,7 +363,10 @@ mod tests {
                 due,
                 writers: &mut writers,
             });
-            (writers.iter().any(|(.., waits)| *waits), debts.doubt(HASH, confirmations).is_some())
+            (
+                writers.iter().any(|(.., waits)| *waits),
+                debts.doubt(SLOT as u16, HASH, confirmations).is_some(),
+            )
         }
     }
 

@@ -392,7 +392,7 @@ impl Debts {
     }
 
     /// Returns the doubt that these debts cast on copies of a key, if any.
-    pub(crate) fn doubt(&self, hash: u64, confirmations: &Confirmations) -> Option<Doubt> {
+    pub(crate) fn doubt(&self, slot: u16, hash: u64, confirmations: &Confirmations) -> Option<Doubt> {
         let mut found: Option<Doubt> = None;
         for (creditor, account) in &self.accounts {
             for (debt, is_paid) in [(&account.open, false), (&account.unpaid, false), (&account.paid, true)] {
@@ -404,7 +404,7 @@ impl Debts {
                 doubt.write = doubt.write.merged(write);
                 doubt.settled = doubt.settled.max(if is_paid { account.paid_at } else { Hlc::ZERO });
                 doubt.lacking.extend((!is_paid).then_some(*creditor));
-                for (suspect, checked) in confirmations.suspects_since(debt.oldest) {
+                for (suspect, checked) in confirmations.suspects_since(slot, debt.oldest) {
                     match checked {
                         Some(checked) => doubt.settled = doubt.settled.max(checked),
                         None => doubt.lacking.push(suspect),

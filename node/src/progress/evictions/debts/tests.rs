@@ -28,7 +28,7 @@ fn payment_does_not_cover_later_additions() {
     let first = debts.handovers(CREDITOR, false, &confirmations).remove(0);
     owe(&mut debts, 8, 11);
     debts.note_paid(CREDITOR, &first.debt, at(12));
-    let lacking = |hash| debts.doubt(hash, &confirmations).map(|doubt| doubt.lacking);
+    let lacking = |hash| debts.doubt(0, hash, &confirmations).map(|doubt| doubt.lacking);
     assert_eq!([lacking(7), lacking(8), lacking(9)], [Some(vec![]), Some(vec![CREDITOR]), None]);
     let second = debts.handovers(CREDITOR, false, &confirmations).remove(0);
     assert!(second.debt.keys.get(7).is_none(), "a paid key is not purged again");
@@ -137,7 +137,7 @@ fn reported_payment_ends_a_debt_whose_creditor_is_gone() {
     third.review(&of_third, at(7));
     third.take_over(&direct, at(8));
     assert!(!third.owes(CREDITOR));
-    assert!(third.doubt(7, &of_third).is_some(), "other owners may have copied from the creditor");
+    assert!(third.doubt(0, 7, &of_third).is_some(), "other owners may have copied from the creditor");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn new_owner_is_doubted_and_sent_paid_debts_only_until_it_is_repaired() {
     let owed = debts.handovers(CREDITOR, false, &confirmations).remove(0);
     debts.note_paid(CREDITOR, &owed.debt, at(11));
     let mut is_suspect = |confirmations: &Confirmations| {
-        let is_doubted = debts.doubt(7, confirmations).is_some_and(|doubt| doubt.lacking.contains(&THIRD));
+        let is_doubted = debts.doubt(0, 7, confirmations).is_some_and(|doubt| doubt.lacking.contains(&THIRD));
         [is_doubted, !debts.handovers(THIRD, true, confirmations).is_empty()]
     };
     assert_eq!(is_suspect(&confirmations), [true; 2]);
@@ -163,7 +163,7 @@ fn suspected_owner_is_trusted_from_the_time_when_it_has_applied_all_debts() {
     let (mut debts, mut confirmations) = node(DEBTOR);
     owe(&mut debts, 7, 1);
     let doubt = |confirmations: &Confirmations| {
-        debts.doubt(7, confirmations).map(|doubt| (doubt.lacking.contains(&THIRD), doubt.settled))
+        debts.doubt(0, 7, confirmations).map(|doubt| (doubt.lacking.contains(&THIRD), doubt.settled))
     };
     confirmations.note_checked(THIRD, at(10), at(12));
     assert_eq!(doubt(&confirmations), Some((false, at(12))));

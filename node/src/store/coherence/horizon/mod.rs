@@ -118,7 +118,7 @@ impl Store {
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
         shard.recent.may_have_evicted_after(slot, hash, time)
-            || self.progress.doubt_from_debts(hash).is_some_and(|doubt| doubt.write.time > time)
+            || self.progress.doubt_from_debts(slot, hash).is_some_and(|doubt| doubt.write.time > time)
     }
 
     /// This node's doubts about other owners' copies of a key that it lacks. `None` if it cannot have evicted the key.
@@ -189,7 +189,7 @@ impl Store {
                     |owner: &ActorId| *owner == self.actor || evidence.answered.contains(owner);
                 !doubt.lacking.iter().all(|owner| is_recent && has_answered(owner))
             };
-            let was_owed = || self.progress.doubt_from_debts(hash).is_some();
+            let was_owed = || self.progress.doubt_from_debts(slot, hash).is_some();
             return if doubts.iter().any(is_missed) || was_owed() {
                 RecallVerdict::StaleElsewhere
             } else {
