@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::lite::is_lite;
 use crate::base::timeouts::Timeouts;
 use crate::cluster::configuration::OwnerProgress;
+use crate::cluster::slot_set::SlotSet;
 use owner::Owner;
 pub(crate) use owner::{OwnerSlots, OwnerView};
 
@@ -130,8 +131,10 @@ impl Confirmations {
                 && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
                 && before != now
             {
-                let kept = &before.owned & &now.former;
-                owner.note_gained(&(&(&now.owned | &now.former) & &!&kept), clock, self.floor);
+                // Any slot may be new if its last fill has not ended, or if this node has missed a configuration.
+                let has_kept_former = owner.progress.was_complete && before.owned == now.former;
+                let gained = if has_kept_former { &now.owned & &!&now.former } else { SlotSet::all() };
+                owner.note_gained(&gained, clock, self.floor);
             }
             owner.slots = slots;
         }

@@ -161,6 +161,7 @@ impl<D: Serialize> Rpc for Purge<D> {
 /// Names a large debt to a third node, which the receiver may have already.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DebtOffer {
+    pub(crate) clock: Hlc,
     pub(crate) creditor: ActorId,
     pub(crate) fingerprint: u128,
 }

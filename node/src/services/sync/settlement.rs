@@ -158,7 +158,8 @@ impl SyncService {
             return Ok(true);
         }
         let Some(fingerprint) = handover.fingerprint() else { return Ok(true) };
-        let offer = DebtOffer { creditor: handover.creditor, fingerprint };
+        let offer =
+            DebtOffer { clock: self.replica.clock.send_time(), creditor: handover.creditor, fingerprint };
         let Some(clock) = offer.send(peer, TIMEOUT).await? else { return Ok(true) };
         self.peers.advance_clock_past(clock)?;
         Ok(false)
@@ -329,6 +330,7 @@ impl Serve<Settlement> for SyncService {
 
 impl Serve<DebtOffer> for SyncService {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, offer: DebtOffer) -> Result<Option<Hlc>, RequestRefused> {
+        self.peers.advance_clock_past(offer.clock).map_err(unavailable)?;
         let exposed = self.earliest_exposed_fill(offer.creditor);
         let is_needed = self.replica.progress().needs_debt(offer.creditor, offer.fingerprint, exposed);
         Ok((!is_needed).then(|| self.replica.clock.send_time()))
