@@ -113,7 +113,7 @@ impl Setup {
                 replicas: NonZeroU16::new(pick(rng, &[3, 3, 0])),
                 latency_ms: pick(rng, &[5, 30, 80]),
                 rebalance_after_s: setup.rebalance_after_s,
-                filler_bytes: pick(rng, &[SMALL_FILLER_BYTES, setup.filler_bytes]),
+                filler_bytes: pick(rng, &[setup.filler_bytes, SMALL_FILLER_BYTES]),
                 ..full
             },
             Variant::Slow => Self {
