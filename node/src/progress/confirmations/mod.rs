@@ -131,7 +131,7 @@ impl Confirmations {
                 && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
                 && before != now
             {
-                // Any slot may be new if its last fill has not ended, or if this node has missed a configuration.
+                // Any slot may be new if the owner was still copying earlier ones, or if this node has missed a configuration.
                 let has_kept_former = owner.progress.was_complete && before.owned == now.former;
                 let gained = if has_kept_former { &now.owned & &!&now.former } else { SlotSet::all() };
                 owner.note_gained(&gained, clock, self.floor);

@@ -53,7 +53,7 @@ pub(super) struct Owner {
     pub(super) missed: Hlc,
     /// When a repair last became necessary because the owner may have copied values that a debt marks as stale.
     pub(super) suspected: Hlc,
-    /// The slots that the suspicion concerns. Debts to other nodes purge nothing in the slots that it has kept.
+    /// The slots in which the owner may have copied such stale values.
     pub(super) suspected_slots: SlotSet,
     /// When this node last suspected the owner, or took over a debt that the owner may not know.
     pub(super) debts_due: Hlc,
@@ -161,7 +161,7 @@ impl Owner {
         self.copied_until = self.copied_until.min(floor);
     }
 
-    /// Returns at least the slots that it has gained since `time`.
+    /// Returns the slots that the owner may have gained since `time`, or all slots if the record begins later.
     pub(super) fn gained_since(&self, time: Hlc) -> SlotSet {
         if time > self.gains_since.max(self.met) { self.gained_slots.clone() } else { SlotSet::all() }
     }

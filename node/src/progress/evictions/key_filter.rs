@@ -10,7 +10,7 @@ const EXACT_LIMIT: usize = if cfg!(test) { 256 } else { 65_536 };
 /// With three probes, one million keys give 0.06 % false positives and three million 1.3 %.
 const FILTER_BYTES: usize = 4 << 20;
 const PROBES: u64 = 3;
-/// The number of keys from which a set takes several datagrams.
+/// A set with this many keys counts as large, because sending it takes several datagrams.
 const LARGE_KEYS_MIN: usize = 200;
 
 /// The write of a key that was evicted.

@@ -174,7 +174,7 @@ impl Replica {
         self.store.follow_move(is_moving && !has_outage, &filling.gained, clock);
     }
 
-    /// Returns whether a member is down that has not stopped in order. A node that started after such a stop knows of
+    /// Returns whether a member is down without a graceful stop. A node that started after such a stop knows of
     /// it only from the member's last report, which peers relay.
     pub(crate) fn has_outage(&self) -> bool {
         let unreachable = self.cluster.lock().unexplained_absences();

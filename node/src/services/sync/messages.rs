@@ -158,7 +158,7 @@ impl<D: Serialize> Rpc for Purge<D> {
     type Reply = Hlc;
 }
 
-/// Names a large debt to a third node, which the receiver may have already.
+/// Asks whether the receiver already has a large debt whose creditor is another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DebtOffer {
     pub(crate) clock: Hlc,
