@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use chitchat::{Chitchat, ChitchatId, Deserializable, Serializable};
 
 use super::digest_bytes;
+use super::stale::{NO_HEARTBEAT, StaleIncarnations};
 
 /// The maximum number of compressed blocks in a message. Each expands to at most 64 KiB, and legitimate ones
 /// hold 16 KiB.
@@ -44,9 +45,9 @@ pub(super) fn is_empty_ack(message: &[u8]) -> bool {
     message.get(HEAD_BYTES..) == Some(&[TYPE_ACK, BLOCK_END])
 }
 
-/// Returns a message without the unknown incarnations for which this node's digest has no room. chitchat adds every
-/// incarnation that a digest lists to its own, and panics once that exceeds one message. The rest of the message
-/// stays, because it has the heartbeats of the known members.
+/// Returns a message without the unknown incarnations that are stale, or for which this node's digest has no room.
+/// chitchat adds every incarnation that a digest lists to its own, and panics once that exceeds one message. The rest
+/// of the message stays, because it has the heartbeats of the known members.
 pub(super) fn limit_incarnations<'a>(message: &'a [u8], known: &Chitchat) -> anyhow::Result<Cow<'a, [u8]>> {
     let Some((head @ [.., TYPE_SYN | TYPE_SYN_ACK], mut rest)) = message.split_at_checked(HEAD_BYTES + 1)
     else {
@@ -54,33 +55,58 @@ pub(super) fn limit_incarnations<'a>(message: &'a [u8], known: &Chitchat) -> any
     };
     let mut entries = read_digest(&mut rest)?;
     let is_known = |id: &ChitchatId| known.node_state(id).is_some();
-    if entries.iter().all(|(id, _)| is_known(id)) {
+    if entries.iter().all(|entry| is_known(&entry.id)) {
         return Ok(Cow::Borrowed(message));
     }
     // A digest begins with the number of its entries.
     let mut room = DIGEST_BYTES_LIMIT.saturating_sub(size_of::<u16>() + digest_bytes(known));
-    entries.retain(|(id, entry)| {
-        is_known(id) || room.checked_sub(entry.len()).inspect(|left| room = *left).is_some()
+    let mut take_room = |bytes| room.checked_sub(bytes).inspect(|left| room = *left).is_some();
+    entries.retain(|entry| {
+        is_known(&entry.id) || entry.heartbeat != NO_HEARTBEAT && take_room(entry.encoded.len())
     });
     let mut limited = head.to_vec();
     u16::try_from(entries.len())?.serialize(&mut limited);
-    entries.iter().for_each(|(_, entry)| limited.extend_from_slice(entry));
+    entries.iter().for_each(|entry| limited.extend_from_slice(entry.encoded));
     limited.extend_from_slice(rest);
     Ok(Cow::Owned(limited))
 }
 
-/// Returns the incarnations that a digest lists, each with its whole entry.
-fn read_digest<'a>(rest: &mut &'a [u8]) -> anyhow::Result<Vec<(ChitchatId, &'a [u8])>> {
+/// Returns an outgoing message without the heartbeats of the stale incarnations, or `None` if it needs no change.
+pub(super) fn mark_stale(message: &[u8], stale: &StaleIncarnations) -> Option<Vec<u8>> {
+    let (head, mut rest) = message.split_at_checked(HEAD_BYTES + 1)?;
+    if !matches!(head, [.., TYPE_SYN | TYPE_SYN_ACK]) || stale.is_empty() {
+        return None;
+    }
+    let mut marked = message.to_vec();
+    let mut offset = head.len() + size_of::<u16>();
+    for entry in read_digest(&mut rest).ok()? {
+        if stale.contains(&entry.id, entry.heartbeat) {
+            let at = offset + entry.id.serialized_len();
+            marked[at..at + size_of::<u64>()].copy_from_slice(&NO_HEARTBEAT.to_le_bytes());
+        }
+        offset += entry.encoded.len();
+    }
+    Some(marked)
+}
+
+struct DigestEntry<'a> {
+    id: ChitchatId,
+    heartbeat: u64,
+    encoded: &'a [u8],
+}
+
+fn read_digest<'a>(rest: &mut &'a [u8]) -> anyhow::Result<Vec<DigestEntry<'a>>> {
     let length = rest.len();
     let mut entries = Vec::new();
     for _ in 0..u16::deserialize(rest)? {
         let entry = *rest;
         let id = ChitchatId::deserialize(rest)?;
-        for _heartbeat_and_versions in 0..3 {
+        let heartbeat = u64::deserialize(rest)?;
+        for _version in 0..2 {
             u64::deserialize(rest)?;
         }
         anyhow::ensure!(length - rest.len() <= DIGEST_BYTES_LIMIT, "it lists too many node incarnations");
-        entries.push((id, &entry[..entry.len() - rest.len()]));
+        entries.push(DigestEntry { id, heartbeat, encoded: &entry[..entry.len() - rest.len()] });
     }
     Ok(entries)
 }

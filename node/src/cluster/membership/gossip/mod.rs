@@ -4,6 +4,7 @@
 //! chitchat validates little of what it decodes, so `check` validates each message first.
 
 mod check;
+mod stale;
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -22,7 +23,9 @@ use chitchat::{
 use parking_lot::Mutex;
 use rumour_transport::{NodeId, PeerInfo, Process};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
+use self::stale::StaleIncarnations;
 use super::redis_addr::RedisAddr;
 use super::view::{Reported, Seen};
 use crate::base::counters::Counters;
@@ -139,6 +142,7 @@ struct GossipSocket {
     me: ChitchatId,
     chitchat: SharedState,
     process: Process,
+    stale: StaleIncarnations,
 }
 
 impl GossipTransport {
@@ -151,7 +155,9 @@ impl GossipTransport {
         let chitchat = SharedState::default();
         let me = id_of(me);
         let process = Process::current();
-        let socket = GossipSocket { send, incoming, counters, me, chitchat: chitchat.clone(), process };
+        let stale = StaleIncarnations::default();
+        let socket =
+            GossipSocket { send, incoming, counters, me, chitchat: chitchat.clone(), process, stale };
         Self { parts: Mutex::new(Some(socket)), chitchat }
     }
 
@@ -192,6 +198,7 @@ impl Socket for GossipSocket {
         poll_fn(|context| self.process.poll(context, |_| Poll::Ready(()))).await;
         let message = message.serialize_to_vec();
         if !check::is_empty_ack(&message) {
+            let message = check::mark_stale(&message, &self.stale).unwrap_or(message);
             (self.send)(to, message.into());
         }
         Ok(())
@@ -205,6 +212,8 @@ impl Socket for GossipSocket {
             // Gossip tolerates the loss of a message that arrives while it starts.
             let Some(chitchat) = self.chitchat.get() else { continue };
             let known = chitchat.lock().await;
+            let heartbeats = known.node_states().iter().map(|(id, state)| (id, u64::from(state.heartbeat())));
+            self.stale.handle_heartbeats(heartbeats, Instant::now());
             match self.decode(&body, &known) {
                 Ok(message) => return Ok((from, message)),
                 Err(error) => {
