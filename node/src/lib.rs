@@ -200,5 +200,6 @@ pub mod internals {
         Agreement, EntrySummary, Inspection, KeyCopy, KeyName, Verification,
     };
     pub use crate::report::status::warnings::no_memory_limit;
+    pub use crate::runtime::PeerResources;
     pub use crate::store::KeyUse;
 }

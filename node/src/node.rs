@@ -195,6 +195,13 @@ impl Node {
         self.runtime.replica.count_foreign_copies()
     }
 
+    /// Returns what this node holds for its present and former peers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peer_resources(&self) -> crate::runtime::PeerResources {
+        self.runtime.peer_resources()
+    }
+
     /// The former name of [`foreign_copies`](Self::foreign_copies).
     #[doc(hidden)]
     #[deprecated(note = "renamed to `foreign_copies`")]

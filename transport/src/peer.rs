@@ -18,6 +18,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -350,6 +351,7 @@ impl Peer {
         counters: &Arc<Counters>,
         tasks: &Tasks,
     ) -> Peer {
+        counters.held_connections.fetch_add(1, Relaxed);
         Peer(Arc::new(Inner {
             info,
             connection,
@@ -362,6 +364,12 @@ impl Peer {
             counters: counters.clone(),
             tasks: tasks.clone(),
         }))
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.counters.held_connections.fetch_sub(1, Relaxed);
     }
 }
 

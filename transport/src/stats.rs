@@ -146,6 +146,7 @@ pub(crate) struct Counters {
     pub(crate) gossip_in: AtomicU64,
     pub(crate) gossip_datagrams_out: AtomicU64,
     pub(crate) gossip_streams_out: AtomicU64,
+    pub(crate) held_connections: AtomicU64,
     refused: [AtomicU64; Reason::ALL.len()],
     log: Mutex<[LogState; Reason::ALL.len()]>,
 }

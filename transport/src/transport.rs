@@ -173,6 +173,12 @@ impl Transport {
         self.shared().counters.snapshot(self.shared().links.len())
     }
 
+    /// Returns the number of connections in memory. A closed one keeps its buffers until its last [`Peer`] is dropped.
+    #[must_use]
+    pub fn held_connections(&self) -> u64 {
+        self.shared().counters.held_connections.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Closes all connections gracefully, then stops the transport. Takes at most two seconds.
     ///
     /// The handler is notified of each disconnection that completes within that time.

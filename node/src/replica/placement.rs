@@ -203,10 +203,21 @@ impl Replica {
     /// Handles a peer that has left. It may be an owner that returns without the changes that were queued for
     /// it, so all foreign copies are offered to their owners again.
     pub(crate) fn forget_peer(&self, peer: &NodeId) {
+        self.drop_queue_with(|| self.fanout.forget(peer));
+    }
+
+    /// Drops the queues that were created for peers after they had left. Each could collect writes up to its limit.
+    pub(crate) fn drop_orphaned_queues(&self) {
+        for peer in self.fanout.orphans() {
+            self.drop_queue_with(|| self.fanout.drop_orphan(&peer));
+        }
+    }
+
+    fn drop_queue_with(&self, remove: impl FnOnce()) {
         self.with_all_stored(|| {
             let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
             self.departing.lock().unsent.extend(foreign_copies);
-            self.fanout.forget(peer);
+            remove();
         });
     }
 

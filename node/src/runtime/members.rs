@@ -76,7 +76,7 @@ impl Runtime {
                 ViewEvent::Joined { node, replaces } => {
                     tracing::info!(peer = %node, restarted = replaces.is_some(), "member joined");
                     self.mark_owner_reachable(&node, replaces);
-                    self.replica.fanout.queue(&node).set_lite(self.is_lite_peer(&node));
+                    self.replica.fanout.add_member(&node).set_lite(self.is_lite_peer(&node));
                     if replaces.is_some() {
                         self.replica.restart_queue(&node);
                         self.serving_peers.lock().remove(&node);

@@ -10,6 +10,7 @@ mod clocks;
 mod configuration;
 mod connections;
 mod control;
+mod departed_peers;
 mod departure;
 mod dispatch;
 mod forget;
@@ -56,6 +57,7 @@ use crate::report::events::{Event, Events};
 use crate::services::Services;
 
 pub(crate) use self::certificate::identity;
+pub use self::departed_peers::PeerResources;
 #[cfg(fuzzing)]
 pub(crate) use self::{
     clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,

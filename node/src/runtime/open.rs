@@ -143,6 +143,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().removal_loop());
         runtime.peers.spawn(runtime.clone().spent_shares_loop());
         runtime.peers.spawn(runtime.clone().namespace_limits_loop());
+        runtime.peers.spawn(runtime.clone().departed_peers_loop());
         runtime.peers.spawn(runtime.services.eviction.clone().run(runtime.clone()));
         runtime.peers.spawn(runtime.clone().foreign_copies_loop());
         runtime.peers.spawn(Sweeper::new(runtime.replica.clone()).run());

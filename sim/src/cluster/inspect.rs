@@ -20,6 +20,8 @@ use crate::check::{Face, show};
 const USE_BOUND: Duration = Duration::from_secs(7);
 /// Maximum time until nodes with too many tombstones have found a member unreachable, and removed them without it.
 const CROWDING_BOUND: Duration = Duration::from_secs(20);
+/// Maximum time until a node has released what it held for a departed peer.
+const RELEASE_BOUND: Duration = Duration::from_secs(90);
 /// Maximum number of differences listed in one report.
 pub(super) const DIFFERENCES_SHOWN: usize = 5;
 
@@ -241,6 +243,25 @@ impl Cluster {
             if self.wait_until(CROWDING_BOUND, || dead() <= limit).await.is_none() {
                 self.violation("tombstones are bounded", format!("{name}: {} kept, {limit} allowed", dead()));
             }
+        }
+    }
+
+    /// Checks that the nodes keep a connection and a queue for each other, and for nobody else. All other nodes must
+    /// have left or been forgotten.
+    pub async fn check_departures(&self) {
+        let peers = self.running().len().saturating_sub(1) as u64;
+        let surplus = || {
+            let mut found = Vec::new();
+            self.with_running(|name, running| {
+                let held = running.node.peer_resources();
+                if (held.connections, held.queues) != (peers, peers) {
+                    found.push(format!("{name} has {held:?} for {peers} peers"));
+                }
+            });
+            found
+        };
+        if self.wait_until(RELEASE_BOUND, || surplus().is_empty()).await.is_none() {
+            self.violation("a departed peer leaves nothing behind", surplus().join("; "));
         }
     }
 

@@ -284,6 +284,11 @@ impl Cluster {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.foreign_copies())
     }
 
+    /// Returns what a running node holds for its present and former peers.
+    pub fn peer_resources(&self, node: usize) -> Option<rumour::internals::PeerResources> {
+        self.shared.members.lock()[node].running.as_ref().map(|running| running.node.peer_resources())
+    }
+
     /// Returns the cache of a running node.
     pub fn cache(&self, node: usize) -> Option<Cache> {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.cache())

@@ -10,6 +10,7 @@ mod clocks;
 mod command_costs;
 mod contract;
 mod crdt_values;
+mod departed;
 mod deposed;
 mod determinism;
 mod evicted;

@@ -174,4 +174,9 @@ impl ForwardingService {
     pub(crate) fn handle_disconnected(&self, peer: &NodeId) {
         self.links.lock().all.retain(|link| link.peer.node() != peer);
     }
+
+    pub(crate) fn drop_closed_connections(&self) {
+        self.links.lock().all.retain(|link| link.peer.is_open());
+        self.probers.lock().retain(|_, prober| prober.peer.is_open());
+    }
 }

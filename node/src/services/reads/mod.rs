@@ -122,10 +122,16 @@ impl ReadService {
 
     /// Forgets the response times of a peer whose connection has closed.
     pub(crate) fn disconnected(&self, peer: &NodeId) {
-        self.paces.lock().forget(peer);
+        self.paces.lock().retain(|other| other != peer);
         self.transfers.lock().remove(peer);
         // Positions no longer list its deltas, and it may miss writes that they leave out later.
         self.replica.store.compared.clear();
+    }
+
+    /// Forgets the failures that requests have recorded after their connection had closed.
+    pub(crate) fn drop_unused_latencies(&self) {
+        let connected = self.peers.connected();
+        self.paces.lock().retain(|node| connected.iter().any(|peer| peer.node() == node));
     }
 
     /// Orders peers from the best to ask to the worst: the nearest first, and last those that were recently late

@@ -157,7 +157,7 @@ type LinkName = (NodeId, bool, bool);
 
 /// The queue of jobs for one connection to a primary. Each client has at most one job in it.
 struct Link {
-    since: Instant,
+    peer: Peer,
     queue: mpsc::UnboundedSender<Submitted>,
 }
 
@@ -287,14 +287,20 @@ impl RoutingService {
         (Instant::now() < deadline).then_some(uploaded)
     }
 
+    /// Releases the closed connections. A link's task ends with the last reference to the link.
+    pub(crate) fn drop_closed_connections(&self) {
+        self.links.0.lock().retain(|_, link| link.peer.is_open() || Arc::strong_count(link) > 1);
+        self.reigns.drop_closed_connections();
+    }
+
     fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool, is_large: bool) -> Arc<Link> {
         let mut links = self.links.0.lock();
         let name = (peer.node().clone(), is_for_waiters, is_large);
-        if let Some(link) = links.get(&name).filter(|link| link.since == peer.since()) {
+        if let Some(link) = links.get(&name).filter(|link| link.peer.since() == peer.since()) {
             return link.clone();
         }
         let (queue, submitted) = mpsc::unbounded_channel();
-        let link = Arc::new(Link { since: peer.since(), queue });
+        let link = Arc::new(Link { peer: peer.clone(), queue });
         links.insert(name, link.clone());
         self.peers.spawn(self.clone().send_loop(peer.clone(), submitted));
         link

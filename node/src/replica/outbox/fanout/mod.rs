@@ -56,6 +56,8 @@ pub(crate) struct Fanout {
 #[derive(Default)]
 struct PeerQueues {
     by_node: BTreeMap<NodeId, Arc<PeerQueue>>,
+    /// The peers that have joined and not left. They keep their queues while they are unreachable.
+    members: BTreeSet<NodeId>,
     /// The slot routing, or `None` if every node holds every key.
     routing: Option<Routing>,
     /// A number that rises whenever the routing or the set of queues changes.
@@ -177,6 +179,16 @@ impl Fanout {
         queue
     }
 
+    /// Returns the queue of a peer that has joined, and keeps it until [`forget`](Self::forget).
+    pub(crate) fn add_member(&self, peer: &NodeId) -> Arc<PeerQueue> {
+        self.queues.write().members.insert(peer.clone());
+        self.queue(peer)
+    }
+
+    pub(crate) fn queue_count(&self) -> usize {
+        self.queues.read().by_node.len()
+    }
+
     /// Updates the routing after the set of queues has changed.
     fn connect(&self, queues: &mut PeerQueues) {
         let PeerQueues { by_node, routing, routings, .. } = queues;
@@ -207,7 +219,23 @@ impl Fanout {
     pub(crate) fn forget(&self, peer: &NodeId) {
         let mut queues = self.queues.write();
         queues.by_node.remove(peer);
+        queues.members.remove(peer);
         self.connect(&mut queues);
+    }
+
+    /// Returns the peers whose queues have no further use.
+    pub(crate) fn orphans(&self) -> Vec<NodeId> {
+        let queues = self.queues.read();
+        queues.by_node.keys().filter(|peer| queues.is_orphan(peer)).cloned().collect()
+    }
+
+    /// Drops the queue of one of the [`orphans`](Self::orphans), unless the peer has returned since.
+    pub(crate) fn drop_orphan(&self, peer: &NodeId) {
+        let mut queues = self.queues.write();
+        if queues.is_orphan(peer) {
+            queues.by_node.remove(peer);
+            self.connect(&mut queues);
+        }
     }
 
     /// Empties the logs of the disconnected peers. Returns whether that has dropped any change.
@@ -370,6 +398,12 @@ impl Fanout {
 }
 
 impl PeerQueues {
+    /// Returns whether a peer that is no member has a queue to which neither the routing nor a link refers.
+    fn is_orphan(&self, peer: &NodeId) -> bool {
+        let is_unused = self.by_node.get(peer).is_some_and(|queue| Arc::strong_count(queue) == 1);
+        is_unused && !self.members.contains(peer)
+    }
+
     /// Returns the queue of `peer`, which is created if it has none.
     fn add(&mut self, peer: &NodeId, keys_limit: usize) -> Arc<PeerQueue> {
         let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {

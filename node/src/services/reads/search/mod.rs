@@ -58,9 +58,9 @@ impl PeerLatencies {
         *pace = Pace { delay: delay.clamp(DELAY_MIN, DELAY_MAX), late_at: None };
     }
 
-    /// Drops the estimate for a disconnected peer.
-    pub(crate) fn forget(&mut self, peer: &NodeId) {
-        self.peers.remove(peer);
+    /// Drops the estimates of all peers that are not chosen.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
+        self.peers.retain(|peer, _| is_kept(peer));
     }
 
     fn pace(&mut self, peer: &NodeId) -> &mut Pace {

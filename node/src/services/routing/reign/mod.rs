@@ -100,6 +100,10 @@ impl Reigns {
         }
     }
 
+    pub(super) fn drop_closed_connections(&self) {
+        self.circle.lock().admitted.retain(|it| it.peer.is_open());
+    }
+
     /// Records that this node has gained or lost its lease.
     pub(super) fn handle_lease_change(&self) {
         self.lease.fetch_add(1, SeqCst);
