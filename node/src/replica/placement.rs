@@ -208,8 +208,9 @@ impl Replica {
 
     /// Drops the queues that were created for peers after they had left. Each could collect writes up to its limit.
     pub(crate) fn drop_orphaned_queues(&self) {
-        for peer in self.fanout.orphans() {
-            self.drop_queue_with(|| self.fanout.drop_orphan(&peer));
+        let orphans = self.fanout.orphans();
+        if !orphans.is_empty() {
+            self.drop_queue_with(|| orphans.iter().for_each(|peer| self.fanout.drop_orphan(peer)));
         }
     }
 
@@ -496,6 +497,21 @@ mod tests {
     fn learn_configuration(here: &Replica, from: &Replica) {
         receive_configuration(here, from);
         here.apply_configuration(false);
+    }
+
+    #[test]
+    fn only_owners_members_and_linked_peers_keep_their_queues() {
+        let here = engine_at(1, 1_000_000);
+        learn_configuration(&here, &engine_at(2, 1_000_000));
+        here.fanout.add_member(&name(5));
+        let _link = here.fanout.queue(&name(6));
+        here.fanout.add_member(&name(7));
+        here.forget_peer(&name(7));
+        here.fanout.offer_to(&name(7), b"late");
+        assert_eq!(here.fanout.orphans(), [name(7)]);
+
+        here.drop_orphaned_queues();
+        assert_eq!(here.fanout.queue_count(), 5);
     }
 
     #[test]

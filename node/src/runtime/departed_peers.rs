@@ -13,7 +13,7 @@ use super::Runtime;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a node holds for its present and former peers.
+/// The resources that a node holds for its present and former peers.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerResources {
     /// Connections in memory, including closed ones.

@@ -1,8 +1,9 @@
-//! What nodes keep of peers that have gone.
+//! Checks that nodes release their state of departed peers.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use rumour::Route;
 use rumour_sim::Simulation;
 use rumour_sim::cluster::node_name;
 use tokio::time::sleep;
@@ -11,7 +12,7 @@ use crate::{first_or_all, output_of};
 
 #[test]
 fn departed_members_leave_no_connection_or_queue_behind() {
-    let everywhere = || Simulation::new(1).nodes(5);
+    let everywhere = || Simulation::new(1).nodes(5).configure(|_, node| node.route(Route::All));
     for simulation in first_or_all([everywhere().replicas(NonZeroU16::new(3).unwrap()), everywhere()]) {
         output_of(simulation.run(|cluster| async move {
             for node in cluster.running() {

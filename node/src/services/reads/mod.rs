@@ -128,7 +128,7 @@ impl ReadService {
         self.replica.store.compared.clear();
     }
 
-    /// Forgets the failures that requests have recorded after their connection had closed.
+    /// Drops the estimates of disconnected peers, which requests create again if they fail after the disconnection.
     pub(crate) fn drop_unused_latencies(&self) {
         let connected = self.peers.connected();
         self.paces.lock().retain(|node| connected.iter().any(|peer| peer.node() == node));

@@ -62,7 +62,7 @@ pub(super) fn limit_incarnations<'a>(message: &'a [u8], known: &Chitchat) -> any
     let mut room = DIGEST_BYTES_LIMIT.saturating_sub(size_of::<u16>() + digest_bytes(known));
     let mut take_room = |bytes| room.checked_sub(bytes).inspect(|left| room = *left).is_some();
     entries.retain(|entry| {
-        is_known(&entry.id) || entry.heartbeat != NO_HEARTBEAT && take_room(entry.encoded.len())
+        is_known(&entry.id) || (entry.heartbeat != NO_HEARTBEAT && take_room(entry.encoded.len()))
     });
     let mut limited = head.to_vec();
     u16::try_from(entries.len())?.serialize(&mut limited);
@@ -74,7 +74,7 @@ pub(super) fn limit_incarnations<'a>(message: &'a [u8], known: &Chitchat) -> any
 /// Returns an outgoing message without the heartbeats of the stale incarnations, or `None` if it needs no change.
 pub(super) fn mark_stale(message: &[u8], stale: &StaleIncarnations) -> Option<Vec<u8>> {
     let (head, mut rest) = message.split_at_checked(HEAD_BYTES + 1)?;
-    if !matches!(head, [.., TYPE_SYN | TYPE_SYN_ACK]) || stale.is_empty() {
+    if !matches!(head, [.., TYPE_SYN | TYPE_SYN_ACK]) || !stale.has_any() {
         return None;
     }
     let mut marked = message.to_vec();

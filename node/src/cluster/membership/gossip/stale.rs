@@ -2,8 +2,11 @@
 //!
 //! chitchat adopts every incarnation that a digest lists, and lists it for minutes in turn. While nodes start more often
 //! than that, each would inherit all earlier incarnations, until the digest is full and joins are refused. A node
-//! therefore lists an incarnation with [`NO_HEARTBEAT`] if it has never seen that heartbeat rise, and nobody adopts such
-//! an entry. Leaving the entry out would make the peers send the incarnation's state in every round.
+//! therefore lists an incarnation with [`NO_HEARTBEAT`] if it has never seen that heartbeat rise, and its peers do not
+//! adopt such an entry. The verdict takes two samples, so a node that starts before it still inherits the entry.
+//!
+//! Until the incarnation expires, chitchat sends its few facts in every round to each peer that does not list it. The
+//! entry stays in the digest so that only the newest nodes receive them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +14,7 @@ use std::time::Duration;
 use chitchat::ChitchatId;
 use tokio::time::Instant;
 
-/// A running node's heartbeat is higher, and chitchat ignores heartbeats that do not rise.
+/// Marks a stale entry of a digest. Real heartbeats begin at one, and chitchat ignores those that do not rise.
 pub(super) const NO_HEARTBEAT: u64 = 0;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -19,7 +22,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 enum Progress {
     /// The incarnation had this heartbeat in its only sample.
     New(u64),
-    /// It had this heartbeat in all of several samples.
+    /// The incarnation had this heartbeat in all of several samples.
     Stale(u64),
     Risen,
 }
@@ -55,8 +58,8 @@ impl StaleIncarnations {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        !self.progress.values().any(|progress| matches!(progress, Progress::Stale(_)))
+    pub(super) fn has_any(&self) -> bool {
+        self.progress.values().any(|progress| matches!(progress, Progress::Stale(_)))
     }
 
     /// Returns whether an incarnation whose heartbeat is now `heartbeat` is stale.
