@@ -193,10 +193,11 @@ impl Runtime {
 mod tests {
     use std::net::SocketAddr;
 
-    use chitchat::{Chitchat, ChitchatId};
+    use chitchat::ChitchatId;
     use tokio::time::{sleep, timeout};
 
     use super::*;
+    use crate::cluster::membership::encode_syn;
     use crate::{ClusterKey, Node, Tuning};
 
     /// More incarnations than fit into one gossip message, which would stop gossip on all nodes at once.
@@ -222,18 +223,16 @@ mod tests {
         let first = launch("a", None).await;
         let second = launch("b", Some(first.me.addr)).await;
         let gossip = first.gossip.get().expect("it runs");
-        let mut starts = 1..=STARTS;
+        let cluster = gossip.with_chitchat(|chitchat| chitchat.cluster_id().to_owned()).await;
+        let id = |start: PeerInfo| ChitchatId::new(start.node.to_string(), start.incarnation, start.addr);
+        let mut starts = (1..=STARTS).map(newcomer).map(id);
         while first.clone().admit(newcomer(0)).await.is_ok() {
-            let some: Vec<PeerInfo> = starts.by_ref().take(STARTS_AT_ONCE as usize).map(newcomer).collect();
+            let some: Vec<ChitchatId> = starts.by_ref().take(STARTS_AT_ONCE as usize).collect();
             assert!(!some.is_empty(), "all were let in");
-            let receive = |chitchat: &mut Chitchat| {
-                for start in &some {
-                    let id = ChitchatId::new(start.node.to_string(), start.incarnation, start.addr);
-                    chitchat.reset_node_state_if_update(&id, std::iter::empty(), 1, 0);
-                }
-            };
             let before = first.gossip_bytes.load(Relaxed);
-            gossip.with_chitchat(receive).await;
+            // Incarnations without a heartbeat would count as stale, and would not be passed on.
+            let syn = encode_syn(&cluster, &some, 1);
+            first.gossip_in.send((second.me.addr, syn)).await.expect("gossip runs");
             while first.gossip_bytes.load(Relaxed) == before {
                 sleep(Duration::from_millis(1)).await;
             }

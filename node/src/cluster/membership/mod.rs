@@ -11,6 +11,8 @@ mod seed_wait;
 mod view;
 
 pub(crate) use dial::DialPlan;
+#[cfg(test)]
+pub(crate) use gossip::encode_syn;
 pub(crate) use gossip::{
     GossipTransport, SendGossip, digest_bytes, facts, gossip_config, publish_client_addrs, read_members,
 };

@@ -225,6 +225,19 @@ impl Socket for GossipSocket {
     }
 }
 
+/// Returns the first message of an exchange, from a peer that has seen `heartbeat` of each incarnation.
+#[cfg(test)]
+pub(crate) fn encode_syn(cluster: &str, incarnations: &[ChitchatId], heartbeat: u64) -> Bytes {
+    let mut syn = vec![0x53, 0xB0, 0, 0];
+    u16::try_from(incarnations.len()).expect("the digest is short").serialize(&mut syn);
+    for id in incarnations {
+        id.serialize(&mut syn);
+        [heartbeat, 0, 0].iter().for_each(|number| number.serialize(&mut syn));
+    }
+    cluster.to_owned().serialize(&mut syn);
+    syn.into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -287,14 +300,8 @@ mod tests {
         let (sender, incoming) = mpsc::channel(4);
         for round in 1..=4_u64 {
             // Each message lists 500 new incarnations, and then one that all of them list.
-            let mut syn = vec![0x53, 0xB0, 0, 0];
-            501_u16.serialize(&mut syn);
-            for number in (round * 500..(round + 1) * 500).chain([1]) {
-                id(number).serialize(&mut syn);
-                [round, 0, 0].iter().for_each(|number| number.serialize(&mut syn));
-            }
-            "test".to_owned().serialize(&mut syn);
-            sender.try_send((addr, Bytes::from(syn))).expect("there is room");
+            let listed: Vec<_> = (round * 500..(round + 1) * 500).chain([1]).map(id).collect();
+            sender.try_send((addr, encode_syn("test", &listed, round))).expect("there is room");
         }
         drop(sender);
         let counters = Arc::<Counters>::default();
