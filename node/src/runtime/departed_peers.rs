@@ -1,6 +1,6 @@
 //! Releases what the node holds for closed connections and departed members.
 //!
-//! Services create their state of a peer on first use. A request that ends late can therefore create it again after
+//! Services create their per-peer state on first use. A request that ends late can therefore create it again after
 //! the peer has gone, and only a repeated sweep finds all of it.
 
 use std::sync::Arc;

@@ -225,7 +225,7 @@ impl Socket for GossipSocket {
     }
 }
 
-/// Returns the first message of an exchange, from a peer that has seen `heartbeat` of each incarnation.
+/// Encodes a gossip SYN whose digest lists each incarnation with `heartbeat`.
 #[cfg(test)]
 pub(crate) fn encode_syn(cluster: &str, incarnations: &[ChitchatId], heartbeat: u64) -> Bytes {
     let mut syn = vec![0x53, 0xB0, 0, 0];

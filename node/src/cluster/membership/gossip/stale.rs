@@ -22,7 +22,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 enum Progress {
     /// The incarnation had this heartbeat in its only sample.
     New(u64),
-    /// The incarnation had this heartbeat in all of several samples.
+    /// The heartbeat has stayed at this value since the first sample.
     Stale(u64),
     Risen,
 }

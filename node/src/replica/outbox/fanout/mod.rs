@@ -398,7 +398,7 @@ impl Fanout {
 }
 
 impl PeerQueues {
-    /// Returns whether a peer that is not a member has a queue to which neither the routing nor a link refers.
+    /// Returns whether a peer's queue is orphaned: the peer is not a member, and no route or link uses the queue.
     fn is_orphan(&self, peer: &NodeId) -> bool {
         let is_unused = self.by_node.get(peer).is_some_and(|queue| Arc::strong_count(queue) == 1);
         is_unused && !self.members.contains(peer)

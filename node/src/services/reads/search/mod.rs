@@ -58,7 +58,7 @@ impl PeerLatencies {
         *pace = Pace { delay: delay.clamp(DELAY_MIN, DELAY_MAX), late_at: None };
     }
 
-    /// Drops the estimates of all peers that are not chosen.
+    /// Keeps only the latency estimates of the peers for which `is_kept` returns true.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
         self.peers.retain(|peer, _| is_kept(peer));
     }
