@@ -63,6 +63,14 @@ impl Routing {
             .count()
     }
 
+    /// Returns the members whose queues have no link.
+    pub(super) fn unlinked(&self) -> impl Iterator<Item = &Share> {
+        let members = self.routes.owners.configuration().members().iter().zip(&self.now);
+        members
+            .filter(|(_, queue)| queue.as_ref().is_some_and(|queue| queue.outbox.lock().linked().is_none()))
+            .map(|(member, _)| member)
+    }
+
     /// Returns the slots that the member of this name owns.
     pub(super) fn slots_of(&self, node: &NodeId) -> SlotSet {
         let member = self.routes.owners.configuration().incarnation_of(node);

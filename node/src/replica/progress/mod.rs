@@ -52,6 +52,9 @@ pub(crate) struct Removals {
     stale_before_ms: AtomicU64,
     /// Whether a peer's records have just needed their room.
     is_peer_pressed: AtomicBool,
+    /// The latest result of [`Replica::are_all_absent_left_behind`]. It changes only under `state`, so that it stays
+    /// the same while a report is made.
+    are_absent_left_behind: AtomicBool,
     /// Notified when a round is needed before it is due.
     pub(crate) wanted: Notify,
     /// Notified after each round.
@@ -113,6 +116,8 @@ impl Replica {
     /// Follows a change of the cluster or of the slots that the store holds.
     pub(super) fn follow_slots(&self, lineage: Option<Lineage>, holds: &SlotSet) {
         let state = &mut *self.removals.state.lock();
+        // A new member may have yet to connect.
+        self.removals.are_absent_left_behind.fetch_and(self.are_all_absent_left_behind(), Relaxed);
         let before = state.coverage.changes;
         let is_same_cluster = state.coverage.follow(lineage, holds, self.clock.send_time());
         if state.coverage.changes != before {
@@ -205,12 +210,20 @@ impl Replica {
         }
     }
 
-    /// Returns whether any node may remove records without a member that this node cannot reach.
+    /// Returns whether any node may remove records without the members that this node cannot reach.
     pub(super) fn is_removing_without_absent(&self) -> bool {
-        self.removals.is_peer_pressed.load(Relaxed) || !self.removals.apart.lock().is_empty()
+        self.removals.is_peer_pressed.load(Relaxed) || self.removals.are_absent_left_behind.load(Relaxed)
     }
 
-    /// Records the members without which a node removes records.
+    /// Returns whether members are left behind, among them all that are disconnected. An owner that is still awaited
+    /// may connect soon and answer this node's reads, so it must receive this node's writes.
+    fn are_all_absent_left_behind(&self) -> bool {
+        let absent = self.fanout.absent_members();
+        let apart = self.removals.apart.lock();
+        !apart.is_empty() && absent.iter().all(|member| apart.values().any(|left| left.contains(member)))
+    }
+
+    /// Records the members without which a node removes records. The caller holds the lock of the state.
     fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) {
         let me = ActorId::new(self.incarnation);
         let leaves_me = left_behind.contains(&me);
@@ -219,7 +232,10 @@ impl Replica {
             if left_behind.is_empty() { apart.remove(&node) } else { apart.insert(node, left_behind) };
         let has_changed = apart.get(&node) != before.as_ref();
         drop(apart);
-        if has_changed {
+
+        let may_drop = self.are_all_absent_left_behind();
+        let could_drop = self.removals.are_absent_left_behind.swap(may_drop, Relaxed);
+        if has_changed || may_drop && !could_drop {
             self.drop_copies_kept_for_absent();
             self.progress_changed.notify_waiters();
         }

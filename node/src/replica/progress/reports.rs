@@ -103,8 +103,8 @@ impl Replica {
         mut request: DeliveryRequest,
     ) -> DeliveryReport {
         request.left_behind.truncate(MEMBERS_LIMIT);
-        self.note_apart(asker, request.left_behind);
         let state = &mut *self.removals.state.lock();
+        self.note_apart(asker, request.left_behind);
         if request.is_waiting {
             state.peer_waited = Some(Instant::now());
         }

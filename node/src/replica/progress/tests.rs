@@ -70,6 +70,24 @@ fn copy_goes_before_the_next_report_if_a_link_breaks_after_a_majority_has_it() {
 }
 
 #[test]
+fn copy_stays_for_an_unconnected_owner_until_that_owner_is_left_behind() {
+    let ([writer, first, second], key) = written();
+    let without = |members: &[u64]| DeliveryRequest {
+        left_behind: members.iter().copied().map(ActorId::new).collect(),
+        is_pressed: false,
+        ..pressed()
+    };
+    ask(&writer, &first, without(&[5]));
+    carry(&writer, &second);
+    assert!(writer.store.version(&key).is_some(), "node 4 owns the key, and is still awaited");
+    let report = writer.delivery_report(&first.node, ActorId::new(first.incarnation), without(&[5]));
+    assert_eq!(report.released, Hlc::ZERO, "the owners must keep a tombstone of the key");
+
+    ask(&writer, &first, without(&[4, 5]));
+    assert_eq!(writer.store.version(&key), None);
+}
+
+#[test]
 fn one_owner_is_enough_if_it_has_no_room_for_tombstones() {
     let ([writer, first, _], key) = written();
     let overfull = || DeliveryRequest { is_overfull: true, ..pressed() };

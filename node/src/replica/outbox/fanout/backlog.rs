@@ -119,6 +119,13 @@ impl Fanout {
         delivered >= enough.needed(owners) && is_hinted && !is_awaited
     }
 
+    /// Returns the disconnected members for which foreign copies may be waiting.
+    pub(crate) fn absent_members(&self) -> Vec<ActorId> {
+        let queues = self.queues.read();
+        let absent = queues.routing.iter().flat_map(Routing::unlinked);
+        absent.map(|member| ActorId::new(member.incarnation)).collect()
+    }
+
     /// Returns which holders of `key` receive all its changes from their queues.
     pub(crate) fn reach_of(&self, key: &[u8]) -> HolderReach {
         let mut reach = HolderReach::All;
