@@ -138,14 +138,15 @@ pub(super) struct Primaries {
     releasing: SlotSet,
     /// The slots that this node must not lead before it has caught up.
     behind: SlotSet,
-    catch_up: Option<CatchUp>,
+    /// The running catch-ups. No slot is in two of them.
+    catch_ups: Vec<CatchUp>,
     /// The slots that no node can have led since this node began to catch up with them.
     idle_since_catch_up: SlotSet,
     /// Whether a member could not deliver all its writes for this claim.
     is_undrained: bool,
     /// When this node withdrew its offers in order to sync.
     syncs_since_ms: Option<u64>,
-    /// Increases whenever the running sync sessions cease to count.
+    /// Increases with each pause and each new catch-up. Sessions that began earlier do not count for that one.
     sync_round: u64,
     /// Whether this node has not synced with any member since a pause.
     was_paused: bool,
@@ -199,7 +200,7 @@ impl Primaries {
             reclaimed_at_ms: 0,
             releasing: SlotSet::none(),
             behind: SlotSet::none(),
-            catch_up: None,
+            catch_ups: Vec::new(),
             idle_since_catch_up: SlotSet::none(),
             is_undrained: false,
             syncs_since_ms: None,
@@ -347,7 +348,7 @@ impl Primaries {
             self.claiming = SlotSet::none();
             self.fall_behind(&SlotSet::all());
         }
-        self.update_catch_up();
+        self.update_catch_ups();
         let is_leaderless = needs_majority && self.is_serving && self.primary_of_all().is_none();
         self.leaderless_since_ms = is_leaderless.then_some(self.leaderless_since_ms.unwrap_or(self.now_ms));
         has_changed
@@ -374,7 +375,7 @@ impl Primaries {
     pub(super) fn poll_round(&mut self) -> Option<bool> {
         let may_claim = self.knows_all() && !self.awaits_lease();
         let unclaimed = if may_claim { without(self.first.clone(), &self.leads) } else { SlotSet::none() };
-        self.claiming = self.catch_up.iter().map(|catch_up| &catch_up.slots).fold(unclaimed, without);
+        self.claiming = self.catch_ups.iter().map(|catch_up| &catch_up.slots).fold(unclaimed, without);
         let is_claim = !self.claiming.is_empty();
         (std::mem::take(&mut self.has_news) || is_claim || !self.knows_all()).then_some(is_claim)
     }

@@ -16,9 +16,11 @@ pub(super) const ISOLATION_MS: u64 = 5_000;
 /// How long after a pause a node expects the members to connect again. Those of its own zone do so first.
 const RECONNECTION_MS: u64 = 1_500;
 /// How long a successor waits for the members that it could do without.
-const CATCH_UP_PATIENCE_MS: u64 = 5_000;
+pub(super) const CATCH_UP_PATIENCE_MS: u64 = 5_000;
 /// Like `CATCH_UP_PATIENCE_MS`, in a cache that evicts. Its sessions are slow, and may miss any key anyway.
 const CATCH_UP_PATIENCE_EVICTING_MS: u64 = 1_000;
+/// Limits the patience of a catch-up that follows others. Commands wait only 10 s for it and its two claims.
+pub(super) const CATCH_UP_LIMIT_MS: u64 = 7_000;
 
 /// A sync session that is due. Only a session that starts after this was issued counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +33,9 @@ pub(crate) struct DueSession {
 /// The sessions between a successor's first claim and its second.
 pub(super) struct CatchUp {
     pub(super) slots: SlotSet,
-    since_ms: u64,
+    deadline_ms: u64,
+    /// The sessions of this and later rounds count.
+    round: u64,
     /// The voters at the start. A member that catches up later may have been synced too early.
     voters: Voters,
     unsynced: BTreeSet<NodeId>,
@@ -42,8 +46,7 @@ impl Primaries {
     pub(crate) fn due_sessions(&self) -> Vec<DueSession> {
         let may_offer = !self.eligible.is_empty() || self.was_paused && self.is_serving;
         let due = self.members.iter().filter(|(node, member)| {
-            member.needs_sync && may_offer
-                || self.catch_up.as_ref().is_some_and(|it| it.unsynced.contains(*node))
+            member.needs_sync && may_offer || self.catch_ups.iter().any(|it| it.unsynced.contains(*node))
         });
         let round = self.sync_round;
         due.map(|(node, member)| DueSession { node: node.clone(), incarnation: member.connection.0, round })
@@ -59,7 +62,7 @@ impl Primaries {
         let are_capable = self.other_offers().all(|(node, _)| self.capability_of(node) >= self.capability);
         // Without a pause, a silent member could use up the time after which this node offers slots unsynced.
         let may_be_covered = self.was_paused && (expects_members || !self.knows_all()) || self.is_covered();
-        self.catch_up.is_none() && are_capable && may_be_covered
+        self.catch_ups.is_empty() && are_capable && may_be_covered
     }
 
     /// Returns whether the due sessions need only fetch the members' writes.
@@ -69,7 +72,7 @@ impl Primaries {
 
     /// Returns whether this node is catching up with a member that has returned, and has to sync too.
     pub(crate) fn will_sync(&self, node: &NodeId) -> bool {
-        self.catch_up.is_some() && self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing)
+        !self.catch_ups.is_empty() && self.candidacy_of(node).is_some_and(|theirs| theirs.is_preparing)
     }
 
     fn is_covered(&self) -> bool {
@@ -79,10 +82,12 @@ impl Primaries {
     /// Records that a session has succeeded.
     pub(crate) fn handle_synced(&mut self, session: &DueSession) {
         let member = self.members.get_mut(&session.node).filter(|it| it.connection.0 == session.incarnation);
-        let Some(member) = member.filter(|_| session.round == self.sync_round) else { return };
-        member.needs_sync = false;
-        self.was_paused = false;
-        if let Some(catch_up) = &mut self.catch_up {
+        let Some(member) = member else { return };
+        if session.round == self.sync_round {
+            member.needs_sync = false;
+            self.was_paused = false;
+        }
+        for catch_up in self.catch_ups.iter_mut().filter(|catch_up| catch_up.round <= session.round) {
             catch_up.unsynced.remove(&session.node);
             catch_up.synced.insert(session.incarnation);
         }
@@ -123,7 +128,7 @@ impl Primaries {
     pub(super) fn fall_behind(&mut self, slots: &SlotSet) {
         if self.is_needed {
             self.behind = &self.behind | &without(slots.clone(), &self.leads);
-            self.catch_up.take_if(|catch_up| !(&catch_up.slots & slots).is_empty());
+            self.catch_ups.retain(|catch_up| (&catch_up.slots & slots).is_empty());
         }
     }
 
@@ -143,7 +148,7 @@ impl Primaries {
     /// Starts to catch up with slots that no member keeps, so that no further writes of them can appear.
     pub(super) fn begin_catch_up(&mut self, slots: SlotSet) {
         let is_possible = !self.needs_majority || self.voters.have_all_writes(|voter| self.reaches(voter));
-        if slots.is_empty() || self.catch_up.is_some() || !is_possible {
+        if slots.is_empty() || !is_possible {
             return;
         }
         let has_data = |node: &&NodeId| {
@@ -153,28 +158,38 @@ impl Primaries {
         let voters = self.voters.clone();
         let synced = BTreeSet::from([self.incarnation]);
         self.idle_since_catch_up = &self.idle_since_catch_up | &slots;
-        self.catch_up = Some(CatchUp { slots, since_ms: self.now_ms, voters, unsynced, synced });
+
+        let patience_ms = if self.evicts { CATCH_UP_PATIENCE_EVICTING_MS } else { CATCH_UP_PATIENCE_MS };
+        // Only one session runs with each member, so those of earlier catch-ups come first.
+        let start_ms = self.catch_ups.iter().map(|earlier| earlier.deadline_ms).fold(self.now_ms, u64::max);
+        let deadline_ms = (start_ms + patience_ms).min(self.now_ms + CATCH_UP_LIMIT_MS);
         self.sync_round += 1;
+        let round = self.sync_round;
+        self.catch_ups.push(CatchUp { slots, deadline_ms, round, voters, unsynced, synced });
     }
 
-    pub(super) fn update_catch_up(&mut self) {
-        self.catch_up.take_if(|catch_up| (&catch_up.slots & &self.first).is_empty());
-        let Some(mut catch_up) = self.catch_up.take() else { return };
+    pub(super) fn update_catch_ups(&mut self) {
+        self.catch_ups.retain(|catch_up| !(&catch_up.slots & &self.first).is_empty());
+        for catch_up in std::mem::take(&mut self.catch_ups) {
+            self.end_or_keep(catch_up);
+        }
+    }
+
+    fn end_or_keep(&mut self, mut catch_up: CatchUp) {
         let needs_late =
             !catch_up.voters.have_all_writes(|voter| self.reaches(voter) && !self.is_late(voter));
         catch_up.unsynced.retain(|node| {
             self.members.get(node).is_some_and(|member| needs_late || !self.is_late(member.connection.0))
         });
-        let patience_ms = if self.evicts { CATCH_UP_PATIENCE_EVICTING_MS } else { CATCH_UP_PATIENCE_MS };
         let is_finished = catch_up.unsynced.is_empty();
-        let is_overdue = self.now_ms - catch_up.since_ms >= patience_ms;
+        let is_overdue = self.now_ms >= catch_up.deadline_ms;
         let suffices =
             !self.needs_majority || catch_up.voters.have_all_writes(|voter| catch_up.synced.contains(&voter));
         // If the sessions have finished and do not suffice, the next claim starts again.
         if suffices && (is_finished || is_overdue) {
             self.behind = &self.behind & &!&(&catch_up.slots & &self.first);
         } else if !is_finished {
-            self.catch_up = Some(catch_up);
+            self.catch_ups.push(catch_up);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Handovers from a running primary whose log cannot deliver all its writes.
 
+use super::super::syncing::{CATCH_UP_LIMIT_MS, CATCH_UP_PATIENCE_MS, DueSession};
 use super::*;
 
 /// Returns a net in which n1 has caught up with the slots that n0 has not `retained`, and has yet to claim them again.
@@ -54,5 +55,38 @@ fn catch_up_does_not_count_after_the_claim_of_a_member_with_another_configuratio
     let (mut claim, on) = (net.nodes[2].candidacy_for(&name(1)), net.connection(1, 2));
     claim.keeps = SlotSet::all();
     net.nodes[1].handle_candidacy(&name(2), on, claim);
+    assert_n1_leads_after_one_catch_up(&mut net);
+}
+
+/// Returns a net with stalled sessions in which n1 has won slot 1 and then the others, and the sessions for slot 1.
+fn won_in_two_claims() -> (Net, Vec<DueSession>) {
+    let mut net = Net::three(Partition::Continue);
+    (net.resigned, net.retained) = (BTreeSet::from([0]), !&SlotSet::from_iter([1]));
+    (net.is_undrained, net.syncs_stall) = (true, true);
+    net.run(1_000);
+    let due = net.nodes[1].due_sessions();
+    net.retained = SlotSet::none();
+    net.run(500);
+    (net, due)
+}
+
+#[test]
+fn second_catch_up_with_stalled_sessions_ends_before_commands_stop_waiting() {
+    let (mut net, _) = won_in_two_claims();
+    net.run(CATCH_UP_PATIENCE_MS);
+    assert_eq!(net.nodes[1].leads(), &SlotSet::from_iter([1]));
+    net.run(CATCH_UP_LIMIT_MS - CATCH_UP_PATIENCE_MS);
+    assert!(net.nodes[1].leads().is_all());
+}
+
+#[test]
+fn session_counts_only_for_the_slots_that_were_won_before_it() {
+    let (mut net, due) = won_in_two_claims();
+    for session in &due {
+        net.nodes[1].handle_synced(session);
+    }
+    net.run(500);
+    assert_eq!(net.nodes[1].leads(), &SlotSet::from_iter([1]));
+    net.syncs_stall = false;
     assert_n1_leads_after_one_catch_up(&mut net);
 }
