@@ -27,7 +27,10 @@ impl SyncService {
             // A failed session may have handed over keys, which the next copy would request again.
             let unreported = u64::from(!self.replica.store.has_evicted_keys());
             self.await_arrival(link, ended.as_ref().map_or(unreported, |report| report.handed)).await?;
-            ended.map(drop)
+            if ended?.handed > 0 {
+                self.await_delayed_writes(link).await;
+            }
+            Ok(())
         };
         let watch = async {
             while link.is_open() {
@@ -41,6 +44,20 @@ impl SyncService {
             biased;
             ended = copy => ended,
             () = watch => Err(PeerError::Disconnected),
+        }
+    }
+
+    /// Waits for the writes that have queued up in a source's log behind the large keys of a copy. The sessions of a
+    /// fill do not wait for backlogs, so each would repeat these writes.
+    async fn await_delayed_writes(&self, source: &Peer) {
+        let began = Instant::now();
+        let may_wait = || {
+            let facts = self.facts(source);
+            self.replica.is_filling()
+                && self.turns.gate.lock().may_prolong_copy(&facts, began, Instant::now())
+        };
+        while may_wait() && self.query(source).await.is_ok_and(|reply| reply.is_log_behind()) {
+            sleep(pause_since(began)).await;
         }
     }
 

@@ -31,6 +31,8 @@ const SOURCE_STALL: Duration = Duration::from_secs(5);
 const FILL_STALL: Duration = SOURCE_STALL.saturating_mul(2);
 /// Once this many copies of a fill have failed midway, a source that fails is passed over.
 const FAILURES_LIMIT: u32 = 8;
+/// The longest that a copy waits for the backlog behind its large keys. Readiness and slot moves wait meanwhile.
+const COPY_BACKLOG_LIMIT: Duration = Duration::from_secs(60);
 /// How long an urgent request lasts. Its callers repeat it sooner.
 const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
 
@@ -109,7 +111,7 @@ struct LogRounds {
     steady_rounds: u32,
 }
 
-/// A session that fills this node, and the delivery of its large keys.
+/// A session that fills this node, and the delivery of its large keys and of the writes behind them.
 struct RunningCopy {
     /// Whether it is the fill's first with that peer. Later ones have little to transfer.
     is_first: bool,
@@ -327,6 +329,16 @@ impl SessionGate {
         self.copies.entry(source).and_modify(|copy| copy.has_awaited_key = true);
     }
 
+    /// Returns whether a copy whose large keys have `arrived` may still wait for the backlog behind them. It waits no
+    /// longer than it took. A quick copy cannot have caused a backlog.
+    pub(super) fn may_prolong_copy(&self, facts: &SessionFacts, arrived: Instant, now: Instant) -> bool {
+        let Some(copy) = self.copies.get(&facts.peer) else { return false };
+        let took = arrived - copy.began;
+        let has_time = took > BACKLOG_LAG && now - arrived < took.min(COPY_BACKLOG_LIMIT);
+        let is_current = copy.slot_changes == self.fill.slot_changes;
+        has_time && is_current && facts.may_await_backlogs() && self.urgent_until <= Some(now)
+    }
+
     pub(super) fn is_copying_from(&self, source: ActorId) -> bool {
         self.copies.contains_key(&source)
     }
@@ -437,11 +449,8 @@ mod tests {
         assert_eq!((0..60).find(is_open), Some(8));
     }
 
-    #[test]
-    fn urgent_sessions_do_not_wait_for_a_backlog() {
-        let mut gate = SessionGate::default();
-        let now = Instant::now();
-        let facts = || SessionFacts {
+    fn facts() -> SessionFacts {
+        SessionFacts {
             peer: ActorId::new(1),
             takes_turns: true,
             is_far: true,
@@ -450,7 +459,31 @@ mod tests {
             has_evicted_keys: true,
             lacks_unlogged: false,
             undelivered: Some(0..100),
+        }
+    }
+
+    #[test]
+    fn copy_waits_for_its_backlog_no_longer_than_it_took_unless_work_is_urgent() {
+        let mut gate = SessionGate::default();
+        let start = Instant::now();
+        gate.begin_copy(facts().peer, start);
+        let wait_s = |gate: &SessionGate, took_s: u32| {
+            let arrived = start + took_s * SECOND;
+            (0..1_000_u32)
+                .take_while(|second| gate.may_prolong_copy(&facts(), arrived, arrived + *second * SECOND))
+                .count()
         };
+        assert_eq!([1, 20, 600].map(|took_s| wait_s(&gate, took_s)), [0, 20, 60]);
+        gate.handle_urgent_request(start + 20 * SECOND);
+        assert_eq!(wait_s(&gate, 20), 0);
+        gate.follow_fill(1, start);
+        assert_eq!(wait_s(&gate, 600), 0, "the new slots need a copy of their own");
+    }
+
+    #[test]
+    fn urgent_sessions_do_not_wait_for_a_backlog() {
+        let mut gate = SessionGate::default();
+        let now = Instant::now();
         assert!(gate.must_await_backlog(&facts(), false, now));
         assert!(!gate.must_await_backlog(&SessionFacts { is_moving: true, ..facts() }, true, now));
         assert!(!gate.must_await_backlog(&SessionFacts { is_far: false, ..facts() }, true, now));

@@ -138,6 +138,12 @@ impl Outline {
         self.version == other.version || self.epoch > other.latest
     }
 
+    /// Returns whether the other copy replaces this one, or is the same value with another expiry.
+    fn may_precede(&self, other: &Self) -> bool {
+        let is_same_value = self.epoch == other.latest && self.latest == other.epoch;
+        other.epoch > self.latest || is_same_value && self.version != other.version
+    }
+
     /// Returns the copies to send, or `None` if each may have something that the other lacks.
     fn remainder(&self, theirs: &Self, replica: &Replica) -> Option<Remainder> {
         if self.version == theirs.version {
@@ -189,7 +195,7 @@ impl SyncService {
                 let _turn = turns.acquire().await;
                 let outline = || Outline::of(&self.replica, &differing.key.name);
                 if is_copy && let Some(theirs) = &theirs {
-                    let is_behind = || outline().is_none_or(|mine| theirs.epoch > mine.latest);
+                    let is_behind = || outline().is_none_or(|mine| mine.may_precede(theirs));
                     self.await_requested(link, differing.key.at, began, is_behind).await;
                 }
                 let Some((mine, theirs)) = outline().zip(theirs) else {

@@ -55,6 +55,13 @@ pub(crate) struct TurnReply {
     logged: Option<u64>,
 }
 
+impl TurnReply {
+    /// Returns whether the log for the asker has a backlog. May also be true during the repair of an overflow.
+    pub(super) fn is_log_behind(&self) -> bool {
+        self.has_backlog && self.sends_backlog
+    }
+}
+
 impl Rpc for TurnQuery {
     const KIND: u8 = 155;
     const SINCE: u16 = VERSION_5;
