@@ -97,6 +97,7 @@ impl Replica {
             // These keys were not queued for their new owners, whose queues would look as if they had delivered them.
             self.resend_waiting_copies();
         }
+        self.expect_new_members();
         self.departing.lock().is_rerouting = false;
         let lineage = self.cluster.lock().configuration().map(Configuration::lineage);
         if new == *slot_state {

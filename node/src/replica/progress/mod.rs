@@ -116,8 +116,6 @@ impl Replica {
     /// Follows a change of the cluster or of the slots that the store holds.
     pub(super) fn follow_slots(&self, lineage: Option<Lineage>, holds: &SlotSet) {
         let state = &mut *self.removals.state.lock();
-        // A new member may have yet to connect.
-        self.removals.are_absent_left_behind.fetch_and(self.are_all_absent_left_behind(), Relaxed);
         let before = state.coverage.changes;
         let is_same_cluster = state.coverage.follow(lineage, holds, self.clock.send_time());
         if state.coverage.changes != before {
@@ -221,6 +219,12 @@ impl Replica {
         let absent = self.fanout.absent_members();
         let apart = self.removals.apart.lock();
         !apart.is_empty() && absent.iter().all(|member| apart.values().any(|left| left.contains(member)))
+    }
+
+    /// Keeps the foreign copies for the new members that have yet to connect.
+    pub(super) fn expect_new_members(&self) {
+        let _state = self.removals.state.lock();
+        self.removals.are_absent_left_behind.fetch_and(self.are_all_absent_left_behind(), Relaxed);
     }
 
     /// Records the members without which a node removes records. The caller holds the lock of the state.
