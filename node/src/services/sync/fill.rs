@@ -53,7 +53,7 @@ impl SyncService {
         let began = Instant::now();
         let may_wait = || {
             let facts = self.facts(source);
-            self.replica.is_filling()
+            self.fill_age().is_some()
                 && self.turns.gate.lock().may_prolong_copy(&facts, began, Instant::now())
         };
         while may_wait() && self.query(source).await.is_ok_and(|reply| reply.is_log_behind()) {

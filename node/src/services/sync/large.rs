@@ -62,6 +62,8 @@ pub(crate) struct Outline {
     epoch: Stamp,
     /// An epoch above this stamp replaces the whole entry.
     latest: Stamp,
+    /// The latest change of the expiry.
+    expiry: Stamp,
     /// Whether keys are evicted, and the asker has confirmed this copy's writes.
     is_confirmed: bool,
 }
@@ -115,8 +117,13 @@ impl Outline {
     fn of(replica: &Replica, key: &[u8]) -> Option<Self> {
         replica.store.peek(key, replica.clock.due_ms(), |entry| {
             let latest = if entry.contents().is_some() { entry.newest() } else { entry.stamp() };
-            let outline =
-                Self { version: entry.version(), epoch: entry.stamp(), latest, is_confirmed: false };
+            let outline = Self {
+                version: entry.version(),
+                epoch: entry.stamp(),
+                latest,
+                expiry: entry.expiry().stamp,
+                is_confirmed: false,
+            };
             (!entry.is_delta()).then_some(outline)
         })?
     }
@@ -138,10 +145,10 @@ impl Outline {
         self.version == other.version || self.epoch > other.latest
     }
 
-    /// Returns whether the other copy replaces this one, or is the same value with another expiry.
-    fn may_precede(&self, other: &Self) -> bool {
+    /// Returns whether the other copy replaces this one, or is the same value with a later change of its expiry.
+    fn precedes(&self, other: &Self) -> bool {
         let is_same_value = self.epoch == other.latest && self.latest == other.epoch;
-        other.epoch > self.latest || is_same_value && self.version != other.version
+        other.epoch > self.latest || is_same_value && other.expiry > self.expiry
     }
 
     /// Returns the copies to send, or `None` if each may have something that the other lacks.
@@ -195,7 +202,7 @@ impl SyncService {
                 let _turn = turns.acquire().await;
                 let outline = || Outline::of(&self.replica, &differing.key.name);
                 if is_copy && let Some(theirs) = &theirs {
-                    let is_behind = || outline().is_none_or(|mine| mine.may_precede(theirs));
+                    let is_behind = || outline().is_none_or(|mine| mine.precedes(theirs));
                     self.await_requested(link, differing.key.at, began, is_behind).await;
                 }
                 let Some((mine, theirs)) = outline().zip(theirs) else {
