@@ -31,7 +31,7 @@ const SOURCE_STALL: Duration = Duration::from_secs(5);
 const FILL_STALL: Duration = SOURCE_STALL.saturating_mul(2);
 /// Once this many copies of a fill have failed midway, a source that fails is passed over.
 const FAILURES_LIMIT: u32 = 8;
-/// The longest that a copy waits for the backlog behind its large keys. Readiness and slot moves wait meanwhile.
+/// The longest that a copy waits for the backlog behind its large keys. Readiness waits meanwhile.
 const COPY_BACKLOG_LIMIT: Duration = Duration::from_secs(60);
 /// How long an urgent request lasts. Its callers repeat it sooner.
 const URGENCY_LIFETIME: Duration = Duration::from_secs(3);
@@ -336,7 +336,9 @@ impl SessionGate {
         let took = arrived - copy.began;
         let has_time = took > BACKLOG_LAG && now - arrived < took.min(COPY_BACKLOG_LIMIT);
         let is_current = copy.slot_changes == self.fill.slot_changes;
-        has_time && is_current && facts.may_await_backlogs() && self.urgent_until <= Some(now)
+        // A starting node always gains slots, so only the move of a serving node is urgent.
+        let is_urgent = facts.is_moving && facts.is_serving || self.urgent_until > Some(now);
+        has_time && is_current && facts.may_await_backlogs() && !is_urgent
     }
 
     pub(super) fn is_copying_from(&self, source: ActorId) -> bool {
@@ -474,7 +476,16 @@ mod tests {
                 .count()
         };
         assert_eq!([1, 20, 600].map(|took_s| wait_s(&gate, took_s)), [0, 20, 60]);
-        gate.handle_urgent_request(start + 20 * SECOND);
+
+        let arrived = start + 20 * SECOND;
+        let moving = |is_serving| SessionFacts { is_moving: true, is_serving, ..facts() };
+        assert!(gate.may_prolong_copy(&moving(false), arrived, arrived));
+        assert!(
+            !gate.may_prolong_copy(&moving(true), arrived, arrived),
+            "quorums and stops wait for the move"
+        );
+
+        gate.handle_urgent_request(arrived);
         assert_eq!(wait_s(&gate, 20), 0);
         gate.follow_fill(1, start);
         assert_eq!(wait_s(&gate, 600), 0, "the new slots need a copy of their own");
