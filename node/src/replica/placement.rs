@@ -315,7 +315,8 @@ impl Replica {
         }
         if self.is_removing_without_absent() && self.fanout.waits_only_for_absent(key, enough) {
             self.fanout.give_up_on_absent(key);
-            self.store.release(key, None, |key| is_needed(key, enough));
+            // Another thread may have added an owner or ended a link since the first check.
+            self.store.release(key, None, |key| is_needed(key, enough) || !self.is_removing_without_absent());
         }
     }
 

@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Replica;
+use super::outbox::PeerQueue;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::evidence::{DirectAccess, Marks, WriterCoverage};
@@ -52,8 +53,8 @@ pub(crate) struct Removals {
     stale_before_ms: AtomicU64,
     /// Whether a peer's records have just needed their room.
     is_peer_pressed: AtomicBool,
-    /// The latest result of [`Replica::are_all_absent_left_behind`]. It changes only under `state`, so that it stays
-    /// the same while a report is made.
+    /// The latest result of [`Replica::are_all_absent_left_behind`], or `false` if a link has ended since. It changes
+    /// only under `state`, so that it stays the same while a report is made.
     are_absent_left_behind: AtomicBool,
     /// Notified when a round is needed before it is due.
     pub(crate) wanted: Notify,
@@ -225,6 +226,13 @@ impl Replica {
     pub(super) fn expect_new_members(&self) {
         let _state = self.removals.state.lock();
         self.removals.are_absent_left_behind.fetch_and(self.are_all_absent_left_behind(), Relaxed);
+    }
+
+    /// Ends a link of `queue`. Its peer may reconnect at once, so foreign copies wait for it until it is left behind.
+    pub(crate) fn unlink_queue(&self, queue: &PeerQueue, link: u64) {
+        let _state = self.removals.state.lock();
+        self.removals.are_absent_left_behind.store(false, Relaxed);
+        queue.outbox.lock().disconnected(link);
     }
 
     /// Records the members without which a node removes records. The caller holds the lock of the state.

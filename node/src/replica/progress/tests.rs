@@ -40,6 +40,11 @@ fn pressed() -> DeliveryRequest {
     }
 }
 
+fn without(members: &[u64]) -> DeliveryRequest {
+    let left_behind = members.iter().copied().map(ActorId::new).collect();
+    DeliveryRequest { left_behind, is_pressed: false, ..pressed() }
+}
+
 /// Returns the slots that the writer reports as copied.
 fn ask(writer: &Replica, owner: &Replica, request: DeliveryRequest) -> Option<SlotSet> {
     writer.delivery_report(&owner.node, ActorId::new(owner.incarnation), request).copied
@@ -65,23 +70,36 @@ fn copy_goes_before_the_next_report_if_a_link_breaks_after_a_majority_has_it() {
     carry(&writer, &second);
     ask(&writer, &first, pressed());
     assert!(writer.store.version(&key).is_some(), "a connected owner lacks it");
-    queue.outbox.lock().disconnected(link);
+    writer.unlink_queue(&queue, link);
     assert_eq!((ask(&writer, &first, pressed()), writer.store.version(&key)), (None, None));
 }
 
 #[test]
 fn copy_stays_for_an_unconnected_owner_until_that_owner_is_left_behind() {
     let ([writer, first, second], key) = written();
-    let without = |members: &[u64]| DeliveryRequest {
-        left_behind: members.iter().copied().map(ActorId::new).collect(),
-        is_pressed: false,
-        ..pressed()
-    };
     ask(&writer, &first, without(&[5]));
     carry(&writer, &second);
     assert!(writer.store.version(&key).is_some(), "node 4 owns the key, and is still awaited");
     let report = writer.delivery_report(&first.node, ActorId::new(first.incarnation), without(&[5]));
     assert_eq!(report.released, Hlc::ZERO, "the owners must keep a tombstone of the key");
+
+    ask(&writer, &first, without(&[4, 5]));
+    assert_eq!(writer.store.version(&key), None);
+}
+
+#[test]
+fn copy_stays_for_an_owner_whose_link_ends_while_another_member_is_left_behind() {
+    let ([writer, first, second], key) = written();
+    let third = engine_at(4, 1_000_000);
+    let queue = writer.fanout.queue(&third.node);
+    let link = writer.link_queue(&queue, third.incarnation);
+    writer.link_queue(&writer.fanout.queue(&second.node), second.incarnation);
+    ask(&writer, &first, without(&[5]));
+    assert!(writer.is_removing_without_absent());
+
+    writer.unlink_queue(&queue, link);
+    carry(&writer, &second);
+    assert!(writer.store.version(&key).is_some(), "node 4 may reconnect and answer a read of the key");
 
     ask(&writer, &first, without(&[4, 5]));
     assert_eq!(writer.store.version(&key), None);

@@ -101,7 +101,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
             Err(error) => break Err(error.into()),
         };
     };
-    queue.outbox.lock().disconnected(link);
+    replica.unlink_queue(&queue, link);
     queue.sample(Instant::now());
     // Wake any newer link, which may have found nothing to send while this link had the records in flight.
     queue.wake.notify_one();
