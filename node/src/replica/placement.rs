@@ -306,9 +306,13 @@ impl Replica {
     fn drop_if_kept_for_absent(&self, key: &[u8], enough: Consistency) {
         let is_needed =
             |key: &[u8], level| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key, level));
-        if self.store.has_evicted_keys() && self.fanout.waits_only_for_absent(key, Consistency::One) {
+        // One reading decides about the debt. A second could fail on a busy lock, and look like a missing quorum.
+        if self.store.has_evicted_keys()
+            && let Some(delivery) = self.fanout.delivery_without_absent(key)
+            && delivery.reaches(Consistency::One)
+        {
             self.fanout.give_up_on_absent(key);
-            match self.version_without_debt(key).filter(|_| !is_needed(key, Consistency::Quorum)) {
+            match self.version_without_debt(key).filter(|_| delivery.reaches(Consistency::Quorum)) {
                 None => self.store.evict_foreign(key, |key| is_needed(key, Consistency::One)),
                 version => _ = self.store.release(key, version, |key| is_needed(key, Consistency::Quorum)),
             }

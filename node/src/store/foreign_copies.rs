@@ -16,7 +16,7 @@ use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
 use crate::cluster::slot::{SLOTS, slot_of};
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::EvictedWrite;
+use crate::progress::{EvictedWrite, Loss};
 
 /// Maximum number of records removed under one shard lock.
 const RECORDS_PER_LOCK: usize = 256;
@@ -216,7 +216,8 @@ impl Store {
                     record.read(shard.actors(), |entry| (entry.newest().time, entry.version()));
                 EvictedWrite { time, version }
             });
-            written.into_iter().for_each(|write| shard.recent.push(slot, hash, self.actor, write, false));
+            let loss = Loss { is_foreign: true, ..Loss::default() };
+            written.into_iter().for_each(|write| shard.recent.push(slot, hash, self.actor, write, loss));
             self.memory.note_recent();
         }
         self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go) > 0

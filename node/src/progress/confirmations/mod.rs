@@ -347,7 +347,27 @@ impl Confirmations {
     /// owner lacks the write, because it may have copied the key from that owner. It is also included if the
     /// writer did not know it, until a repair from this node has reached it.
     pub(crate) fn lacking(&self, slot: u16, writer: ActorId, time: Hlc) -> impl Iterator<Item = ActorId> {
-        let holders = self.owners.iter().filter(move |(_, owner)| owner.holds(slot));
+        self.lacking_among(self.holders(slot), slot, writer, time)
+    }
+
+    /// Returns whether all holders of a slot that have not stopped have a write, and one of them is a current owner.
+    pub(crate) fn is_with_running_holders(&self, slot: u16, writer: ActorId, time: Hlc) -> bool {
+        let running = self.holders(slot).filter(|(actor, _)| !self.has_last_report(**actor));
+        running.clone().any(|(actor, _)| self.owns(*actor, slot))
+            && self.lacking_among(running, slot, writer, time).next().is_none()
+    }
+
+    fn holders(&self, slot: u16) -> impl Iterator<Item = (&ActorId, &Owner)> + Clone {
+        self.owners.iter().filter(move |(_, owner)| owner.holds(slot))
+    }
+
+    fn lacking_among<'a>(
+        &'a self,
+        holders: impl Iterator<Item = (&'a ActorId, &'a Owner)> + Clone,
+        slot: u16,
+        writer: ActorId,
+        time: Hlc,
+    ) -> impl Iterator<Item = ActorId> {
         let is_behind = move |actor: &ActorId| self.until(writer, *actor) < time;
         let is_any_behind = holders.clone().any(|(actor, _)| is_behind(actor));
         let is_unrouted = time > self.floor && time <= self.informed_at(writer);

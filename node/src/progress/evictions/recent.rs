@@ -31,9 +31,18 @@ struct Eviction {
     /// review.
     at: Hlc,
     slot: u16,
-    is_delta: bool,
-    /// Whether the store keeps the entry aside until a copy of its key arrives.
-    is_parked: bool,
+    loss: Loss,
+}
+
+/// How a write has left the store, or was kept out of it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Loss {
+    pub(crate) is_delta: bool,
+    /// Whether the store keeps the entry aside until a copy of its key arrives. Such a write must later be
+    /// [retracted](RecentEvictions::retract_parked) or [unparked](RecentEvictions::unpark).
+    pub(crate) is_parked: bool,
+    /// Whether this node did not hold the slot.
+    pub(crate) is_foreign: bool,
 }
 
 /// The evictions of one shard.
@@ -79,18 +88,18 @@ impl Queue {
     /// Leaves one record for each writer's parked writes to a key. Returns the number of those records.
     fn merge_parked(&mut self) -> usize {
         let mut merged = BTreeMap::new();
-        for one in self.items.iter().filter(|one| one.is_parked) {
+        for one in self.items.iter().filter(|one| one.loss.is_parked) {
             let write = merged.entry((one.hash, one.writer)).or_insert(one.write);
             *write = write.merged(one.write);
         }
         let count = merged.len();
         self.retain(|one| {
-            if !one.is_parked {
+            if !one.loss.is_parked {
                 return true;
             }
             let Some(write) = merged.remove(&(one.hash, one.writer)) else { return false };
             // The record now also stands for writes before its time.
-            one.is_delta = false;
+            one.loss = Loss { is_parked: true, ..Loss::default() };
             one.write = write;
             true
         });
@@ -145,60 +154,34 @@ impl RecentEvictions {
         self.horizons[slot % SLOTS_PER_SHARD] = Hlc::ZERO;
     }
 
-    pub(crate) fn push(
-        &mut self,
-        slot: usize,
-        hash: u64,
-        writer: ActorId,
-        write: EvictedWrite,
-        is_delta: bool,
-    ) {
-        self.push_or_park(slot, hash, writer, write, is_delta, false);
-    }
-
-    /// Like [`push`](Self::push). A parked write must later be [retracted](Self::retract_parked) or
-    /// [unparked](Self::unpark).
-    pub(crate) fn push_or_park(
-        &mut self,
-        slot: usize,
-        hash: u64,
-        writer: ActorId,
-        write: EvictedWrite,
-        is_delta: bool,
-        is_parked: bool,
-    ) {
+    pub(crate) fn push(&mut self, slot: usize, hash: u64, writer: ActorId, write: EvictedWrite, loss: Loss) {
         // The deltas of a hot key that is absent here arrive back to back, so merge them into one record.
         let mut unreviewed =
             self.waiting.items.iter_mut().rev().take(COALESCED).take_while(|one| one.at == Hlc::ZERO);
-        match unreviewed.find(|one| (one.hash, one.writer, one.is_parked) == (hash, writer, is_parked)) {
+        match unreviewed
+            .find(|one| (one.hash, one.writer, one.loss.is_parked) == (hash, writer, loss.is_parked))
+        {
             Some(earlier) => {
                 earlier.write = earlier.write.merged(write);
-                earlier.is_delta = earlier.is_delta && is_delta;
+                earlier.loss.is_delta &= loss.is_delta;
+                earlier.loss.is_foreign &= loss.is_foreign;
             }
             None => {
-                self.waiting.push(Eviction {
-                    hash,
-                    writer,
-                    write,
-                    at: Hlc::ZERO,
-                    slot: slot as u16,
-                    is_delta,
-                    is_parked,
-                });
+                self.waiting.push(Eviction { hash, writer, write, at: Hlc::ZERO, slot: slot as u16, loss })
             }
         }
     }
 
     /// Returns the time of a writer's latest parked write to a key, if that still waits for its confirmation.
     pub(crate) fn latest_parked(&self, hash: u64, writer: ActorId) -> Option<Hlc> {
-        let parked = self.waiting.of(hash).filter(|one| one.is_parked && one.writer == writer);
+        let parked = self.waiting.of(hash).filter(|one| one.loss.is_parked && one.writer == writer);
         parked.map(|one| one.write.time).max()
     }
 
     /// Forgets the parked writes of a key, because they are not lost after all.
     pub(crate) fn retract_parked(&mut self, hash: u64) {
         for queue in [&mut self.waiting, &mut self.settled] {
-            queue.retain(|one| one.hash != hash || !one.is_parked);
+            queue.retain(|one| one.hash != hash || !one.loss.is_parked);
         }
     }
 
@@ -206,7 +189,7 @@ impl RecentEvictions {
     pub(crate) fn unpark(&mut self, hash: u64, is_lost: impl Fn(ActorId, Hlc) -> bool) {
         let all = self.waiting.items.iter_mut().chain(&mut self.settled.items);
         for one in all.filter(|one| one.hash == hash && is_lost(one.writer, one.write.time)) {
-            one.is_parked = false;
+            one.loss.is_parked = false;
         }
     }
 
@@ -231,12 +214,12 @@ impl RecentEvictions {
                 eviction.at = clock;
             }
             // A repair that has missed the key would otherwise count as delivering a lost writer's delta.
-            if eviction.is_parked && eviction.is_delta {
-                eviction.is_parked = review.confirmations.answers_for_writes(eviction.writer);
+            if eviction.loss.is_parked && eviction.loss.is_delta {
+                eviction.loss.is_parked = review.confirmations.answers_for_writes(eviction.writer);
             }
-            let excess = if eviction.is_parked { &mut parked_excess } else { &mut other_excess };
+            let excess = if eviction.loss.is_parked { &mut parked_excess } else { &mut other_excess };
             let is_overdue = *excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
-            let is_deferred = eviction.is_parked
+            let is_deferred = eviction.loss.is_parked
                 && *excess == 0
                 && review.confirmations.answers_for_writes(eviction.writer);
             *excess = excess.saturating_sub(1);
@@ -271,14 +254,14 @@ impl RecentEvictions {
                 write: one.write,
                 lacking: Vec::new(),
                 settled: one.at,
-                is_delta: one.is_delta,
+                is_delta: one.loss.is_delta,
             });
         }
         for one in self.waiting.of(hash) {
             let lacking = confirmations.lacking(one.slot, one.writer, one.write.time).collect();
             // Even the writer's copies contain the write only if they were read after it.
             let settled = confirmations.updated().max(one.write.time);
-            doubts.push(Doubt { write: one.write, lacking, settled, is_delta: one.is_delta });
+            doubts.push(Doubt { write: one.write, lacking, settled, is_delta: one.loss.is_delta });
         }
         doubts
     }
@@ -298,12 +281,17 @@ impl Review<'_> {
     /// Records the debts that an eviction has caused so far. Returns whether some owner may still confirm the
     /// write in time.
     fn must_wait(&mut self, eviction: &Eviction, is_overdue: bool, is_deferred: bool) -> bool {
-        let Eviction { hash, writer, write, at, slot, .. } = *eviction;
+        let Eviction { hash, writer, write, at, slot, loss } = *eviction;
         let index = self.writers.iter().position(|(known, ..)| *known == writer).unwrap_or_else(|| {
             self.writers.push((writer, self.confirmations.confirmed_by_all_until(writer), false));
             self.writers.len() - 1
         });
         if write.time <= self.writers[index].1 {
+            return false;
+        }
+        // The holders record their own debts if they lose the write. A debt of this node to a stopped member would
+        // make the new owners drop their current copies.
+        if loss.is_foreign && self.confirmations.is_with_running_holders(slot, writer, write.time) {
             return false;
         }
         let lacking = || self.confirmations.lacking(slot, writer, write.time);
@@ -348,7 +336,7 @@ mod tests {
             let (mut recent, mut confirmations) = (RecentEvictions::default(), Confirmations::new(ME));
             confirmations.track(&[OwnerView { actor: OWNER, is_connected }], Hlc::from_bits(1));
             recent.raise_horizon(SLOT, WRITE.time);
-            recent.push(SLOT, HASH, ME, WRITE, false);
+            recent.push(SLOT, HASH, ME, WRITE, Loss::default());
             Self { recent, confirmations, debts: Debts::new(ME) }
         }
 
@@ -410,9 +398,10 @@ mod tests {
     fn evictions_of_a_key_are_merged_until_they_are_reviewed() {
         let mut evicted = Evicted::new(true);
         let later = EvictedWrite { time: Hlc::from_parts(950, 0), version: 2 };
-        evicted.recent.push(SLOT, HASH, ME, later, true);
+        let delta = Loss { is_delta: true, ..Loss::default() };
+        evicted.recent.push(SLOT, HASH, ME, later, delta);
         evicted.review(1_000, None);
-        evicted.recent.push(SLOT, HASH, ME, later, true);
+        evicted.recent.push(SLOT, HASH, ME, later, delta);
         let doubts = evicted.recent.doubts(SLOT, HASH, &evicted.confirmations);
         let waiting = Vec::from_iter(doubts[1..].iter().map(|doubt| (doubt.write, doubt.is_delta)));
         assert_eq!(waiting, [(EvictedWrite { version: 0, ..later }, false), (later, true)]);
@@ -425,7 +414,7 @@ mod tests {
         let mut recent = RecentEvictions::default();
         for hash in 1..2_000 {
             let clock = Hlc::from_parts(hash * 100, 0);
-            recent.push(0, hash, actor, EvictedWrite { time: clock, version: 1 }, false);
+            recent.push(0, hash, actor, EvictedWrite { time: clock, version: 1 }, Loss::default());
             let writers = &mut Vec::new();
             recent.review(&mut Review {
                 confirmations: &confirmations,

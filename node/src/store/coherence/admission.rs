@@ -7,7 +7,7 @@ use rumour_crdt::{Entry, Stamp};
 
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
-use crate::progress::{EvictedWrite, OwnerCopy};
+use crate::progress::{EvictedWrite, Loss, OwnerCopy};
 use crate::store::apply::{Delivery, EntrySender, Located, is_written_only_by};
 use crate::store::layout::shard::Shard;
 use crate::store::{SLOTS_PER_SHARD, Store};
@@ -126,13 +126,15 @@ impl Store {
             let time = entry.newest().time;
             let writer = if time == stamp.time { stamp.writer() } else { brought.writer_of(&entry) };
             let version = if entry.is_delta() { 0 } else { entry.version() };
-            if self.held.contains(slot) {
+            let is_foreign = !self.held.contains(slot);
+            if !is_foreign {
                 shard.recent.raise_horizon(slot, time);
             }
             let is_parked = self.park(Located { slot, hash, key }, &entry, writer, now_ms);
             if time > self.floor_time() {
                 let write = EvictedWrite { time, version };
-                shard.recent.push_or_park(slot, hash, writer, write, entry.is_delta(), is_parked);
+                let loss = Loss { is_delta: entry.is_delta(), is_parked, is_foreign };
+                shard.recent.push(slot, hash, writer, write, loss);
                 self.memory.note_recent();
             }
             let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);

@@ -101,6 +101,20 @@ fn release_only_keys_in_use_survive_leaves_and_joins() {
     load.during(&mut nodes, [0, 1], |nodes| nodes.extend(specs[5..].iter().map(Spec::start)));
 }
 
+#[test]
+#[ignore = "takes about a minute"]
+fn release_only_keys_in_use_survive_joins_beside_a_stopped_member() {
+    let specs = service(6, 3, limited);
+    let mut nodes = start(&specs[..3]);
+    let mut load = Load::fill(&nodes);
+    load.during(&mut nodes, [0, 1], |nodes| {
+        let mut stopping = nodes.split_off(2);
+        send_sigterm(&stopping);
+        wait_success(&mut stopping);
+        nodes.extend(specs[3..].iter().map(Spec::start));
+    });
+}
+
 fn replace_all_nodes(settings: fn(Spec) -> Spec) {
     let specs = service(6, 3, settings);
     let mut nodes = start(&specs[..3]);

@@ -22,6 +22,19 @@ pub(crate) enum HolderReach {
     All,
 }
 
+/// How many of a key's owners have all its changes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct KeyDelivery {
+    delivered: usize,
+    owners: usize,
+}
+
+impl KeyDelivery {
+    pub(crate) fn reaches(self, level: Consistency) -> bool {
+        self.delivered >= level.needed(self.owners)
+    }
+}
+
 impl Fanout {
     /// Returns whether every write that `peer` lacks is in its queue.
     pub(crate) fn is_all_queued(&self, peer: &NodeId) -> bool {
@@ -101,7 +114,13 @@ impl Fanout {
     /// Returns whether `enough` connected owners have all changes of `key`, and only disconnected peers still wait
     /// for them. Does not block, and returns `false` if it cannot take a lock.
     pub(crate) fn waits_only_for_absent(&self, key: &[u8], enough: Consistency) -> bool {
-        let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return false };
+        self.delivery_without_absent(key).is_some_and(|delivery| delivery.reaches(enough))
+    }
+
+    /// Returns how many connected owners have all changes of `key`, if only disconnected peers still wait for them.
+    /// Does not block, and returns `None` if it cannot take a lock.
+    pub(crate) fn delivery_without_absent(&self, key: &[u8]) -> Option<KeyDelivery> {
+        let queues = self.queues.try_read().filter(|_| !self.is_buffered(key))?;
         let owners = queues
             .routing
             .as_ref()
@@ -116,7 +135,7 @@ impl Fanout {
                 _ => is_awaited = true,
             }
         });
-        delivered >= enough.needed(owners) && is_hinted && !is_awaited
+        (is_hinted && !is_awaited).then_some(KeyDelivery { delivered, owners })
     }
 
     /// Returns the disconnected members for which foreign copies may be waiting.

@@ -10,7 +10,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::pins::Pin;
 use crate::base::database::{JOURNAL, database_of};
-use crate::progress::{Doubt, EvictedWrite, OwnerCopy, RecallAnswers, RecallVerdict};
+use crate::progress::{Doubt, EvictedWrite, Loss, OwnerCopy, RecallAnswers, RecallVerdict};
 use crate::store::apply::Located;
 use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::USES;
@@ -308,7 +308,8 @@ impl Store {
         let stamp = record.stamp(shard.actors());
         let floor = self.floor_time();
         let is_queued = cause.is_queued();
-        let may_be_undelivered = cause != LossCause::Delivered && !self.held.contains(slot);
+        let is_foreign = !self.held.contains(slot);
+        let may_be_undelivered = cause != LossCause::Delivered && is_foreign;
         let contributed = record.with_writes(shard.actors(), |entry, writes| {
             self.note_contributions(entry);
             if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
@@ -333,7 +334,7 @@ impl Store {
                 let write = EvictedWrite { time, version };
                 // No other node answers for this node's own writes, unless the former owners still serve the slot.
                 let is_parked = is_parked && (writer != self.actor || !self.served.contains(slot));
-                shard.recent.push_or_park(slot, hash, writer, write, false, is_parked);
+                shard.recent.push(slot, hash, writer, write, Loss { is_delta: false, is_parked, is_foreign });
             }
         };
         writes.into_iter().for_each(&mut remember);
@@ -360,8 +361,9 @@ impl Store {
             // A writer that has gone would never confirm that time.
             *writer != stamp.actor && (*writer == self.actor || self.progress.is_connected(*writer))
         });
+        let loss = Loss { is_foreign: !self.held.contains(slot), ..Loss::default() };
         for writer in writers {
-            shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, false);
+            shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, loss);
             self.memory.note_recent();
         }
     }

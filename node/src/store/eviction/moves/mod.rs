@@ -317,6 +317,8 @@ impl Store {
                 held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms)));
             match is_stored {
                 None if may_wait => {}
+                // A foreign copy is not served, and the holders may not have confirmed the parked writes yet.
+                Some(false) if may_wait && !self.held.contains(slot) => {}
                 Some(true) => {
                     drop(parking);
                     self.note_restored(&mut shard, at);

@@ -10,6 +10,7 @@ use crate::store::{EntrySender, EvictionPolicy, MemoryLimit, SlotContents};
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
 const SOURCE: ActorId = ActorId::new(3);
+const ABSENT: ActorId = ActorId::new(4);
 const KEY: &[u8] = b"k";
 
 fn track(store: &Store, is_writer_connected: bool) {
@@ -99,6 +100,55 @@ fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_wri
     let (store, _) = with_parked_delta();
     track(&store, false);
     assert!(owes_purge_at(&store, 300));
+}
+
+/// Returns a store that holds no slots, while the owner `ABSENT` has stopped or crashed.
+fn former_owner(has_stopped: bool) -> Store {
+    let store = store_with(ME, MemoryLimit { bytes: Some(1_000_000), policy: EvictionPolicy::AllKeysLru });
+    let owners = [(WRITER, true), (SOURCE, true), (ABSENT, false)];
+    let owners = owners.map(|(actor, is_connected)| OwnerView { actor, is_connected });
+    store.progress().owners().confirmations.track(&owners, at(1));
+    if has_stopped {
+        store.progress().handle_report(ABSENT, &Confirmed::default().ended_at(at(100)), at(100));
+    }
+    store.note_evictions();
+    store.hold(&SlotSet::none(), &SlotSet::none());
+    store
+}
+
+/// Lets a former owner `lose` a write of the time 200, and checks that only a crash or a lag makes it a debt.
+fn check_debts_of_former_owner(writer: ActorId, lose: impl Fn(&Store)) {
+    for (has_stopped, confirmed_ms, is_owed) in [(true, 200, false), (true, 199, true), (false, 200, true)] {
+        let store = former_owner(has_stopped);
+        lose(&store);
+        let report = Confirmed([(WRITER, at(200)), (SOURCE, at(confirmed_ms)), (ABSENT, at(100))].into());
+        store.progress().handle_report(writer, &report, at(400));
+        assert_eq!(owes_purge_at(&store, 6_000), confirmed_ms < 200);
+        assert_eq!(store.progress().owes_purge(ABSENT), is_owed, "stopped: {has_stopped}");
+        assert_eq!(store.parked_keys(), []);
+    }
+}
+
+#[test]
+fn late_delta_causes_no_debt_if_only_a_stopped_member_lacks_it() {
+    for gets_older_copy in [false, true] {
+        check_debts_of_former_owner(WRITER, |store| {
+            let (set, _) = add(None, 50);
+            replicate(store, add(Some(&set), 200).1);
+            if gets_older_copy {
+                replicate(store, set);
+            }
+            assert!(!owes_purge_at(store, 300), "the confirmations are on their way");
+        });
+    }
+}
+
+#[test]
+fn released_copy_causes_no_debt_if_only_a_stopped_member_lacks_it() {
+    check_debts_of_former_owner(ME, |store| {
+        replicate(store, add(None, 200).0);
+        assert!(store.release(KEY, None, |_| false));
+    });
 }
 
 #[test]
