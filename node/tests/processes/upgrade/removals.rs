@@ -111,10 +111,11 @@ fn check_changes_at_another_node(nodes: &[Node], mix: usize) {
                 changer.wait_reply(&format!("EXISTS deleted:{name} expiring:{name}"), &Reply::Number(2));
             }
             std::thread::sleep(STAMP_GAP);
-            run(
+            let replies = run(
                 &mut changer,
                 [format!("DEL deleted:{name}"), format!("PEXPIREAT expiring:{name} {EXPIRY_MS}")],
             );
+            assert_eq!(replies[1], Reply::Number(1), "no owner sent expiring:{name} in time");
         }
         wait_keys(nodes, &format!("PEXPIRETIME expiring:{mix}:{at}:#"), &Reply::Number(EXPIRY_MS));
         wait_keys(nodes, &format!("GET deleted:{mix}:{at}:#"), &Reply::Nil);
