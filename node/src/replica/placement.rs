@@ -306,7 +306,7 @@ impl Replica {
     fn drop_if_kept_for_absent(&self, key: &[u8], enough: Consistency) {
         let is_needed =
             |key: &[u8], level| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key, level));
-        // One reading decides about the debt. A second could fail on a busy lock, and look like a missing quorum.
+        // The queues are read once. A second read could fail on a busy lock, and would look like a missing quorum.
         if self.store.has_evicted_keys()
             && let Some(delivery) = self.fanout.delivery_without_absent(key)
             && delivery.reaches(Consistency::One)

@@ -350,11 +350,13 @@ impl Confirmations {
         self.lacking_among(self.holders(slot), slot, writer, time)
     }
 
-    /// Returns whether all holders of a slot that have not stopped have a write, and one of them is a current owner.
+    /// Returns whether a majority of a slot's owners is connected, and only stopped holders may lack a write.
     pub(crate) fn is_with_running_holders(&self, slot: u16, writer: ActorId, time: Hlc) -> bool {
         let running = self.holders(slot).filter(|(actor, _)| !self.has_last_report(**actor));
-        running.clone().any(|(actor, _)| self.owns(*actor, slot))
-            && self.lacking_among(running, slot, writer, time).next().is_none()
+        let owners = self.holders(slot).filter(|(actor, _)| self.owns(**actor, slot)).count();
+        let connected =
+            running.clone().filter(|(actor, owner)| owner.is_connected && self.owns(**actor, slot));
+        2 * connected.count() > owners && self.lacking_among(running, slot, writer, time).next().is_none()
     }
 
     fn holders(&self, slot: u16) -> impl Iterator<Item = (&ActorId, &Owner)> + Clone {

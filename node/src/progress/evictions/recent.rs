@@ -41,7 +41,7 @@ pub(crate) struct Loss {
     /// Whether the store keeps the entry aside until a copy of its key arrives. Such a write must later be
     /// [retracted](RecentEvictions::retract_parked) or [unparked](RecentEvictions::unpark).
     pub(crate) is_parked: bool,
-    /// Whether this node did not hold the slot.
+    /// Whether this node did not hold the slot when it lost the write, and has not gained it since.
     pub(crate) is_foreign: bool,
 }
 
@@ -89,17 +89,18 @@ impl Queue {
     fn merge_parked(&mut self) -> usize {
         let mut merged = BTreeMap::new();
         for one in self.items.iter().filter(|one| one.loss.is_parked) {
-            let write = merged.entry((one.hash, one.writer)).or_insert(one.write);
+            let (write, is_foreign) = merged.entry((one.hash, one.writer)).or_insert((one.write, true));
             *write = write.merged(one.write);
+            *is_foreign &= one.loss.is_foreign;
         }
         let count = merged.len();
         self.retain(|one| {
             if !one.loss.is_parked {
                 return true;
             }
-            let Some(write) = merged.remove(&(one.hash, one.writer)) else { return false };
+            let Some((write, is_foreign)) = merged.remove(&(one.hash, one.writer)) else { return false };
             // The record now also stands for writes before its time.
-            one.loss = Loss { is_parked: true, ..Loss::default() };
+            one.loss = Loss { is_delta: false, is_parked: true, is_foreign };
             one.write = write;
             true
         });
@@ -190,6 +191,13 @@ impl RecentEvictions {
         let all = self.waiting.items.iter_mut().chain(&mut self.settled.items);
         for one in all.filter(|one| one.hash == hash && is_lost(one.writer, one.write.time)) {
             one.loss.is_parked = false;
+        }
+    }
+
+    /// Makes this node answer for the writes to the slots that it has gained, because other nodes rely on it now.
+    pub(crate) fn adopt_foreign(&mut self, is_held: impl Fn(usize) -> bool) {
+        for one in self.waiting.items.iter_mut().filter(|one| one.loss.is_foreign) {
+            one.loss.is_foreign = !is_held(usize::from(one.slot));
         }
     }
 

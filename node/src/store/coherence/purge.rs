@@ -91,6 +91,7 @@ impl Store {
             if shard.recent.is_empty() {
                 continue;
             }
+            shard.recent.adopt_foreign(|slot| self.held.contains(slot));
             self.progress.review_evictions(&mut shard.recent, clock, due, &mut writers);
             if !shard.recent.is_empty() {
                 self.memory.note_recent();

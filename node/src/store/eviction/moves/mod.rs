@@ -317,7 +317,7 @@ impl Store {
                 held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms)));
             match is_stored {
                 None if may_wait => {}
-                // A foreign copy is not served, and the holders may not have confirmed the parked writes yet.
+                // This foreign copy lacks the parked writes. They keep waiting, because the holders may still confirm them.
                 Some(false) if may_wait && !self.held.contains(slot) => {}
                 Some(true) => {
                     drop(parking);

@@ -136,7 +136,7 @@ fn late_delta_causes_no_debt_if_only_a_stopped_member_lacks_it() {
             let (set, _) = add(None, 50);
             replicate(store, add(Some(&set), 200).1);
             if gets_older_copy {
-                replicate(store, set);
+                store.apply(KEY, set, 0, Delivery::AsHeld, |_, _| false);
             }
             assert!(!owes_purge_at(store, 300), "the confirmations are on their way");
         });
@@ -149,6 +149,25 @@ fn released_copy_causes_no_debt_if_only_a_stopped_member_lacks_it() {
         replicate(store, add(None, 200).0);
         assert!(store.release(KEY, None, |_| false));
     });
+}
+
+#[test]
+fn late_delta_is_a_debt_if_the_slot_is_gained_or_a_minority_of_its_owners_is_left() {
+    for is_gained in [true, false] {
+        let store = former_owner(true);
+        replicate(&store, add(Some(&add(None, 50).0), 200).1);
+        if is_gained {
+            store.hold(&SlotSet::all(), &SlotSet::none());
+        } else {
+            let owners = [(WRITER, true), (SOURCE, false), (ABSENT, false)];
+            let owners = owners.map(|(actor, is_connected)| OwnerView { actor, is_connected });
+            store.progress().owners().confirmations.track(&owners, at(300));
+        }
+        let report = Confirmed([(SOURCE, at(200)), (ABSENT, at(100))].into());
+        store.progress().handle_report(WRITER, &report, at(400));
+        assert!(!owes_purge_at(&store, 6_000));
+        assert!(store.progress().owes_purge(ABSENT), "gained: {is_gained}");
+    }
 }
 
 #[test]
