@@ -168,7 +168,7 @@ impl RecentEvictions {
                 earlier.loss.is_foreign &= loss.is_foreign;
             }
             None => {
-                self.waiting.push(Eviction { hash, writer, write, at: Hlc::ZERO, slot: slot as u16, loss })
+                self.waiting.push(Eviction { hash, writer, write, at: Hlc::ZERO, slot: slot as u16, loss });
             }
         }
     }
