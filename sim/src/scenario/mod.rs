@@ -235,6 +235,8 @@ pub fn all() -> &'static [Scenario] {
         deployments::STOP_FIRST,
         deployments::SLOW,
         deployments::IN_FLIGHT,
+        deployments::DISTANT,
+        deployments::OVERDUE,
         rollout::CALM,
         rollout::PARTITIONED,
         rollout::ORPHANED,

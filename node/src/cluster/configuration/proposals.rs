@@ -16,6 +16,9 @@ const PROPOSER_DELAY: Duration = Duration::from_millis(1500);
 const FEW_SUCCESSORS_TURNS: u32 = 7;
 /// Changes that become due within this time share one configuration, so that slots move once.
 const GATHERING: Duration = Duration::from_secs(4);
+/// How long departures wait for other stopping members to ask for their removal too. A later request needs a second
+/// move of slots, which may outlast the time for the handover.
+const UNDECIDED_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long departures wait for a member that stays to become a voter of the lock group.
 const NEW_VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -85,6 +88,9 @@ impl ClusterConfig {
             // them over.
             return self.amendment(base, now);
         }
+        if self.awaits_further_departures(now) {
+            return None;
+        }
         let changes = self.due_changes(now, now_ms);
         if self.is_suspension_over() {
             return changed(base, &changes).map(Configuration::without_suspension);
@@ -134,6 +140,13 @@ impl ClusterConfig {
     pub(super) fn note_departures(&mut self, now: Instant) {
         let is_asked = self.members().iter().any(|member| self.is_departing(member));
         self.departures_since = is_asked.then(|| self.departures_since.unwrap_or(now));
+    }
+
+    /// Returns whether further members may be about to ask for their removal. All changes wait then, because any of
+    /// them would start a move that delays the departures.
+    fn awaits_further_departures(&self, now: Instant) -> bool {
+        let is_recent = self.departures_since.is_some_and(|since| now < since + UNDECIDED_STOP_TIMEOUT);
+        is_recent && self.has_undecided_stop()
     }
 
     /// Returns the changes that remove all departing members at once, and leave the others with their quorums.

@@ -177,6 +177,12 @@ impl ClusterConfig {
             || peer.is_some_and(|peer| peer.departs && peer.connected)
     }
 
+    /// Returns whether a connected member has announced its stop, but has neither asked to be removed nor begun to exit.
+    pub(super) fn has_undecided_stop(&self) -> bool {
+        let mut members = self.live_peers().chain([&self.me]).filter(|node| self.members().contains(node));
+        members.any(|member| self.stop_stage_of(member) == StopStage::Announced && !self.is_departing(member))
+    }
+
     /// Returns whether a node stops or leaves.
     pub(super) fn is_going(&self, node: &Share) -> bool {
         self.stop_stage_of(node) != StopStage::Running || self.is_departing(node)

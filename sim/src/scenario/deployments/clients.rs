@@ -11,6 +11,7 @@ use rand::seq::IndexedRandom;
 use rumour::{Consistency, EvictionPolicy};
 use tokio::time::{sleep, timeout};
 
+use super::plan::Variant;
 use super::{MEMORY_BYTES, Run, SECOND};
 use crate::scenario::common::require;
 use crate::workload::Reply;
@@ -285,9 +286,12 @@ impl<'a> Data<'a> {
         let expected = &mut self.totals.borrow_mut()[number];
         *expected = expected.start() + i64::from(reply.is_some())..=expected.end() + 1;
         let total = reply?.number().ok()?;
+        // An overdue node reports its loss only when it has exited. If it reports none, the final check finds the reset.
+        let is_report_pending =
+            self.run.setup.variant == Variant::Overdue && !self.run.stopping.borrow().is_empty();
         require(
             &self.run.cluster,
-            total > START || self.run.may_lose.get(),
+            total > START || self.run.may_lose.get() || is_report_pending,
             "keys in use are not reset",
             || format!("{command} returns {total} at {}, {:?}", client.incarnation, client.level),
         );

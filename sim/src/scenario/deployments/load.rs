@@ -16,6 +16,7 @@ use super::{Run, SECOND};
 use crate::net::LinkFaults;
 
 const QUORUM_WRITERS: usize = 5;
+const DISTANT_WRITERS: usize = 4;
 /// Purges follow a move by a few seconds.
 const AFTERMATH: Duration = Duration::from_secs(8);
 /// With the jitter, a pause stays well below the 2.5 s of silence that make a node suspect.
@@ -56,6 +57,10 @@ impl Run {
                     data.count_and_fill(1, is_done),
                 )
                 .await;
+            }
+            Variant::Distant | Variant::Overdue => {
+                let writers = join_all((0..DISTANT_WRITERS).map(|_| data.work(Consistency::One, is_done)));
+                join3(self.overload(is_done), writers, data.count_and_fill(0, is_done)).await;
             }
             Variant::InFlight => {
                 join_all((0..QUORUM_WRITERS).map(|_| data.keep_creating(is_done))).await;

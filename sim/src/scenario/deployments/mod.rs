@@ -1,7 +1,8 @@
 //! An orchestrator stops, restarts and replaces nodes in any order, number and pace, while clients write.
 //!
-//! The checks judge what clients see, and use none of the ledger's exceptions. Data may vanish only after a kill, or if
-//! there are no snapshots and all nodes were told to stop before a newcomer had connected.
+//! The checks judge what clients see, and use none of the ledger's exceptions. Data may vanish only after a kill, if an
+//! exit fails after its handover timeout has passed, or if there are no snapshots and all nodes were told to stop before a
+//! newcomer had connected.
 
 mod clients;
 mod load;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rumour::snapshot::SnapshotSettings;
-use rumour::{MemoryLimit, Tuning};
+use rumour::{MemoryLimit, NodeBuilder, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::clients::Data;
@@ -82,6 +83,22 @@ pub(super) const IN_FLIGHT: Scenario = Scenario {
     script: |world, nodes| Box::pin(script(world, nodes, Variant::InFlight)),
 };
 
+pub(super) const DISTANT: Scenario = Scenario {
+    name: "deployments-distant",
+    summary: "most nodes stop together, on overloaded machines with slow links: nothing is lost",
+    evidence: &[WRITE],
+    script: |world, nodes| Box::pin(script(world, nodes, Variant::Distant)),
+    ..SLOW
+};
+
+pub(super) const OVERDUE: Scenario = Scenario {
+    name: "deployments-overdue",
+    summary: "most nodes stop with too little time for their handover: nothing is lost unless an exit reports it",
+    evidence: &[WRITE, Evidence::new("an overdue stop", |report| report.parameters.contains_key("overdue"))],
+    script: |world, nodes| Box::pin(script(world, nodes, Variant::Overdue)),
+    ..DISTANT
+};
+
 const SECOND: Duration = Duration::from_secs(1);
 /// The memory limit in a full cluster. All keys but the fillers fit into one node.
 const MEMORY_BYTES: usize = 250_000;
@@ -97,12 +114,16 @@ struct Run {
     stopping: RefCell<BTreeSet<usize>>,
     /// The time of the latest start, signal or exit.
     last_event: Cell<Instant>,
+    /// The times at which nodes were told to stop or leave.
+    signals_ms: RefCell<Vec<u64>>,
     /// When the last running node was told to stop, unless a node has started since.
     all_stop_since: Cell<Option<Instant>>,
     /// Whether a loss was permitted since the cluster last settled.
     may_lose: Cell<bool>,
     /// Whether a node was killed since the cluster last settled.
     has_killed: Cell<bool>,
+    /// Whether a stop took longer than a handover timeout that was made short on purpose.
+    has_overdue_stop: Cell<bool>,
     acked_writes: Cell<u64>,
 }
 
@@ -173,6 +194,7 @@ impl Run {
         cluster.configure(move |_, builder| {
             let Discovery { seeds, founders } = &*next.lock();
             let builder = founders.iter().fold(builder, |builder, count| builder.bootstrap_expect(*count));
+            let builder = setup.handover_timeout.into_iter().fold(builder, NodeBuilder::handover_timeout);
             seeds.iter().fold(builder, |builder, seed| builder.seed(node_address(*seed).to_string()))
         });
         Self {
@@ -185,9 +207,11 @@ impl Run {
             wanted: RefCell::default(),
             stopping: RefCell::default(),
             last_event: Cell::new(Instant::now()),
+            signals_ms: RefCell::default(),
             all_stop_since: Cell::default(),
             may_lose: Cell::default(),
             has_killed: Cell::default(),
+            has_overdue_stop: Cell::default(),
             acked_writes: Cell::default(),
         }
     }
@@ -219,7 +243,7 @@ impl Run {
             self.has_killed.set(false);
             if self.may_lose.take() {
                 data = Data::preload(self).await?;
-            } else {
+            } else if !self.has_overdue_stop.get() {
                 require(&self.cluster, losses.is_empty(), "a deployment loses no slots", || {
                     losses.join(", ")
                 });

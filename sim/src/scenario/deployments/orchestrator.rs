@@ -11,7 +11,7 @@ use rumour::status::BlockReason;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::Data;
-use super::plan::{Action, Folders, Goal, Phase, ROLLING, Step};
+use super::plan::{Action, Folders, Goal, Phase, ROLLING, Step, Variant};
 use super::{Discovery, Run, SECOND};
 use crate::cluster::node_name;
 use crate::disk::SimDisk;
@@ -22,7 +22,7 @@ const ORDINARY_STOP_BOUND: Duration = Duration::from_secs(2);
 /// The bound of an ordinary stop is for links of at most this latency, because its last sync takes many round trips.
 const FAST_LINK_MS: u64 = 10;
 const SNAPSHOT_BOUND: Duration = Duration::from_secs(2);
-/// Longer than all timeouts of a stop or a leave together.
+/// Longer than all default timeouts of a stop or a leave together.
 const EXIT_BOUND: Duration = Duration::from_secs(90);
 /// Shorter than `accept_loss_after`, which would end a wait that should not have begun.
 const WAIT_BOUND: Duration = Duration::from_secs(110);
@@ -37,8 +37,28 @@ impl Run {
         self.wanted.replace(phase.wanted.clone());
         let is_ordinary =
             phase.name == ROLLING && self.copies() >= 3 && self.setup.latency_ms <= FAST_LINK_MS;
+        let before = self.configuration_number();
         join_all(phase.steps.iter().map(|step| self.step(*step, is_ordinary, data))).await;
-        self.reach(phase.until).await
+        self.reach(phase.until).await?;
+
+        if self.setup.variant == Variant::Distant && self.were_signals_simultaneous() {
+            let changes = self.configuration_number() - before;
+            require(&self.cluster, changes == 1, "simultaneous stops move slots once", || {
+                format!("the members changed {changes} times")
+            });
+        }
+        Some(())
+    }
+
+    /// Returns whether all nodes had their signals before any could hear of another's.
+    fn were_signals_simultaneous(&self) -> bool {
+        let signals_ms = self.signals_ms.borrow();
+        signals_ms.iter().all(|at_ms| *at_ms <= signals_ms[0] + self.setup.latency_ms)
+    }
+
+    fn configuration_number(&self) -> u64 {
+        let known = self.cluster.engines().filter_map(|engine| engine.configuration());
+        known.map(|known| known.epoch().number).max().unwrap_or(0)
     }
 
     async fn step(&self, step: Step, is_ordinary: bool, data: &Data<'_>) {
@@ -94,12 +114,14 @@ impl Run {
         }
 
         self.last_event.set(began);
+        self.signals_ms.borrow_mut().push(self.now_ms());
         self.stopping.borrow_mut().insert(node);
         // The node must outlive its socket, or its peers would be notified of a kill.
         let mut exit = pin!(async {
             if action == Action::Leave { cluster.leave(node).await } else { cluster.stop(node).await }
         });
-        let result = timeout(self.setup.grace_ms.map_or(EXIT_BOUND, Duration::from_millis), &mut exit).await;
+        let bound = EXIT_BOUND + self.setup.handover_timeout.unwrap_or_default();
+        let result = timeout(self.setup.grace_ms.map_or(bound, Duration::from_millis), &mut exit).await;
         cluster.world().network().kill(cluster.address(node));
         if let Some(process) = cluster.process(node) {
             process.kill();
@@ -110,12 +132,18 @@ impl Run {
         let outcome = result.as_ref().map_or_else(|_| "killed".to_owned(), |result| format!("{result:?}"));
         let event = format!("{action:?} of n{node} after {:?}: {outcome}", began.elapsed());
         self.note(format_args!("{event}"));
+        if self.setup.variant == Variant::Overdue && self.setup.handover_timeout <= Some(began.elapsed()) {
+            cluster.world().parameter("overdue", true);
+            self.has_overdue_stop.set(true);
+        }
         if result.is_err() && self.setup.grace_ms.is_some() {
             cluster.world().parameter("killed", true);
             self.has_killed.set(true);
             self.may_lose.set(true);
         }
-        if !self.has_killed.get() {
+        if self.has_overdue_stop.get() && matches!(result, Ok(Err(_))) {
+            self.may_lose.set(true);
+        } else if !self.has_killed.get() {
             require(cluster, matches!(result, Ok(Ok(()))), "a graceful exit succeeds", || event.clone());
             let waited = self.all_stop_since.get().map_or(Duration::ZERO, |since| since.elapsed());
             require(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
+use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -21,6 +22,8 @@ pub(super) struct Setup {
     pub(super) rebalance_after_s: u64,
     /// The time from a signal to the kill.
     pub(super) grace_ms: Option<u64>,
+    /// The time for a handover, unless it is the default.
+    pub(super) handover_timeout: Option<Duration>,
     /// The number of counters and hashes in constant use.
     pub(super) hot_keys: usize,
     pub(super) filler_bytes: usize,
@@ -34,6 +37,8 @@ pub(super) enum Variant {
     StopFirst,
     Slow,
     InFlight,
+    Distant,
+    Overdue,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +83,8 @@ pub(super) enum Goal {
 
 pub(super) const SMALL_FILLER_BYTES: usize = 500;
 pub(super) const ROLLING: &str = "rolling restart";
+/// The setting of the package, the chart and the Compose file.
+const RECIPE_HANDOVER_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Setup {
     pub(super) fn draw(rng: &mut SmallRng, nodes_max: usize, variant: Variant) -> Self {
@@ -93,6 +100,7 @@ impl Setup {
             // A short trial saves CPU time, but only the default outlasts a handover.
             rebalance_after_s: pick(rng, &[10, 30]),
             grace_ms: (variant == Variant::Killed).then_some(pick(rng, &[2, 10, 50, 200, 500, 1_500])),
+            handover_timeout: None,
             hot_keys: 6,
             filler_bytes: 8_000,
         };
@@ -123,6 +131,18 @@ impl Setup {
                 hot_keys: 48,
                 // The fillers must far outnumber the hot keys, so that every sample for an eviction has one.
                 filler_bytes: SMALL_FILLER_BYTES,
+                ..full
+            },
+            Variant::Distant | Variant::Overdue => Self {
+                nodes: nodes_max,
+                replicas: NonZeroU16::new(3),
+                eviction: pick(rng, &[None, Some(policy), Some(policy)]),
+                latency_ms: 80,
+                handover_timeout: Some(if variant == Variant::Overdue {
+                    Duration::from_millis(rng.random_range(1..20_000))
+                } else {
+                    RECIPE_HANDOVER_TIMEOUT
+                }),
                 ..full
             },
             Variant::InFlight => Self {
@@ -158,6 +178,7 @@ impl Plan {
         match setup.variant {
             Variant::Graceful | Variant::Killed | Variant::Busy => plan.draw_operations(setup),
             Variant::StopFirst => plan.stop_and_replace(),
+            Variant::Distant | Variant::Overdue => plan.stop_majority(),
             Variant::Slow => {
                 plan.shrink(2);
                 plan.grow(2);
@@ -199,6 +220,12 @@ impl Plan {
     fn shrink(&mut self, count: usize) {
         let leaving = self.wanted.split_off(self.wanted.len() - count);
         self.push("nodes leave", each(&leaving, Action::Leave), Goal::Settled);
+    }
+
+    /// All nodes but the first one or two stop.
+    fn stop_majority(&mut self) {
+        let stopping = self.wanted.split_off(pick(&mut self.rng, &[1, 2, 2]));
+        self.push("most nodes stop", each(&stopping, Action::Stop), Goal::Settled);
     }
 
     /// New nodes start while the stopped ones are still members, and so never hear their goodbyes.

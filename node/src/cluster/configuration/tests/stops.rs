@@ -27,11 +27,15 @@ fn steps<const N: usize>(world: &mut World, nodes: [usize; N]) -> [StopStep; N] 
     nodes.map(|node| world.cluster(node).stop_step(false, now, 0))
 }
 
-fn depart(world: &mut World, nodes: &[usize]) {
+fn ask_for_removal(world: &mut World, nodes: &[usize]) {
     for node in nodes {
         world.cluster(*node).depart();
         world.exchange_with_peers(*node);
     }
+}
+
+fn depart(world: &mut World, nodes: &[usize]) {
+    ask_for_removal(world, nodes);
     world.pass(SOON);
 }
 
@@ -45,6 +49,43 @@ async fn first_stop_exits_and_the_second_hands_over_without_the_first() {
     assert_eq!(steps(&mut world, [1]), [StopStep::Exit]);
     assert_eq!(world.members(2).len(), 1);
     assert_eq!(world.epoch(2).map(|epoch| epoch.generation), Some(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_stop_together_are_removed_in_one_change() {
+    // The first member is the proposer.
+    for late in [0, 2] {
+        let mut world = World::replicating(5, 3).at_rest();
+        assert_eq!(steps(&mut world, [late, 3, 4]), [StopStep::HandOver; 3]);
+        ask_for_removal(&mut world, &[3, 4]);
+        world.pass(4 * TICK);
+        depart(&mut world, &[late]);
+        let change = world.cluster(1).history().last().cloned().expect("it is a member");
+        assert_eq!((change.members.len(), change.removed.len()), (2, 3));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_shares_the_change_that_waits_for_an_undecided_stop() {
+    let mut world = World::replicating(5, 3).at_rest();
+    let before = world.epoch(0).expect("it is a member").number;
+    world.send_goodbye(2, false);
+    steps(&mut world, [3, 4]);
+    ask_for_removal(&mut world, &[4]);
+    world.start(2);
+    world.pass(4 * TICK);
+    depart(&mut world, &[3]);
+    assert_eq!(world.members(0), [0, 1, 2].map(name));
+    assert_eq!(world.epoch(0).map(|epoch| epoch.number), Some(before + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecided_stop_delays_other_departures_only_briefly() {
+    let mut world = World::replicating(5, 3).at_rest();
+    steps(&mut world, [3, 4]);
+    ask_for_removal(&mut world, &[4]);
+    world.pass(Duration::from_secs(3));
+    assert_eq!(world.members(0).len(), 4);
 }
 
 #[tokio::test(start_paused = true)]
