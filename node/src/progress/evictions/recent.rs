@@ -227,9 +227,7 @@ impl RecentEvictions {
             }
             let excess = if eviction.loss.is_parked { &mut parked_excess } else { &mut other_excess };
             let is_overdue = *excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
-            let is_deferred = eviction.loss.is_parked
-                && *excess == 0
-                && review.confirmations.answers_for_writes(eviction.writer);
+            let is_deferred = *excess == 0 && review.may_defer(eviction);
             *excess = excess.saturating_sub(1);
             let waits = review.must_wait(eviction, is_overdue, is_deferred);
             if !waits {
@@ -286,6 +284,21 @@ fn tag(hash: u64) -> u16 {
 }
 
 impl Review<'_> {
+    /// Returns whether a write may wait for its confirmations without a time limit, because its writer answers for it.
+    fn may_defer(&self, eviction: &Eviction) -> bool {
+        let Eviction { writer, write, slot, loss, .. } = *eviction;
+        if loss.is_parked {
+            return self.confirmations.answers_for_writes(writer);
+        }
+        // A former owner discards the deltas that were in flight. On a slow link their confirmation can take as long as
+        // a repair, and a debt would make the owners drop their current copies.
+        let is_connected = |node| self.confirmations.is_connected(node);
+        loss.is_foreign
+            && loss.is_delta
+            && is_connected(writer)
+            && self.confirmations.lacking(slot, writer, write.time).any(is_connected)
+    }
+
     /// Records the debts that an eviction has caused so far. Returns whether some owner may still confirm the
     /// write in time.
     fn must_wait(&mut self, eviction: &Eviction, is_overdue: bool, is_deferred: bool) -> bool {

@@ -116,14 +116,17 @@ fn former_owner(has_stopped: bool) -> Store {
     store
 }
 
-/// Lets a former owner `lose` a write of the time 200, and checks that only a crash or a lag makes it a debt.
+/// Lets a former owner `lose` a write of the time 200, and checks that only a crash makes it a debt, or a lag if
+/// no other node answers for the write.
 fn check_debts_of_former_owner(writer: ActorId, lose: impl Fn(&Store)) {
-    for (has_stopped, confirmed_ms, is_owed) in [(true, 200, false), (true, 199, true), (false, 200, true)] {
+    for (has_stopped, confirmed_ms, is_owed) in
+        [(true, 200, false), (true, 199, writer == ME), (false, 200, true)]
+    {
         let store = former_owner(has_stopped);
         lose(&store);
         let report = Confirmed([(WRITER, at(200)), (SOURCE, at(confirmed_ms)), (ABSENT, at(100))].into());
         store.progress().handle_report(writer, &report, at(400));
-        assert_eq!(owes_purge_at(&store, 6_000), confirmed_ms < 200);
+        assert_eq!(owes_purge_at(&store, 6_000), is_owed && confirmed_ms < 200);
         assert_eq!(store.progress().owes_purge(ABSENT), is_owed, "stopped: {has_stopped}");
         assert_eq!(store.parked_keys(), []);
     }
@@ -140,6 +143,24 @@ fn late_delta_causes_no_debt_if_only_a_stopped_member_lacks_it() {
             }
             assert!(!owes_purge_at(store, 300), "the confirmations are on their way");
         });
+    }
+}
+
+#[test]
+fn late_delta_waits_for_a_slow_owner_until_that_or_the_writer_is_lost() {
+    for lost in [None, Some(WRITER), Some(SOURCE)] {
+        let store = former_owner(true);
+        replicate(&store, add(Some(&add(None, 50).0), 200).1);
+        assert!(!owes_purge_at(&store, 300));
+        assert!(!owes_purge_at(&store, 60_000));
+
+        let view = |actor| OwnerView { actor, is_connected: actor != ABSENT && Some(actor) != lost };
+        store.progress().owners().confirmations.track(&[WRITER, SOURCE, ABSENT].map(view), at(60_100));
+        if lost.is_none() {
+            store.progress().handle_report(WRITER, &Confirmed([(SOURCE, at(200))].into()), at(60_100));
+        }
+        assert_eq!(owes_purge_at(&store, 60_200), lost.is_some(), "lost: {lost:?}");
+        assert_eq!(store.review_evictions(at(60_300), None), []);
     }
 }
 
