@@ -40,8 +40,13 @@ pub(super) struct Departure<'a> {
 
 /// The reason why a node no longer needs to serve.
 pub(super) enum Release {
-    /// Other nodes keep running. This has the result of the snapshot before the handover.
-    OthersStay(Result<(), SnapshotError>),
+    /// Other nodes keep running.
+    OthersStay {
+        /// The result of the snapshot before the handover.
+        saved: Result<(), SnapshotError>,
+        /// When the time for the handover ends, if a hurried node has begun one.
+        handover_ends: Option<Instant>,
+    },
     /// All connected nodes stop. This has the part of [`WAIT_BUDGET`] that is spent.
     AllStop(Duration),
 }
@@ -57,11 +62,11 @@ impl Runtime {
     /// Announces the stop, and returns once the node may close or has run out of time.
     pub(super) async fn await_release(self: &Arc<Self>, departure: &Departure<'_>) -> Release {
         if self.peers.stop.is_cancelled() {
-            return Release::OthersStay(Ok(()));
+            return Release::OthersStay { saved: Ok(()), handover_ends: None };
         }
         self.replica.cluster.lock().set_stop_stage(StopStage::Announced);
         if self.replica.is_lite() {
-            return Release::OthersStay(Ok(()));
+            return Release::OthersStay { saved: Ok(()), handover_ends: None };
         }
         if departure.is_leave {
             tracing::info!("handing over this node's slots before leaving");
@@ -76,6 +81,7 @@ impl Runtime {
 
         let mut saved = Ok(());
         let mut hurried_at = None;
+        let mut handover_ends = None;
         let mut progress = self.handover_progress();
         let mut progressed_at = Instant::now();
         let mut waited = Duration::ZERO;
@@ -111,14 +117,17 @@ impl Runtime {
                     tracing::warn!("no node took over in time: stopping without handing over the slots");
                     break;
                 }
-                StopStep::HandOver => self.ask_for_removal(),
+                StopStep::HandOver => {
+                    handover_ends = hurried_at.and_then(|at| at.checked_add(departure.timeout));
+                    self.ask_for_removal();
+                }
                 StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitSuccessor => {}
             }
             // Some node may stay, so the stop of all nodes has not begun.
             waited = Duration::ZERO;
             sleep(TICK).await;
         }
-        Release::OthersStay(saved)
+        Release::OthersStay { saved, handover_ends }
     }
 
     /// Enters a stage of the whole cluster's stop, and waits for the peers to reach it.

@@ -84,8 +84,8 @@ impl Runtime {
 
     async fn depart(self: &Arc<Self>, departure: Departure<'_>) -> Result<(), NodeError> {
         match self.await_release(&departure).await {
-            Release::OthersStay(saved) => {
-                let ended = self.stop_alone(&departure).await;
+            Release::OthersStay { saved, handover_ends } => {
+                let ended = self.stop_alone(&departure, handover_ends).await;
                 // Without the snapshot nothing is lost, because the others have the data.
                 if departure.saves == Some(true) {
                     ended.and(saved.map_err(NodeError::Snapshot))
@@ -97,7 +97,11 @@ impl Runtime {
         }
     }
 
-    async fn stop_alone(self: &Arc<Self>, departure: &Departure<'_>) -> Result<(), NodeError> {
+    async fn stop_alone(
+        self: &Arc<Self>,
+        departure: &Departure<'_>,
+        handover_ends: Option<Instant>,
+    ) -> Result<(), NodeError> {
         let slots = self.count_abandoned_slots();
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
@@ -113,7 +117,7 @@ impl Runtime {
         } else {
             Ok(())
         };
-        self.end(departure, GOODBYE_TIMEOUT, self.send_last_writes(departure)).await?;
+        self.end(departure, GOODBYE_TIMEOUT, self.send_last_writes(departure, handover_ends)).await?;
         check_handed_over(slots).and(saved.map_err(NodeError::Snapshot))
     }
 
@@ -138,11 +142,11 @@ impl Runtime {
         let is_whole_cluster = self.replica.cluster.lock().do_all_members_stop();
         let ended = if is_whole_cluster {
             // The peers need the last writes only in order to pass them on to sources.
-            let send = timeout(patience, self.send_last_writes(departure));
+            let send = timeout(patience, self.send_last_writes(departure, None));
             self.end(departure, patience, send.map(|_| 0)).await
         } else {
             let slots = if saves { 0 } else { self.count_abandoned_slots() };
-            self.end(departure, patience, self.send_last_writes(departure))
+            self.end(departure, patience, self.send_last_writes(departure, None))
                 .await
                 .and(check_handed_over(slots))
         };
@@ -221,16 +225,17 @@ impl Runtime {
     }
 
     /// Sends the peers what they still lack. Returns a lower bound on the number of keys that none of them has.
-    async fn send_last_writes(&self, departure: &Departure<'_>) -> usize {
+    async fn send_last_writes(&self, departure: &Departure<'_>, handover_ends: Option<Instant>) -> usize {
         let invalidations = self.services.invalidation.flush_invalidations();
-        let (stranded, (), ()) = join3(self.drain(departure), self.hand_over_orphans(), invalidations).await;
+        let (stranded, (), ()) =
+            join3(self.drain(departure, handover_ends), self.hand_over_orphans(), invalidations).await;
         stranded
     }
 
     /// Waits until connected peers have acknowledged their queued writes, as long as the queues shrink, and
     /// syncs the writes that did not fit into the queues. Returns a lower bound on the number of keys that no
-    /// peer has.
-    async fn drain(&self, departure: &Departure<'_>) -> usize {
+    /// peer has. If data would be lost, it goes on until `handover_ends`.
+    async fn drain(&self, departure: &Departure<'_>, handover_ends: Option<Instant>) -> usize {
         let mut deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut hurried = false;
         let _ = timeout_at(Instant::now() + DRAIN_STALL, self.replica.await_logged()).await;
@@ -279,7 +284,13 @@ impl Runtime {
             if Instant::now() >= deadline.min(stalls) {
                 // Nodes that stop together must not rely on each other's copies.
                 let exiting = self.replica.cluster.lock().exiting_peers();
-                return fanout.stranded_without(&peers, &exiting).max(self.replica.unsent_foreign());
+                let stranded = fanout.stranded_without(&peers, &exiting).max(self.replica.unsent_foreign());
+                let may_lose = stranded > 0 || self.replica.store.has_former_slots();
+                let now = Instant::now();
+                match handover_ends {
+                    Some(end) if may_lose && now < end.min(stalls) => deadline = end.min(now + DRAIN_LIMIT),
+                    _ => return stranded,
+                }
             }
             for peer in overflowed {
                 // A session that times out keeps the progress that it made.
