@@ -317,7 +317,8 @@ impl Node {
     /// from its peers.
     ///
     /// If the nodes that keep running would lack a copy or a majority, the node first hands its keys over, and
-    /// serves meanwhile. That takes at most [`handover_timeout`](NodeBuilder::handover_timeout).
+    /// serves meanwhile. That takes at most [`handover_timeout`](NodeBuilder::handover_timeout). The wait for
+    /// its latest writes may then use the rest of that time.
     ///
     /// If [snapshots](NodeBuilder::snapshots) are configured, the node begins with one, without a timeout,
     /// unless the snapshot settings disable that. If all nodes stop, they take one after their last write.

@@ -18,6 +18,8 @@ const TICK: Duration = Duration::from_millis(10);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a leaving node waits while its handover makes no progress.
 const HAND_OVER_STALL: Duration = Duration::from_secs(30);
+/// Takes the place of a longer timeout, whose end an `Instant` may be unable to hold.
+const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long a node waits in total for others that stop with it, apart from their snapshots.
 pub(super) const WAIT_BUDGET: Duration = Duration::from_secs(5);
 // The total wait at which each stage ends. A slow peer must leave the others time for the later stages.
@@ -118,7 +120,7 @@ impl Runtime {
                     break;
                 }
                 StopStep::HandOver => {
-                    handover_ends = hurried_at.and_then(|at| at.checked_add(departure.timeout));
+                    handover_ends = hurried_at.map(|at| at + departure.timeout.min(UNLIMITED));
                     self.ask_for_removal();
                 }
                 StopStep::Exit | StopStep::AwaitCatchUp | StopStep::AwaitSuccessor => {}

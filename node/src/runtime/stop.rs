@@ -23,7 +23,7 @@ const DRAIN_STALL: Duration = Duration::from_secs(5);
 /// Time limit for the rest of a drain, once the links have sent what was queued at its start.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
-/// seconds.
+/// seconds, unless it hands its slots over.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 /// How long stranded keys are counted again. The count is too high while the queues are being rerouted.
 const RECOUNT_PATIENCE: Duration = Duration::from_millis(500);
@@ -250,6 +250,7 @@ impl Runtime {
                 + counters.former_slots_compared.get()
         };
         let mut sent = progress();
+        let mut synced = counters.sync_entries_sent.get();
         let log_end = |peer| self.replica.fanout.undelivered(&peer).map(|offsets| (peer, offsets.end));
         let log_ends = Vec::from_iter(self.connected_peers().into_iter().filter_map(log_end));
         loop {
@@ -287,6 +288,10 @@ impl Runtime {
                 let stranded = fanout.stranded_without(&peers, &exiting).max(self.replica.unsent_foreign());
                 let may_lose = stranded > 0 || self.replica.store.has_former_slots();
                 let now = Instant::now();
+                if counters.sync_entries_sent.get() > synced {
+                    synced = counters.sync_entries_sent.get();
+                    stalls = now + DRAIN_STALL;
+                }
                 match handover_ends {
                     Some(end) if may_lose && now < end.min(stalls) => deadline = end.min(now + DRAIN_LIMIT),
                     _ => return stranded,
