@@ -63,7 +63,7 @@ impl ClusterConfig {
     pub(crate) fn postpone_catch_up(&mut self, write: &ReroutedWrite, clock: Hlc) -> bool {
         let is_in_time = self.placed() <= Some(write.placed)
             && self.progress.caught_up < Some(write.placed)
-            && self.filled.is_none();
+            && self.filled.as_ref().is_none_or(|filled| (filled & &write.slots).is_empty());
         if is_in_time {
             self.progress.read_after = self.progress.read_after.max(clock);
         }
