@@ -59,11 +59,14 @@ impl ClusterConfig {
         holders.all(|node| *node == self.me || self.is_met(&node.node) || self.is_dead(node))
     }
 
-    /// Returns the members that are down but not known to be dead. Only new members get the time to connect.
+    /// Returns the members that are down but not known to be dead. A member gets the time to connect only if it is new,
+    /// or while this node is joining.
     pub(crate) fn unexplained_absences(&self) -> Vec<u64> {
         let former = self.owners.as_ref().map(|owners| owners.former_members()).unwrap_or_default();
-        let is_out =
-            |member: &Share| self.is_known_down(member) || self.is_down(member) && former.contains(member);
+        let is_out = |member: &Share| {
+            self.is_known_down(member)
+                || self.is_down(member) && former.contains(member) && !self.is_joining()
+        };
         let unreachable = self.members().iter().filter(|member| is_out(member) && !self.is_dead(member));
         unreachable.map(|member| member.incarnation).collect()
     }

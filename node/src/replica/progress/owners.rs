@@ -171,6 +171,9 @@ impl Replica {
 
         let is_moving = is_any_alive && (filling.is_active || is_joining) || confirmations.is_any_moving();
         // In an outage, the debts would only come later, and purge a node that has already become ready.
+        if has_outage && is_joining {
+            self.store.cancel_move_grace();
+        }
         self.store.follow_move(is_moving && !has_outage, &filling.gained, clock);
     }
 

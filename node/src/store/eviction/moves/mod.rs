@@ -131,6 +131,11 @@ impl Store {
         moves.clock.store(if is_protecting { clock.bits() } else { 0 }, Relaxed);
     }
 
+    /// Keeps the protection from outlasting the move that was last followed.
+    pub(crate) fn cancel_move_grace(&self) {
+        self.memory.moves.parking.lock().protected_until = Hlc::ZERO;
+    }
+
     /// Returns whether slots are moving or have just moved, without an outage.
     pub(crate) fn is_protecting_keys(&self) -> bool {
         self.memory.moves.clock() > Hlc::ZERO
