@@ -75,7 +75,9 @@ impl ClusterConfig {
         let is_last = lasts(&mut self.new_name.cut_off_since, is_stalled && is_oldest, Some(cut_off_wait));
         let is_overdue = lasts(&mut self.new_name.stalled_since, is_stalled, self.settings.accept_loss_after);
         let is_gone = |member: &Share| member.incarnation == self.me.incarnation || self.is_dead(member);
-        is_last || is_overdue || is_stalled && self.members().iter().all(is_gone)
+        // Without a place, this node has no data, and must wait until the members' successors admit it.
+        let has_place = self.is_established || self.must_catch_up();
+        is_last || is_overdue || is_stalled && has_place && self.members().iter().all(is_gone)
     }
 
     /// Ends the wait if the latest configuration shows that this node is a founder or has a member's name.
