@@ -117,8 +117,36 @@ impl Runtime {
         } else {
             Ok(())
         };
-        self.end(departure, GOODBYE_TIMEOUT, self.send_last_writes(departure, handover_ends)).await?;
+        let send = async {
+            tokio::select! {
+                biased;
+                stranded = self.send_last_writes(departure, handover_ends) => stranded,
+                () = self.await_end_of_cluster() => 0,
+            }
+        };
+        match self.end(departure, GOODBYE_TIMEOUT, send).await {
+            // No node remains at which deleted keys could return.
+            Err(NodeError::IncompleteHandover { .. }) if self.does_data_end() => {}
+            ended => ended?,
+        }
         check_handed_over(slots).and(saved.map_err(NodeError::Snapshot))
+    }
+
+    /// Returns whether the whole cluster stops without snapshots.
+    fn does_data_end(&self) -> bool {
+        self.snapshots.is_none() && self.replica.cluster.lock().is_cluster_ending()
+    }
+
+    /// Completes soon after the nodes that were to stay have decided to stop too. Without snapshots, they need this
+    /// node's last writes only in order to pass them on to sources.
+    async fn await_end_of_cluster(&self) {
+        let mut running_at = Instant::now();
+        while running_at.elapsed() < GOODBYE_TIMEOUT {
+            sleep(DRAIN_TICK).await;
+            if !self.does_data_end() {
+                running_at = Instant::now();
+            }
+        }
     }
 
     /// Stops together with all connected nodes, after one snapshot of everything that any of them has answered.
@@ -138,7 +166,8 @@ impl Runtime {
         let saved = if saves { self.final_snapshot(closed).await } else { Ok(()) };
         self.reach_together(StopStage::Saved, &mut waited).await;
 
-        let patience = GOODBYE_TIMEOUT.min(WAIT_BUDGET.saturating_sub(waited) / 2);
+        // The last writes, the goodbye and the closing of the connections share the rest of the budget.
+        let patience = GOODBYE_TIMEOUT.min(WAIT_BUDGET.saturating_sub(waited) / 3);
         let is_whole_cluster = self.replica.cluster.lock().do_all_members_stop();
         let ended = if is_whole_cluster {
             // The peers need the last writes only in order to pass them on to sources.
@@ -204,10 +233,17 @@ impl Runtime {
         let (stranded, unwritten, ()) =
             join3(send, self.write_all_dirty(), self.await_last_notice(patience)).await;
         self.services.locks.stop().await;
-        self.services.progress.send_last_confirmation().await;
+        let is_cluster_ending = self.replica.cluster.lock().is_cluster_ending();
+        if !is_cluster_ending {
+            self.services.progress.send_last_confirmation().await;
+        }
         self.send_goodbye(for_good, patience).await;
         self.peers.stop.cancel();
-        self.transport.close().await;
+        if is_cluster_ending {
+            let _ = timeout(patience, self.transport.close()).await;
+        } else {
+            self.transport.close().await;
+        }
         self.abort();
         let slots = self.replica.store.count_former_slots();
         if slots > 0 {

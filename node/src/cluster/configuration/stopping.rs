@@ -90,6 +90,16 @@ impl ClusterConfig {
         self.members().iter().all(|member| self.is_going(member) || self.is_dead_with_successors(member))
     }
 
+    /// Returns whether all members stop, and neither they nor their restarts can pass the data on any more.
+    pub(crate) fn is_cluster_ending(&self) -> bool {
+        let has_place = |peer: &&Share| self.members().iter().any(|member| member.node == peer.node);
+        let living = self.members().iter().filter(|member| !self.is_dead(member));
+        let mut holders = living.chain(self.live_peers().filter(has_place));
+        self.configuration().is_some()
+            && self.do_all_members_stop()
+            && !holders.any(|node| self.stop_stage_of(node).proposes())
+    }
+
     /// Returns the slots of which this node has a complete copy, and no node that keeps running is known to have one.
     pub(crate) fn sole_slots(&self) -> SlotSet {
         let mine = self.slots_complete_at(|node| node.incarnation == self.me.incarnation);

@@ -146,6 +146,37 @@ async fn newcomers_that_arrive_after_the_seals_succeed_the_members() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn cluster_ends_only_while_no_member_can_hand_over_or_has_restarted() {
+    let mut world = World::replicating(3, 3).at_rest();
+    world.cluster(0).set_stop_stage(StopStage::Exiting { abandons_slots: false });
+    send_notices(&mut world, 0);
+    steps(&mut world, [1, 2]);
+    assert!(!world.cluster(0).is_cluster_ending(), "it has not heard of the seals");
+    steps(&mut world, [1, 2]);
+    assert!(world.cluster(0).is_cluster_ending());
+    world.send_goodbye(2, false);
+    world.start(2);
+    world.connect();
+    assert!(!world.cluster(0).is_cluster_ending());
+}
+
+#[tokio::test(start_paused = true)]
+async fn newcomer_is_not_ready_before_the_restarted_members_admit_it() {
+    let mut world = three_of_five();
+    world.start(3);
+    world.pass(4 * TICK);
+    (0..3).for_each(|node| world.send_goodbye(node, false));
+    world.start(0);
+    world.connect();
+    let now = world.now;
+    world.cluster(3).fill(|_| Hlc::MAX, now);
+    world.cluster(3).note_readiness(true, now);
+    assert!(!world.cluster(3).is_ready_early());
+    assert!(time_to_ready(&mut world, 3, true, REBALANCE_AFTER + SOON).is_some());
+    assert!(world.cluster(3).is_established());
+}
+
+#[tokio::test(start_paused = true)]
 async fn newcomer_stays_unready_until_its_silent_predecessors_are_forgotten() {
     let mut world = three_of_five();
     world.start(3);
