@@ -215,6 +215,12 @@ impl Engine {
         check_member(&self.inner.cluster.lock(), ClusterConfig::has_caught_up)
     }
 
+    /// Returns whether the node takes some member for crashed or cut off, rather than stopped.
+    #[must_use]
+    pub fn has_outage(&self) -> bool {
+        self.inner.has_outage()
+    }
+
     /// Returns the reason why quorums fail even if owners respond, if there is one: slots are suspended, or
     /// no majority renews this node's lease.
     #[cfg(feature = "redis")]

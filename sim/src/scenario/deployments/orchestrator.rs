@@ -162,10 +162,22 @@ impl Run {
 
     pub(super) async fn reach(&self, goal: Goal) -> Option<()> {
         let amiss = async || {
+            if self.setup.variant == Variant::StopFirst {
+                self.check_no_outage();
+            }
             let engine = self.cluster.engines().find(|engine| !self.has_reached(engine, goal))?;
             Some(format!("{} is not {goal:?}", engine.node()))
         };
         self.supervise("started nodes become ready members", amiss).await
+    }
+
+    /// A node that assumes an outage does not protect the keys in use, but that resets one only rarely.
+    fn check_no_outage(&self) {
+        for engine in self.cluster.engines().filter(|engine| engine.check_caught_up().is_ok()) {
+            require(&self.cluster, !engine.has_outage(), "a graceful stop is no outage", || {
+                format!("{} takes a stopped member for crashed", engine.node())
+            });
+        }
     }
 
     fn has_reached(&self, engine: &Engine, goal: Goal) -> bool {
