@@ -1,5 +1,6 @@
 //! Reads peers' clocks over the network, and checks this node's clock against them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,9 +47,18 @@ impl Runtime {
             until_round -= 1;
             if until_round == 0 || self.replica.clock.is_in_doubt() {
                 until_round = JUDGEMENTS_PER_ROUND;
+                self.forget_former_clocks();
                 self.read_clocks(&mut turn);
             }
         }
+    }
+
+    /// A member that crashes never says goodbye, so its clock is forgotten once it has been removed.
+    fn forget_former_clocks(&self) {
+        let mut current = BTreeSet::from_iter(self.connected_peers());
+        let Some(known) = self.replica.cluster.lock().configuration().cloned() else { return };
+        current.extend(known.members().iter().map(|member| member.node.clone()));
+        self.replica.clock.forget_former(&current);
     }
 
     fn read_clocks(self: &Arc<Self>, turn: &mut usize) {

@@ -15,6 +15,7 @@ mod skew;
 
 use std::cell::Cell;
 use std::cmp;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -316,6 +317,11 @@ impl NodeClock {
     /// Forgets the clock of a peer that has left.
     pub(crate) fn forget(&self, peer: &NodeId) {
         self.skew.lock().forget(peer);
+    }
+
+    /// Forgets the clocks of former members. See [`Skew::forget_former`].
+    pub(crate) fn forget_former(&self, current: &BTreeSet<NodeId>) {
+        self.skew.lock().forget_former(|peer| current.contains(peer));
     }
 
     /// Starts judging the local clock against the peers'. Call it once the clocks of all reachable peers have

@@ -159,6 +159,14 @@ impl Skew {
         self.peers.remove(peer);
     }
 
+    /// Forgets the peers that are not current, because their old readings could outvote the others. They are kept
+    /// while fewer than two others remain, since two clocks cannot tell which of them is wrong.
+    pub(crate) fn forget_former(&mut self, is_current: impl Fn(&NodeId) -> bool) {
+        if self.peers.keys().filter(|peer| is_current(peer)).count() >= 2 {
+            self.peers.retain(|peer, _| is_current(peer));
+        }
+    }
+
     /// Returns whether there is a reading of this incarnation's clock.
     pub(crate) fn knows(&self, peer: &NodeId, incarnation: u64) -> bool {
         self.peers

@@ -211,3 +211,19 @@ fn number_of_tracked_peers_is_limited() {
     assert!(!skew.read(&name(PEERS_LIMIT), 1, reading(1_000, 0, 10)));
     assert!(skew.read(&name(0), 1, reading(1_000, 0, 10)));
 }
+
+#[test]
+fn former_members_outvote_the_current_ones_only_if_those_are_too_few() {
+    let peers = [1, 2, 3, 4, 5].map(name);
+    for (current, is_faulty) in [(2, false), (1, true)] {
+        let mut skew = Skew::new(500, 0);
+        // All clocks were set forward after the last readings of the former members.
+        for (index, peer) in peers.iter().enumerate() {
+            let wall_ms = if index < current { 2_000 } else { 0 };
+            assert!(skew.read(peer, 1, SkewSample { sent_ms: 0, received_ms: 0, wall_ms }));
+        }
+        skew.settle();
+        skew.forget_former(|peer| peers[..current].contains(peer));
+        assert_eq!(skew.judge(2_000, 0).fault.is_some(), is_faulty);
+    }
+}
