@@ -173,7 +173,7 @@ impl Run {
 
     /// A node that assumes an outage does not protect the keys in use, but that resets one only rarely.
     fn check_no_outage(&self) {
-        for engine in self.cluster.engines().filter(|engine| engine.check_caught_up().is_ok()) {
+        for engine in self.cluster.engines() {
             require(&self.cluster, !engine.has_outage(), "a graceful stop is no outage", || {
                 format!("{} takes a stopped member for crashed", engine.node())
             });
