@@ -172,6 +172,7 @@ async fn newcomer_is_not_ready_before_the_restarted_members_admit_it() {
     world.cluster(3).fill(|_| Hlc::MAX, now);
     world.cluster(3).note_readiness(true, now);
     assert!(!world.cluster(3).is_ready_early());
+    (1..3).for_each(|node| world.start(node));
     assert!(time_to_ready(&mut world, 3, true, REBALANCE_AFTER + SOON).is_some());
     assert!(world.cluster(3).is_established());
 }
