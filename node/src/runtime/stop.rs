@@ -125,8 +125,9 @@ impl Runtime {
             }
         };
         match self.end(departure, GOODBYE_TIMEOUT, send).await {
-            // No node remains at which deleted keys could return.
-            Err(NodeError::IncompleteHandover { .. }) if self.does_data_end() => {}
+            // No node remains that could lack writes, or at which deleted keys could return.
+            Err(NodeError::Unacknowledged { .. } | NodeError::IncompleteHandover { .. })
+                if self.does_data_end() => {}
             ended => ended?,
         }
         check_handed_over(slots).and(saved.map_err(NodeError::Snapshot))
