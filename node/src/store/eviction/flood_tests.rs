@@ -1,6 +1,6 @@
-//! Tests of a store that is flooded with large new keys.
+//! Tests of a store that is flooded with large new keys or with tombstones.
 
-use rumour_crdt::{Hlc, Minter};
+use rumour_crdt::{ActorId, Hlc, Minter};
 
 use super::probation::Victim;
 use crate::store::tests::{get, limited, write};
@@ -11,6 +11,15 @@ const POLICIES: [EvictionPolicy; 2] = [EvictionPolicy::AllKeysLfu, EvictionPolic
 
 fn fill(store: &Store, minter: &mut Minter, number: usize) {
     write(store, minter, format!("filler{number}").as_bytes(), Some(&[b'.'; 8_000]), 1000);
+}
+
+fn set_in_transit(store: &Store, is_in_transit: fn(&[u8]) -> bool) {
+    store.set_hooks(Hooks {
+        is_in_transit: Box::new(move |key, _| is_in_transit(key)),
+        has_share: Box::new(|_| false),
+        clock: Box::new(Hlc::default),
+        evicted: Box::new(|_| ()),
+    });
 }
 
 /// Writes twice the limit, and asserts that `keys` small keys survive if they are read after each write.
@@ -55,14 +64,32 @@ fn keys_in_use_survive_large_newcomers_within_their_share() {
 fn key_in_use_survives_when_all_others_are_unacknowledged() {
     for policy in POLICIES {
         let (store, mut minter) = limited(policy, LIMIT);
-        store.set_hooks(Hooks {
-            is_in_transit: Box::new(|key, _| key.starts_with(b"filler")),
-            has_share: Box::new(|_| false),
-            clock: Box::new(Hlc::default),
-            evicted: Box::new(|_| ()),
-        });
+        set_in_transit(&store, |key| key.starts_with(b"filler"));
         assert_keys_survive_flood(&store, &mut minter, 1);
     }
+}
+
+#[test]
+fn tombstones_of_a_peer_displace_no_key_while_own_writes_are_unacknowledged() {
+    for policy in POLICIES {
+        let (store, _) = limited(policy, LIMIT);
+        // The queues judge by time, so every record that is newer than their oldest write seems to be in them.
+        set_in_transit(&store, |_| true);
+        let mut peer = Minter::new(ActorId::new(2));
+        (0..10).for_each(|number| fill(&store, &mut peer, number));
+        for number in 0..500 {
+            write(&store, &mut peer, format!("{number:01000}").as_bytes(), None, 1000);
+        }
+        assert_eq!(store.len(), 10);
+        assert!(store.memory_use().used_bytes <= LIMIT);
+    }
+}
+
+#[test]
+fn no_key_is_evicted_once_another_thread_has_made_room() {
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, LIMIT);
+    (0..10).for_each(|number| fill(&store, &mut minter, number));
+    assert_eq!((store.free_some(), store.len()), (None, 10));
 }
 
 #[test]

@@ -212,7 +212,11 @@ impl Store {
     fn free_some(&self) -> Option<Room> {
         let limit = self.memory.bytes_limit();
         let has_excess_dead = self.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
-        if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() || self.evict_some() {
+        if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() {
+            return None;
+        }
+        // Another thread may have removed the dead records while this one was looking for them.
+        if !self.memory.exceeded() || self.evict_some() {
             return None;
         }
         // A search would lock every shard for each write, and could only shrink the tombstone queues.

@@ -373,8 +373,9 @@ impl Store {
                 let found =
                     shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, queued.hash).next();
                 let Some(record) = found.filter(|record| is_it(record, shard.actors())) else { continue };
-                let is_queued =
-                    record.look(shard.actors(), |held| self.may_be_unacknowledged(index, record.key(), held));
+                let is_queued = record.look(shard.actors(), |held| {
+                    !self.was_ended_by_peer(held) && self.may_be_unacknowledged(index, record.key(), held)
+                });
                 if is_queued || self.is_unevictable(record.key(), queued.hash) {
                     spared = Some(queued);
                 } else {
@@ -386,6 +387,12 @@ impl Store {
             shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
             has_gone
         })
+    }
+
+    /// Returns whether a dead record holds only a peer's write. That peer delivers it, so sparing it here would cost a
+    /// live key for nothing.
+    fn was_ended_by_peer(&self, held: Held<'_>) -> bool {
+        matches!(held, Held::Entry(entry) if entry.contents().is_none() && entry.newest().actor != self.actor)
     }
 
     pub(in crate::store) fn remove(
