@@ -153,6 +153,8 @@ fn release_only_deletes_of_an_isolated_node_survive_two_moves_of_its_slots() {
 
     nodes[5].signal("STOP");
     nodes[..5].iter().for_each(|node| node.signal("CONT"));
+    // A connection can outlast the pause, and a node that still has one would admit `f` again.
+    wait_all_list(&nodes[..5], &["a healthy", "b healthy", "c healthy", "d healthy", "e healthy", "f down"]);
     wait_settled(&nodes[..5]);
     nodes.remove(4).kill();
     wait_settled(&nodes[..4]);
@@ -162,11 +164,9 @@ fn release_only_deletes_of_an_isolated_node_survive_two_moves_of_its_slots() {
     wait_for("exactly the deleted keys are gone", RETURN_LIMIT, || {
         let values = client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("GET {key}"))));
         let expected = |is_deleted: bool| if is_deleted { Reply::Nil } else { Reply::bulk("old") };
+        let replies = keys.iter().zip(&values).zip(&is_owned);
         let wrong =
-            values.iter().zip(&is_owned).filter(|(value, is_deleted)| **value != expected(**is_deleted));
-        match wrong.count() {
-            0 => Ok(()),
-            wrong => Err(format!("{wrong} wrong keys, of {} deleted", owned.len())),
-        }
+            Vec::from_iter(replies.filter(|((_, value), is_deleted)| **value != expected(**is_deleted)));
+        wrong.first().map_or(Ok(()), |first| Err(format!("{} wrong replies, first {first:?}", wrong.len())))
     });
 }
