@@ -1,10 +1,11 @@
 //! Tests of a store that is flooded with large new keys or with tombstones.
 
-use rumour_crdt::{ActorId, Hlc, Minter};
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
 use super::probation::Victim;
 use crate::store::tests::{get, limited, write};
-use crate::store::{EvictionPolicy, Hooks, Store};
+use crate::store::{Delivery, EvictionPolicy, Hooks, Store};
 
 const LIMIT: u64 = 250_000;
 const POLICIES: [EvictionPolicy; 2] = [EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru];
@@ -83,6 +84,17 @@ fn tombstones_of_a_peer_displace_no_key_while_own_writes_are_unacknowledged() {
         assert_eq!(store.len(), 10);
         assert!(store.memory_use().used_bytes <= LIMIT);
     }
+}
+
+#[test]
+fn tombstone_that_was_derived_from_a_peers_value_is_spared_while_it_is_queued() {
+    let (store, _) = limited(EvictionPolicy::AllKeysLru, LIMIT);
+    set_in_transit(&store, |_| true);
+    let stamp = Minter::new(ActorId::new(2)).mint(1000, None);
+    let value = Entry::value(Bytes::from_static(b"v"), None, stamp, None);
+    let derived = value.without_removed(None, 1000, |_| true).expect("the value counts as removed");
+    store.apply(b"k", derived, 1000, Delivery::AsHeld, |_, _| false);
+    assert_eq!((store.evict_dead(), store.tombstones()), (false, 1));
 }
 
 #[test]

@@ -390,9 +390,11 @@ impl Store {
     }
 
     /// Returns whether a dead record holds only a peer's write. That peer delivers it, so sparing it here would cost a
-    /// live key for nothing.
+    /// live key for nothing. A derived stamp may have been made here, whatever actor it names.
     fn was_ended_by_peer(&self, held: Held<'_>) -> bool {
-        matches!(held, Held::Entry(entry) if entry.contents().is_none() && entry.newest().actor != self.actor)
+        let Held::Entry(entry) = held else { return false };
+        let newest = entry.newest();
+        entry.contents().is_none() && newest.actor != self.actor && !newest.is_derived()
     }
 
     pub(in crate::store) fn remove(
