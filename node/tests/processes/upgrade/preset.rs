@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-use super::{replace_under_load, start_released, start_released_cluster, wait_settled};
-use crate::support::{Client, Reply, Spec, TempDir, local};
+use super::{replace_under_load, start_released, start_released_nodes, wait_settled};
+use crate::support::{Client, Reply, Spec, TempDir, free_ports, local};
+
+/// The preset's own Sentinel port would lie among the ports that the system assigns to clients.
+fn one_redis(spec: Spec) -> Spec {
+    spec.with("--preset", "one-redis").with("--sentinel", &local(free_ports(1)).to_string())
+}
 
 /// Increments the counter, and records its value unless the command was refused.
 fn increment(values: &mut Vec<i64>, port: u16) {
@@ -17,7 +22,7 @@ fn increment(values: &mut Vec<i64>, port: u16) {
 #[ignore = "needs the binary of the previous release"]
 fn release_only_preset_counts_exactly_through_an_upgrade_and_a_downgrade() {
     let dir = TempDir::new();
-    let (specs, mut nodes) = start_released_cluster(&dir, ("--preset", "one-redis"));
+    let (specs, mut nodes) = start_released_nodes(&dir, 3, one_redis);
     let mut values: [Vec<i64>; 3] = Default::default();
     replace_under_load(
         (&specs, &mut nodes),
@@ -41,7 +46,7 @@ fn release_only_preset_counts_exactly_through_an_upgrade_and_a_downgrade() {
 #[ignore = "needs the binary of the previous release"]
 fn release_only_preset_fails_over_between_the_releases() {
     let dir = TempDir::new();
-    let (specs, mut nodes) = start_released_cluster(&dir, ("--preset", "one-redis"));
+    let (specs, mut nodes) = start_released_nodes(&dir, 3, one_redis);
     // Each crashed node returns upgraded. The first by name is the primary until the last old node has gone.
     for (count, crashed) in (1..).zip([0, 0, 1, 0, 2, 0]) {
         let survivor = (crashed + 1) % nodes.len();
