@@ -125,7 +125,7 @@ impl Runtime {
             }
         };
         match self.end(departure, GOODBYE_TIMEOUT, send).await {
-            // No node remains that could lack writes, or at which deleted keys could return.
+            // The whole cluster stops without snapshots, so undelivered writes and deletes no longer matter.
             Err(NodeError::Unacknowledged { .. } | NodeError::IncompleteHandover { .. })
                 if self.does_data_end() => {}
             ended => ended?,

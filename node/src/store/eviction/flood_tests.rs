@@ -74,7 +74,7 @@ fn key_in_use_survives_when_all_others_are_unacknowledged() {
 fn tombstones_of_a_peer_displace_no_key_while_own_writes_are_unacknowledged() {
     for policy in POLICIES {
         let (store, _) = limited(policy, LIMIT);
-        // The queues judge by time, so every record that is newer than their oldest write seems to be in them.
+        // A replication queue reports every record as in transit that is newer than its oldest write.
         set_in_transit(&store, |_| true);
         let mut peer = Minter::new(ActorId::new(2));
         (0..10).for_each(|number| fill(&store, &mut peer, number));

@@ -153,7 +153,7 @@ fn release_only_deletes_of_an_isolated_node_survive_two_moves_of_its_slots() {
 
     nodes[5].signal("STOP");
     nodes[..5].iter().for_each(|node| node.signal("CONT"));
-    // A connection can outlast the pause, and a node that still has one would admit `f` again.
+    // A resumed node may still count `f` as connected, and would admit it again after its removal.
     wait_all_list(&nodes[..5], &["a healthy", "b healthy", "c healthy", "d healthy", "e healthy", "f down"]);
     wait_settled(&nodes[..5]);
     nodes.remove(4).kill();

@@ -389,8 +389,8 @@ impl Store {
         })
     }
 
-    /// Returns whether a dead record holds only a peer's write. That peer delivers it, so sparing it here would cost a
-    /// live key for nothing. A derived stamp may have been made here, whatever actor it names.
+    /// Returns whether a dead record holds only a peer's write. That peer replicates the write, so this node may evict
+    /// the record at once. A derived stamp does not count, because this node may have made it from a peer's stamp.
     fn was_ended_by_peer(&self, held: Held<'_>) -> bool {
         let Held::Entry(entry) = held else { return false };
         let newest = entry.newest();
