@@ -149,8 +149,8 @@ pub(crate) struct ClusterConfig {
     away: BTreeMap<u64, Instant>,
     /// Whether a majority was connected at the latest tick.
     had_majority: bool,
-    /// The members in `away` that this node has not met, and has only just learned of.
-    connecting: BTreeSet<u64>,
+    /// The members in `away` that this node has not met, and has only just learned of, each with how long it has been silent.
+    connecting: BTreeMap<u64, Duration>,
     pub(crate) maintenance: Maintenance,
     /// When each connected non-member may be admitted.
     admission_due: BTreeMap<u64, Instant>,
@@ -224,7 +224,7 @@ impl ClusterConfig {
             ended: Ended::default(),
             away: BTreeMap::new(),
             had_majority: false,
-            connecting: BTreeSet::new(),
+            connecting: BTreeMap::new(),
             maintenance: Maintenance::default(),
             admission_due: BTreeMap::new(),
             stopped: StoppedNames::new(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::blocker::DOWN_REPORT_DELAY;
 use super::{ClusterConfig, ConfigProgress};
 use crate::base::consistency::Consistency;
 use crate::cluster::placement::Share;
@@ -59,13 +60,19 @@ impl ClusterConfig {
         holders.all(|node| *node == self.me || self.is_met(&node.node) || self.is_dead(node))
     }
 
-    /// Returns the members that are down but not known to be dead. A member gets the time to connect only if it is new,
-    /// or while this node is joining.
+    /// Returns the members that are down but not known to be dead.
+    ///
+    /// A member gets the whole time to connect only if the latest change added it, or while this node is joining. Any
+    /// other gets a shorter time, because this node must know of an outage before it becomes ready. That time still
+    /// covers nodes that start together, which repeat a lost dial after about 1 s.
     pub(crate) fn unexplained_absences(&self) -> Vec<u64> {
         let former = self.owners.as_ref().map(|owners| owners.former_members()).unwrap_or_default();
+        let is_late = |member: &Share| {
+            self.connecting.get(&member.incarnation).is_some_and(|waited| *waited >= DOWN_REPORT_DELAY)
+        };
         let is_out = |member: &Share| {
             self.is_known_down(member)
-                || self.is_down(member) && former.contains(member) && !self.is_joining()
+                || self.is_down(member) && former.contains(member) && is_late(member) && !self.is_joining()
         };
         let unreachable = self.members().iter().filter(|member| is_out(member) && !self.is_dead(member));
         unreachable.map(|member| member.incarnation).collect()
@@ -78,7 +85,7 @@ impl ClusterConfig {
 
     /// Returns whether a member is down, and not merely new to this node.
     pub(super) fn is_known_down(&self, member: &Share) -> bool {
-        self.is_down(member) && (!self.connecting.contains(&member.incarnation) || self.is_dead(member))
+        self.is_down(member) && (!self.connecting.contains_key(&member.incarnation) || self.is_dead(member))
     }
 
     /// Postpones overdue removals and suspensions when a majority returns. The links of a healed partition come back
@@ -95,8 +102,9 @@ impl ClusterConfig {
     /// Records which of the silent members are new to this node.
     pub(super) fn note_connecting(&mut self, now: Instant) {
         let was_met = |member: u64| self.peers.values().any(|peer| peer.share.incarnation == member);
-        let recent = self.away.iter().filter(|(_, since)| now < **since + CONNECTING_LIMIT);
-        self.connecting = recent.map(|(member, _)| *member).filter(|member| !was_met(*member)).collect();
+        let waits = self.away.iter().map(|(member, since)| (*member, now.saturating_duration_since(*since)));
+        self.connecting =
+            waits.filter(|(member, waited)| *waited < CONNECTING_LIMIT && !was_met(*member)).collect();
     }
 }
 

@@ -174,6 +174,23 @@ async fn former_owner_that_has_moved_on_does_not_keep_a_quorum_possible() {
     assert!(!cluster.may_answer(level, 0, 0));
 }
 
+/// A node joins, and another leaves before this node has connected to the newcomer.
+#[tokio::test(start_paused = true)]
+async fn member_that_is_still_being_dialed_is_no_outage_when_slots_move_again() {
+    let two = configuration(2);
+    let three = two.followed_by(configuration(3).members().to_vec()).unwrap();
+    let newcomers = three.followed_by(members([0, 2])).unwrap();
+    let (mut cluster, began) = (first_member_of(&two), Instant::now());
+    cluster.is_established = true;
+    for (known, after_ms) in [(&three, 0), (&newcomers, 300), (&newcomers, 1_500)] {
+        cluster.learn(known, 1);
+        cluster.record_absences(&[1].into(), began + Duration::from_millis(after_ms));
+        assert_eq!(cluster.unexplained_absences(), Vec::<u64>::new(), "after {after_ms} ms");
+    }
+    cluster.record_absences(&[1].into(), began + Duration::from_millis(2_500));
+    assert_eq!(cluster.unexplained_absences(), [2]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_quorum_is_possible_once_the_lease_has_expired_and_most_members_are_down() {
     let (three, replicas) = (configuration(3), copies(1));
