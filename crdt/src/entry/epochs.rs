@@ -110,6 +110,10 @@ impl Entry {
         }
         seen.prune(ENTRY_DOTS_LIMIT);
         high.seen = seen;
+        // A redelivery that is merged in order would record the losing expiry even in a full vector, and so change it.
+        if !high.overlaps(other) {
+            high.record_losing_expiry(other);
+        }
         high.contents
             .iter_mut()
             .for_each(|kept| kept.set_unbroken_since(unbroken_since[0].max(unbroken_since[1])));

@@ -293,9 +293,21 @@ impl Entry {
         record_replaced_expiry(&mut self.seen, replaced, by)
     }
 
+    /// Records the losing expiry of two states whose vectors have been joined. Returns whether the vector changed.
+    pub(super) fn record_losing_expiry(&mut self, other: &Self) -> bool {
+        let expiries = self.losing_expiry(other);
+        let is_new = expiries.is_some_and(|(losing, winning)| self.record_replaced_expiry(losing, winning));
+        if is_new {
+            // The join may have pruned a later write by the expiry's writer, which a redelivery would add.
+            self.seen.join(&other.seen);
+            self.seen.prune(ENTRY_DOTS_LIMIT);
+        }
+        is_new
+    }
+
     /// Returns the stamps of the last-writer-wins expiries of two states of one epoch, the losing one first, if both
     /// have changed their expiry.
-    pub(super) fn losing_expiry(&self, other: &Self) -> Option<(Stamp, Stamp)> {
+    fn losing_expiry(&self, other: &Self) -> Option<(Stamp, Stamp)> {
         let ours = self.expiry_register.as_ref()?.stamps().last()?;
         let theirs = other.expiry_register.as_ref()?.stamps().last()?;
         (self.stamp == other.stamp).then(|| (ours.min(theirs), ours.max(theirs)))

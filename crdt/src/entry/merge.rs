@@ -66,9 +66,7 @@ impl Entry {
             merged.report(|| Conflict { element: None, losing: loser.side(), winning: winner.side() });
         }
         merged.changed = self.merge_seen(other, self.expiry_join_order(other).unwrap_or(order));
-        if let Some((losing, winning)) = self.losing_expiry(other) {
-            merged.changed |= self.record_replaced_expiry(losing, winning);
-        }
+        merged.changed |= self.record_losing_expiry(other);
         merged.changed |= self.merge_contents(other, merged);
         if let Some(changed) = self.merge_competing_expiries(other) {
             merged.changed |= changed;

@@ -440,6 +440,34 @@ fn expiry_merge_is_idempotent_with_full_vectors() {
     }
 }
 
+/// Regression test from the property tests: a full vector recorded a losing expiry only when it was delivered again.
+#[test]
+fn redelivery_of_a_losing_expiry_leaves_a_full_vector_unchanged() {
+    use ExpiryPolicy::{LastWriter, Longest};
+    let delete = Entry::tombstone(stamp(20, 2, 1), None);
+    let full = |actors: [u64; 2]| {
+        let lost = actors.map(|actor| value("lost", stamp(1, actor, 1), None));
+        lost.iter().fold(delete.clone(), |entry, lost| merged(&entry, lost))
+    };
+    let loser = counted(Some(full([3, 4])), 1, stamp(25, 5, 1));
+    let loser = ending(&loser, LastWriter, Some(100), stamp(40, 5, 2));
+    // This vector has a later write by the writer of the losing expiry.
+    let rival = ending(&loser, Longest, Some(150), stamp(45, 5, 3));
+    let rival = ending(&rival, Longest, Some(160), stamp(46, 8, 1));
+    let bases = [None, Some(Entry::tombstone(stamp(1, 3, 1), None)), Some(full([6, 7]))];
+    for (base, policy) in bases.iter().flat_map(|base| [(base, LastWriter), (base, Longest)]) {
+        let winner = counted(base.clone(), 1, stamp(30, 1, 1));
+        let winner = ending(&winner, LastWriter, Some(200), stamp(50, 1, 2));
+        let winner = ending(&winner, policy, Some(300), stamp(60, 1, 3));
+        for (into, from) in [(&winner, &loser), (&loser, &winner), (&winner, &rival), (&rival, &winner)] {
+            let mut both = merged(into, from);
+            assert_eq!((ends(&both), both.counted_integer()), (Some(300), Some(2)));
+            let again = Entry::merge(&mut both, from);
+            assert_eq!((again.changed, again.conflicts), (false, 0), "{into:?} and {from:?}");
+        }
+    }
+}
+
 #[test]
 fn invalidation_tombstone_loses_to_later_writes() {
     let tagged = value("old", stamp(5, 9, 3), None).tagged(tags(vec![7, 3, 7]));
