@@ -110,7 +110,8 @@ impl Entry {
         }
         seen.prune(ENTRY_DOTS_LIMIT);
         high.seen = seen;
-        // A redelivery that is merged in order would record the losing expiry even in a full vector, and so change it.
+        // The pruning above may have dropped the expiry write that lost. If `other` arrived again, the ordinary merge
+        // would add that write and report a change. Adding it now keeps the merge idempotent.
         if !high.overlaps(other) {
             high.record_losing_expiry(other);
         }

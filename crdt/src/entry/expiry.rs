@@ -293,12 +293,14 @@ impl Entry {
         record_replaced_expiry(&mut self.seen, replaced, by)
     }
 
-    /// Records the losing expiry of two states whose vectors have been joined. Returns whether the vector changed.
+    /// If both states have changed their expiry, adds the write that lost to the version vector. Call this after
+    /// joining the two vectors. Returns whether the vector changed.
     pub(super) fn record_losing_expiry(&mut self, other: &Self) -> bool {
         let expiries = self.losing_expiry(other);
         let is_new = expiries.is_some_and(|(losing, winning)| self.record_replaced_expiry(losing, winning));
         if is_new {
-            // The join may have pruned a later write by the expiry's writer, which a redelivery would add.
+            // The vector now lists the node whose expiry lost, and `other` may know a later write by that node.
+            // Taking that write now means that merging `other` a second time changes nothing.
             self.seen.join(&other.seen);
             self.seen.prune(ENTRY_DOTS_LIMIT);
         }

@@ -440,7 +440,7 @@ fn expiry_merge_is_idempotent_with_full_vectors() {
     }
 }
 
-/// Regression test from the property tests: a full vector recorded a losing expiry only when it was delivered again.
+/// Merging a state a second time must change nothing, even if its expiry lost and the version vector is at its size limit.
 #[test]
 fn redelivery_of_a_losing_expiry_leaves_a_full_vector_unchanged() {
     use ExpiryPolicy::{LastWriter, Longest};
@@ -451,7 +451,7 @@ fn redelivery_of_a_losing_expiry_leaves_a_full_vector_unchanged() {
     };
     let loser = counted(Some(full([3, 4])), 1, stamp(25, 5, 1));
     let loser = ending(&loser, LastWriter, Some(100), stamp(40, 5, 2));
-    // This vector has a later write by the writer of the losing expiry.
+    // In `rival`, node 5 has written again after the expiry that loses.
     let rival = ending(&loser, Longest, Some(150), stamp(45, 5, 3));
     let rival = ending(&rival, Longest, Some(160), stamp(46, 8, 1));
     let bases = [None, Some(Entry::tombstone(stamp(1, 3, 1), None)), Some(full([6, 7]))];
