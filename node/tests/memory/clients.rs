@@ -75,11 +75,13 @@ fn idle_client_releases_its_request_buffer() {
     let before = Region::new(ALLOCATOR);
     for client in &mut clients {
         assert_eq!(client.call(&["SET", "large", &large]), line("+OK"));
+        // The server releases the buffer after it has replied, and before it reads the next request.
+        assert_eq!(client.say("PING"), line("+PONG"));
     }
     assert_eq!(clients[0].say("DEL large").number(), Some(1));
     let stats = before.change();
     let kept = stats.bytes_allocated.saturating_sub(stats.bytes_deallocated);
-    assert!(kept < 8 * MIB, "{kept} bytes are kept");
+    assert!(kept < 4 * MIB, "{kept} bytes are kept");
 }
 
 #[test]
