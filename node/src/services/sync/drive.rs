@@ -7,8 +7,8 @@ use rumour_transport::Peer;
 use tokio::time::Instant;
 
 use super::messages::{Stage, SyncReply};
-use super::sending::{Answered, ask};
-use super::{Report, Step, SyncRequest, SyncScope, SyncService, SyncSession};
+use super::sending::{self, Answered, ask};
+use super::{Report, Step, SyncScope, SyncService, SyncSession};
 use crate::base::worker;
 use crate::peers::{PeerError, actor_of};
 
@@ -46,16 +46,22 @@ impl SyncService {
                 return Err(PeerError::Protocol("eviction began during the session"));
             }
             session.shrink_messages(self.sizes.halvings(link));
-            let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
+            // Building an exchange request already hands its large keys to the log, so it must follow the check.
+            let built = if session.is_exchange_next() { None } else { Some(self.next_step(session).await?) };
             // A backlog may have been announced while the keys were listed.
-            let begins_exchange =
-                !has_exchanged && matches!(step, Step::Send(_, SyncRequest::Exchange { .. }));
+            let begins_exchange = built.is_none() && !has_exchanged;
             has_exchanged |= begins_exchange;
-            let may_check = scope.is_none() && (begins_exchange || replies.is_empty());
-            if may_check && self.is_turn_check_due(link, &step, begins_exchange) {
+            let may_check = scope.is_none()
+                && (begins_exchange || replies.is_empty())
+                && built.as_ref().is_none_or(is_bulk);
+            if may_check && self.is_turn_check_due(link, begins_exchange) {
                 self.check_turn(link, is_first_check).await?;
                 is_first_check = false;
             }
+            let step = match built {
+                Some(step) => step,
+                None => self.next_step(session).await?,
+            };
             let must_wait = matches!(step, Step::Wait);
             match step {
                 Step::Working | Step::Wait => {}
@@ -87,14 +93,14 @@ impl SyncService {
         }
     }
 
-    async fn next_step(&self, session: &mut SyncSession) -> Result<Step, &'static str> {
+    async fn next_step(&self, session: &mut SyncSession) -> Result<Step, PeerError> {
         let mut _pinned = None;
         if self.replica.store.disk().is_some() {
             let mut keys = session.next_keys_to_send();
             _pinned = self.replica.load_for_peer(&mut keys, |at| *at).await;
             session.limit_next_send(keys.len());
         }
-        session.step(&self.replica, Instant::now())
+        session.step(&self.replica, Instant::now()).map_err(PeerError::Protocol)
     }
 
     /// Processes a reply. Returns the combined size of the request and the reply in bytes.
@@ -121,5 +127,14 @@ impl SyncService {
             worker::yield_between_steps().await;
         }
         Ok(bytes)
+    }
+}
+
+/// Returns whether a step's traffic grows with the differences. A session that finds none never checks its turn.
+fn is_bulk(step: &Step) -> bool {
+    match step {
+        Step::Send(_, request) => sending::is_bulk(request),
+        Step::CompareLarge => true,
+        Step::Working | Step::Wait | Step::Settle | Step::Done(_) => false,
     }
 }

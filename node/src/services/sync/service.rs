@@ -16,10 +16,9 @@ use tokio::time::{Instant, sleep};
 
 use super::large::OFFERS_LIMIT;
 use super::messages::Stage;
-use super::sending::is_bulk;
 use super::sizing::MessageSizes;
 use super::turns::{DEFERRED, Turns};
-use super::{Report, Step, SyncScope, SyncSession};
+use super::{Report, SyncScope, SyncSession};
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Peers, actor_of};
@@ -266,12 +265,8 @@ impl SyncService {
         is_complete
     }
 
-    /// Returns whether a session must check its turn before `step`. One that finds no differences never does.
-    pub(super) fn is_turn_check_due(&self, link: &Peer, step: &Step, begins_exchange: bool) -> bool {
-        let is_bulk_request = matches!(step, Step::Send(_, request) if is_bulk(request));
-        if !is_bulk_request && !matches!(step, Step::CompareLarge) {
-            return false;
-        }
+    /// Returns whether a session must check its turn before its next bulk request.
+    pub(super) fn is_turn_check_due(&self, link: &Peer, begins_exchange: bool) -> bool {
         let now = Instant::now();
         let mut syncing = self.syncing.lock();
         let check_at = syncing.under_way.get_mut(link.node()).and_then(|session| session.check_at.as_mut());

@@ -195,8 +195,7 @@ impl SyncSession {
 
     /// Does about one millisecond of work. Returns the next action, or the reason for aborting the session.
     pub(crate) fn step(&mut self, replica: &Replica, now: Instant) -> Result<Step, &'static str> {
-        // Only listing and exchange requests allow other work while they are in flight.
-        if self.asked.values().any(|asked| !matches!(asked, Latest::Versions | Latest::Exchange)) {
+        if self.must_await_reply() {
             return Ok(Step::Wait);
         }
         match self.latest {
@@ -267,6 +266,18 @@ impl SyncSession {
                 Step::Working
             }
         })
+    }
+
+    /// Only listing and exchange requests allow other work while they are in flight.
+    fn must_await_reply(&self) -> bool {
+        self.asked.values().any(|asked| !matches!(asked, Latest::Versions | Latest::Exchange))
+    }
+
+    /// Returns whether the next step builds an exchange request.
+    pub(super) fn is_exchange_next(&self) -> bool {
+        !self.must_await_reply()
+            && !matches!(self.latest, Latest::None | Latest::Done)
+            && self.is_exchange_due()
     }
 
     fn is_exchange_due(&self) -> bool {
