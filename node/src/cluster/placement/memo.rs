@@ -4,7 +4,6 @@
 //! application tests and the simulator, need the same tables. The table of one configuration is also needed
 //! again as the former table of the next.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -12,45 +11,40 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{Assignment, Share, Table};
 
-/// The maximum number of cached tables.
-const TABLES_LIMIT: usize = 16;
+/// The maximum number of cached tables that nothing else uses. Most belong to members that never meet again.
+const UNUSED_TABLES_LIMIT: usize = 1;
 
-static TABLES: Memo<u128, Assignment> = Memo::new(TABLES_LIMIT);
+static TABLES: Tables = Tables(Mutex::new(Vec::new()));
 
-/// The latest results of a pure function.
-pub(super) struct Memo<K, V> {
-    results: Mutex<VecDeque<(K, Arc<V>)>>,
-    limit: usize,
-}
+/// The tables by their [`key`], oldest first.
+struct Tables(Mutex<Vec<(u128, Arc<Assignment>)>>);
 
-impl<K: PartialEq, V> Memo<K, V> {
-    pub(super) const fn new(limit: usize) -> Self {
-        Self { results: Mutex::new(VecDeque::new()), limit }
-    }
-
-    pub(super) fn get_or_compute(&self, key: K, compute: impl FnOnce() -> V) -> Arc<V> {
-        let known = |results: &VecDeque<(K, Arc<V>)>| {
-            results.iter().find(|(other, _)| *other == key).map(|(_, result)| result.clone())
+impl Tables {
+    fn get_or_compute(&self, members: &[Share], per_slot: usize) -> Arc<Assignment> {
+        let key = key(members, per_slot);
+        let find = |tables: &[(u128, Arc<Assignment>)]| {
+            tables.iter().find(|(other, _)| *other == key).map(|(_, table)| Arc::clone(table))
         };
-        if let Some(result) = known(&self.results.lock()) {
-            return result;
+        if let Some(table) = find(&self.0.lock()) {
+            return table;
         }
-        // Compute without holding the lock, because other threads may need a different result meanwhile.
-        let result = Arc::new(compute());
-        let mut results = self.results.lock();
-        if known(&results).is_none() {
-            results.push_back((key, result.clone()));
+        // Compute without holding the lock, because other threads may need a different table meanwhile.
+        let table = Arc::new(Table::among(members, per_slot).assignment);
+        let mut tables = self.0.lock();
+        if let Some(table) = find(&tables) {
+            return table;
         }
-        if results.len() > self.limit {
-            results.pop_front();
-        }
-        result
+        let is_unused = |(_, table): &(u128, Arc<Assignment>)| Arc::strong_count(table) == 1;
+        let surplus = tables.iter().filter(|it| is_unused(it)).count().saturating_sub(UNUSED_TABLES_LIMIT);
+        tables.extract_if(.., |it| is_unused(it)).take(surplus).for_each(drop);
+        tables.push((key, Arc::clone(&table)));
+        table
     }
 }
 
 /// Returns the table for `members` with `per_slot` owners per slot.
 pub(super) fn table(members: &[Share], per_slot: usize) -> Arc<Assignment> {
-    TABLES.get_or_compute(key(members, per_slot), || Table::among(members, per_slot).assignment)
+    TABLES.get_or_compute(members, per_slot)
 }
 
 /// Returns a hash of all the inputs to placement.
@@ -65,4 +59,27 @@ fn key(members: &[Share], per_slot: usize) -> u128 {
         hash.update(&weight.get().to_le_bytes());
     }
     hash.digest128()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU16;
+
+    use super::*;
+
+    #[test]
+    fn replacements_leave_only_the_tables_in_use_and_the_latest() {
+        let tables = Tables(Mutex::default());
+        let member = |incarnation| Share {
+            node: format!("n{incarnation}").parse().unwrap(),
+            incarnation,
+            weight: NonZeroU16::MIN,
+            zone: String::new(),
+        };
+        let table_with = |newest| tables.get_or_compute(&[member(0), member(newest)], 1);
+        let in_use = table_with(1);
+        let unused = [2, 3, 4, 5].map(|newest| Arc::downgrade(&table_with(newest)));
+        assert_eq!(unused.map(|table| table.upgrade().is_some()), [false, false, true, true]);
+        assert!(Arc::ptr_eq(&in_use, &table_with(1)));
+    }
 }

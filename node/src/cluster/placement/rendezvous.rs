@@ -1,10 +1,12 @@
 //! Zone-aware weighted rendezvous hashing, with rates adjusted to balance the load.
 
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fair::fair_shares;
-use super::memo::Memo;
 use crate::cluster::slot::SLOTS;
 
 /// The maximum relative deviation of a member's load from its fair share: 3 %, less a margin because slots
@@ -26,8 +28,11 @@ const STEPS_LIMIT: usize = 64;
 /// The maximum number of cached slot orders, of 32 KiB each.
 const SLOT_ORDERS_LIMIT: usize = 32;
 
-/// Caches each member's order of slots. Sorting is half the work of computing a table, which delays quorum operations.
-static SLOT_ORDERS: Memo<NodeId, Vec<u16>> = Memo::new(SLOT_ORDERS_LIMIT);
+/// Caches the orders of slots for the members of the latest table. Sorting is half the work of computing a table, which
+/// delays quorum operations.
+static SLOT_ORDERS: Mutex<SlotOrders> = Mutex::new(BTreeMap::new());
+
+type SlotOrders = BTreeMap<NodeId, Vec<u16>>;
 
 /// The weights and zones of the members, by member index.
 #[derive(Debug, Clone, PartialEq)]
@@ -65,8 +70,12 @@ impl Spread {
         let Field { weights, zones } = field;
         let fair = fair_shares(&weights, &zones, copies);
         let zones_len = zones.iter().max().map_or(0, |zone| zone + 1);
-        let mut spread =
-            Self { zones, zones_len, rates: weights, draws: draws(nodes), quantiles: quantiles() };
+        // The lock is not held meanwhile. A thread that finds the cache empty sorts the slots itself.
+        let mut orders = std::mem::take(&mut *SLOT_ORDERS.lock());
+        let draws = draws(nodes, &mut orders);
+        *SLOT_ORDERS.lock() = orders;
+
+        let mut spread = Self { zones, zones_len, rates: weights, draws, quantiles: quantiles() };
         if copies < nodes.len() {
             let mut paces = vec![Pace { length: STEP, falls: false }; nodes.len()];
             for steps in 0..STEPS_LIMIT {
@@ -168,13 +177,17 @@ impl Draw<'_> {
     }
 }
 
-/// Returns each member's permutation of the quantiles over the slots.
-fn draws(nodes: &[NodeId]) -> Vec<u16> {
+/// Returns each member's permutation of the quantiles over the slots. Leaves only these members in `orders`.
+fn draws(nodes: &[NodeId], orders: &mut SlotOrders) -> Vec<u16> {
+    orders.retain(|node, _| nodes.contains(node));
     let mut draws = vec![0; SLOTS * nodes.len()];
     for (member, node) in nodes.iter().enumerate() {
-        let slots = SLOT_ORDERS.get_or_compute(node.clone(), || slot_order(node));
+        let slots = orders.remove(node).unwrap_or_else(|| slot_order(node));
         for (rank, slot) in slots.iter().enumerate() {
             draws[usize::from(*slot) * nodes.len() + member] = rank as u16;
+        }
+        if orders.len() < SLOT_ORDERS_LIMIT {
+            orders.insert(node.clone(), slots);
         }
     }
     draws
@@ -191,4 +204,21 @@ fn slot_order(node: &NodeId) -> Vec<u16> {
 
 fn quantiles() -> Vec<f64> {
     (0..SLOTS).map(|rank| -libm::log((rank as f64 + 0.5) / SLOTS as f64)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orders_of_former_members_are_dropped_and_the_others_reused() {
+        let nodes = |names: [&str; 2]| names.map(|name| name.parse::<NodeId>().unwrap());
+        let mut orders = SlotOrders::new();
+        draws(&nodes(["a", "b"]), &mut orders);
+        let members = nodes(["b", "c"]);
+        let kept = orders[&members[0]].as_ptr();
+        assert!(draws(&members, &mut orders) == draws(&members, &mut SlotOrders::new()));
+        assert!(orders.keys().eq(&members));
+        assert_eq!(orders[&members[0]].as_ptr(), kept);
+    }
 }
