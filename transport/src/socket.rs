@@ -19,6 +19,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 
+/// The most buffers that one read fills if the kernel merges datagrams. It then writes up to 64 KiB to each, and those
+/// pages stay resident. With all of quinn's 32 buffers, every larger burst would add to the process, up to 2 MiB.
+const MERGED_READS_LIMIT: usize = 8;
+
 /// Opens a UDP socket on `addr` with send and receive buffers of `buffer_bytes` each. Warns if the kernel
 /// grants less.
 pub(crate) fn open_udp(
@@ -180,7 +184,9 @@ impl AsyncUdpSocket for CountingSocket {
         let Some(inner) = inner.as_ref() else {
             return Poll::Pending;
         };
-        let count = ready!(inner.poll_recv(cx, bufs, meta))?;
+        let batch = if self.max_receive_segments > 1 { MERGED_READS_LIMIT } else { usize::MAX };
+        let batch = batch.min(bufs.len()).min(meta.len());
+        let count = ready!(inner.poll_recv(cx, &mut bufs[..batch], &mut meta[..batch]))?;
         let now = Instant::now();
         for (buffer, meta) in bufs.iter_mut().zip(meta).take(count) {
             // A length of zero tells quinn that there is nothing in this buffer.
@@ -236,5 +242,34 @@ impl UdpPoller for Poller {
         this.waiting = None;
         this.socket.full.store(false, Ordering::Release);
         Poll::Ready(writable)
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+
+    #[tokio::test]
+    async fn a_burst_arrives_whole_through_the_first_buffers() {
+        const BURST: usize = quinn::udp::BATCH_SIZE;
+        let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
+        let inner = open_udp(loopback, 128 * 1024, &quinn::TokioRuntime).unwrap();
+        let socket = CountingSocket::new(inner, Arc::default(), Arc::default()).unwrap();
+        let sender = std::net::UdpSocket::bind(loopback).unwrap();
+        for _ in 0..BURST {
+            sender.send_to(&[1; 100], socket.local_addr).unwrap();
+        }
+
+        let mut buffers = [[0; 100]; BURST];
+        let mut received = 0;
+        while received < BURST {
+            let mut slices = buffers.each_mut().map(|buffer| IoSliceMut::new(buffer));
+            let mut meta = [RecvMeta::default(); BURST];
+            received += poll_fn(|cx| socket.poll_recv(cx, &mut slices, &mut meta)).await.unwrap();
+        }
+        let touched = buffers.iter().filter(|buffer| **buffer != [0; 100]).count();
+        assert!(socket.max_receive_segments > 1, "the kernel merges datagrams");
+        assert!(touched <= MERGED_READS_LIMIT, "{touched} buffers were written");
     }
 }
