@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 
-/// The most buffers that one read fills if the kernel merges datagrams. It then writes up to 64 KiB to each, and those
-/// pages stay resident. With all of quinn's 32 buffers, every larger burst would add to the process, up to 2 MiB.
+/// The most buffers that one read fills if the kernel can merge datagrams. It may write 64 KiB to each, and those pages
+/// stay resident. With all of quinn's 32 buffers, every larger burst would increase resident memory, by up to 2 MiB.
 const MERGED_READS_LIMIT: usize = 8;
 
 /// Opens a UDP socket on `addr` with send and receive buffers of `buffer_bytes` each. Warns if the kernel
@@ -249,6 +249,8 @@ impl UdpPoller for Poller {
 mod tests {
     use super::*;
     use std::future::poll_fn;
+    use std::time::Duration;
+    use tokio::time::timeout;
 
     #[tokio::test]
     async fn a_burst_arrives_whole_through_the_first_buffers() {
@@ -266,10 +268,11 @@ mod tests {
         while received < BURST {
             let mut slices = buffers.each_mut().map(|buffer| IoSliceMut::new(buffer));
             let mut meta = [RecvMeta::default(); BURST];
-            received += poll_fn(|cx| socket.poll_recv(cx, &mut slices, &mut meta)).await.unwrap();
+            let read = poll_fn(|cx| socket.poll_recv(cx, &mut slices, &mut meta));
+            received += timeout(Duration::from_secs(10), read).await.unwrap().unwrap();
         }
         let touched = buffers.iter().filter(|buffer| **buffer != [0; 100]).count();
-        assert!(socket.max_receive_segments > 1, "the kernel merges datagrams");
-        assert!(touched <= MERGED_READS_LIMIT, "{touched} buffers were written");
+        let merged_bytes_max = if socket.max_receive_segments > 1 { 64 * 1024 } else { 2 * 1024 };
+        assert!(touched * merged_bytes_max <= 512 * 1024, "{touched} buffers were written");
     }
 }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{Assignment, Share, Table};
 
-/// The maximum number of cached tables that nothing else uses. Most belong to members that never meet again.
+/// The number of unused tables that are kept when a new one is added.
 const UNUSED_TABLES_LIMIT: usize = 1;
 
 static TABLES: Tables = Tables(Mutex::new(Vec::new()));

@@ -70,7 +70,7 @@ impl Spread {
         let Field { weights, zones } = field;
         let fair = fair_shares(&weights, &zones, copies);
         let zones_len = zones.iter().max().map_or(0, |zone| zone + 1);
-        // The lock is not held meanwhile. A thread that finds the cache empty sorts the slots itself.
+        // Sort without holding the lock. A thread that finds the cache empty sorts the slots itself.
         let mut orders = std::mem::take(&mut *SLOT_ORDERS.lock());
         let draws = draws(nodes, &mut orders);
         *SLOT_ORDERS.lock() = orders;
@@ -216,9 +216,10 @@ mod tests {
         let mut orders = SlotOrders::new();
         draws(&nodes(["a", "b"]), &mut orders);
         let members = nodes(["b", "c"]);
-        let kept = orders[&members[0]].as_ptr();
         assert!(draws(&members, &mut orders) == draws(&members, &mut SlotOrders::new()));
         assert!(orders.keys().eq(&members));
-        assert_eq!(orders[&members[0]].as_ptr(), kept);
+
+        orders.values_mut().for_each(|order| order.sort_unstable());
+        assert!(draws(&members, &mut orders).is_sorted(), "the cached orders are used");
     }
 }

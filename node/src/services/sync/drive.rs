@@ -46,7 +46,7 @@ impl SyncService {
                 return Err(PeerError::Protocol("eviction began during the session"));
             }
             session.shrink_messages(self.sizes.halvings(link));
-            // Building an exchange request already hands its large keys to the log, so it must follow the check.
+            // An exchange request is built only after the turn check, because building it hands large keys to the log.
             let built = if session.is_exchange_next() { None } else { Some(self.next_step(session).await?) };
             // A backlog may have been announced while the keys were listed.
             let begins_exchange = built.is_none() && !has_exchanged;
