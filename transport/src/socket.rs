@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 
-/// The most buffers that one read fills if the kernel can merge datagrams. It may write 64 KiB to each, and those pages
-/// stay resident. With all of quinn's 32 buffers, every larger burst would increase resident memory, by up to 2 MiB.
+/// The maximum number of buffers per read if the kernel can merge datagrams (GRO). The kernel may then write 64 KiB to
+/// each buffer, and written pages stay resident. Over time, bursts would touch all of quinn's 32 buffers, or 2 MiB.
 const MERGED_READS_LIMIT: usize = 8;
 
 /// Opens a UDP socket on `addr` with send and receive buffers of `buffer_bytes` each. Warns if the kernel

@@ -28,8 +28,8 @@ const STEPS_LIMIT: usize = 64;
 /// The maximum number of cached slot orders, of 32 KiB each.
 const SLOT_ORDERS_LIMIT: usize = 32;
 
-/// Caches the orders of slots for the members of the latest table. Sorting is half the work of computing a table, which
-/// delays quorum operations.
+/// Caches the [`slot_order`] of each member of the latest table. Sorting is half the work of computing a table, and
+/// quorum operations wait for that computation.
 static SLOT_ORDERS: Mutex<SlotOrders> = Mutex::new(BTreeMap::new());
 
 type SlotOrders = BTreeMap<NodeId, Vec<u16>>;

@@ -130,7 +130,7 @@ impl SyncService {
     }
 }
 
-/// Returns whether a step's traffic grows with the differences. A session that finds none never checks its turn.
+/// Returns whether a step's traffic grows with the number of differing keys. Only such steps need a turn check.
 fn is_bulk(step: &Step) -> bool {
     match step {
         Step::Send(_, request) => sending::is_bulk(request),

@@ -268,7 +268,7 @@ impl SyncSession {
         })
     }
 
-    /// Only listing and exchange requests allow other work while they are in flight.
+    /// Returns whether a request in flight blocks the session. Listing and exchange requests do not.
     fn must_await_reply(&self) -> bool {
         self.asked.values().any(|asked| !matches!(asked, Latest::Versions | Latest::Exchange))
     }
