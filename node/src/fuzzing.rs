@@ -62,14 +62,12 @@ pub const MESSAGES: &[Recode] = [
     rpc::<FiguresRequest>(),
     rpc::<snapshot::protocol::Request>(),
     rpc::<reads::ReadRequest>(),
-    rpc::<reads::KeysRequest>(),
     rpc::<reads::ListRequest>(),
     rpc::<invalidation::Invalidated>(),
     rpc::<invalidation::flush::ConfirmFlush>(),
     rpc::<loading::LoadRequest>(),
     rpc::<Poll>(),
     rpc::<rate_limits::RateLimitCounts>(),
-    rpc::<crate::services::routing::Announcement>(),
     rpc::<crate::services::routing::RoutedRequest>(),
     rpc::<forwarding::PayloadPart>(),
     rpc::<crate::services::routing::PassReceipts>(),
@@ -113,13 +111,9 @@ pub const MESSAGES: &[Recode] = [
     rpc::<eviction::HotKeysRequest>(),
     rpc::<locks::RaftRequest>(),
     rpc::<locks::GroupRequest>(),
-    rpc::<forwarding::version_4::QueryRequest>(),
-    rpc::<forwarding::version_4::Forward>(),
-    rpc::<forwarding::version_4::ForwardUpdates>(),
     rpc::<forwarding::AwaitReplication>(),
     rpc::<reads::PositionsRequest>(),
     rpc::<reads::Prompt>(),
-    rpc::<reads::CompareRequest>(),
     rpc::<reads::PullRequest>(),
     rpc::<forwarding::HasMerged>(),
     rpc::<reads::ExportRequest>(),
@@ -129,6 +123,8 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::routing::CompressedAnnouncement>(),
     rpc::<sync::DebtOffer>(),
     [recode::<Traced>, recode::<Ack>],
+    // Random bytes rarely pass the decompression of an announcement.
+    [recode::<crate::services::routing::Announcement> as Recode; 2],
 ]
 .as_flattened();
 

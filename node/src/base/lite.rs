@@ -8,8 +8,7 @@
 //! disconnects one that keeps reporting late. Once no member is connected, it follows any lineage, so that the
 //! members can restart together without it.
 
-/// Release 0.4.0 draws this mark by chance in one of 16 million starts. A longer mark would leave too few random bits to
-/// keep the lite nodes apart.
+/// The high bits of a lite node's incarnation. A longer mark would leave too few random bits to keep lite nodes apart.
 const MARK: u64 = 0x11_7e5a << 40;
 const MARK_BITS: u64 = 0xff_ffff << 40;
 

@@ -9,8 +9,8 @@ pub(crate) const DEFAULT_SKEW: Duration = Duration::from_millis(500);
 /// The largest skew that the timeouts allow for. A program may set a far higher limit to switch off the check of its
 /// clocks, and its waits and its tombstones must still end.
 pub(crate) const COVERED_SKEW_MAX: Duration = Duration::from_secs(60);
-/// How long a peer may leave a replication frame unacknowledged.
-pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a replication frame may take to be acknowledged, and still count as in time.
+const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time within which a crashed member is disconnected, and a key has a primary again.
 pub(crate) const FAILOVER_PATIENCE: Duration = Duration::from_secs(30);
 

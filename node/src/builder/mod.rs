@@ -304,16 +304,15 @@ impl NodeBuilder {
     }
 
     /// Sets the length of the longest string or element that clients may write, from 1 MiB to 512 MiB. Use the same
-    /// value on all nodes. More than the default of 8 MiB applies once every member has version 0.5.0. Published
-    /// messages and the values of loaders and sources always have a limit of 8 MiB.
+    /// value on all nodes. The default is 8 MiB. Published messages and the values of loaders and sources always
+    /// have a limit of 8 MiB.
     pub fn max_value_size(mut self, bytes: u64) -> Self {
         self.sizes.value_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self
     }
 
     /// Sets the size to which clients may grow a collection, from 1 MiB to 4 GiB. Use the same value on all nodes.
-    /// More than the default of 256 MiB applies once every member has version 0.5.0. Merges and snapshots can
-    /// exceed the limit.
+    /// The default is 256 MiB. Merges and snapshots can exceed the limit.
     pub fn max_collection_size(mut self, bytes: u64) -> Self {
         self.sizes.collection_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self

@@ -30,7 +30,7 @@ impl Cache {
     /// Each key is loaded as by [`get_with`](Self::get_with), so the batch waits for the keys that other callers are
     /// loading. `load` is called again if such a load is abandoned or unusable, and for each further 1,000 keys.
     ///
-    /// A failed call counts once towards `pause_after`, but once for each key at nodes of 0.4.0.
+    /// A failed call counts once towards `pause_after`.
     ///
     /// # Errors
     /// Fails like `get_with` if any key fails. The values of other keys may still have been cached.

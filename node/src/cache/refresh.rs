@@ -25,8 +25,7 @@ impl Cache {
     ///
     /// The load continues if the reader is cancelled, until it times out or the node stops.
     ///
-    /// The soft timeout limits the wait for the loader, not the round trips to the key's owners. A node that does not
-    /// own the key waits for the load if the owner runs 0.4.0.
+    /// The soft timeout limits the wait for the loader, not the round trips to the key's owners.
     ///
     /// # Errors
     /// Fails like `get_with`, and with [`CacheError::LoadFailed`] if the task panics.

@@ -257,7 +257,7 @@ pub enum CacheError {
         "the key belongs to a strong namespace: use `Cache::register`, or string commands on the Redis port"
     )]
     Strong,
-    /// The write needs a size limit above the default, which applies only once every member has version 0.5.0.
+    /// Never returned. Release 0.5.0 refused a write above the default size limits while a member ran 0.4.0.
     #[error(
         "the write needs {bytes} bytes, and {limit} is the limit until every member has 0.5.0: upgrade {}",
         .nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")

@@ -24,7 +24,6 @@ pub(crate) enum Failure {
     Unconfirmed(Consistency, [usize; 3]),
     /// The node ceased to accept writes during the operation, or its reply is missing.
     Unknown,
-    // Wire version 4 lacks the variants below.
     WrongType(ValueType),
     Unanswered,
     NotAnInteger,
@@ -54,16 +53,13 @@ impl From<CacheError> for Failure {
 }
 
 impl Failure {
-    /// Converts the error of a list operation to a variant that wire version 4 has.
+    /// Converts the error of a list operation to a variant that the sender of a list job expects.
     pub(crate) fn of_list(error: CacheError) -> Self {
         let counts = |Tally { answered, needed, owners }| [answered, needed, owners];
         match error {
             CacheError::WrongValueType { .. } => Self::NotAList,
             CacheError::KeyFull { bytes, limit } | CacheError::ValueTooLarge { bytes, limit } => {
                 Self::KeyFull { bytes, limit }
-            }
-            CacheError::LimitNeedsUpgrade { nodes, .. } => {
-                nodes.first().cloned().map_or(Self::Unknown, Self::Outdated)
             }
             CacheError::OutOfMemory => Self::OutOfMemory,
             CacheError::Evicted => Self::Evicted,

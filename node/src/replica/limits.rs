@@ -2,10 +2,9 @@
 //!
 //! The limits restrict only what clients write. Data from peers and snapshots may exceed them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
@@ -53,12 +52,10 @@ pub(crate) enum Shortage {
     Queue(String),
 }
 
-/// Checks the sizes of clients' writes. Limits above the defaults apply once all members have wire version 5.
+/// Checks the sizes of clients' writes.
 #[derive(Debug, Default)]
 pub(crate) struct WriteLimits {
     pub(crate) configured: SizeLimits,
-    /// No other lock is taken under this one.
-    old_members: Mutex<BTreeSet<NodeId>>,
     /// At a lite node, the shortages of each connected owner, by incarnation. No other lock is taken under this one.
     pub(crate) shortages: Mutex<BTreeMap<u64, Vec<Shortage>>>,
 }
@@ -68,22 +65,6 @@ impl WriteLimits {
         Self { configured: SizeLimits { value_bytes, collection_bytes }, ..Self::default() }
     }
 
-    pub(crate) fn set_old_members(&self, members: BTreeSet<NodeId>) {
-        *self.old_members.lock() = members;
-    }
-
-    /// Returns the limits that apply now.
-    #[cfg(feature = "redis")]
-    pub(crate) fn current(&self) -> SizeLimits {
-        if self.old_members.lock().is_empty() {
-            return self.configured;
-        }
-        SizeLimits {
-            value_bytes: self.configured.value_bytes.min(VALUE_BYTES_LIMIT),
-            collection_bytes: self.configured.collection_bytes.min(PAYLOAD_BYTES_LIMIT),
-        }
-    }
-
     /// Fails if a string or an element is too long.
     #[inline]
     pub(crate) fn check_value(&self, bytes: usize) -> Result<(), CacheError> {
@@ -91,7 +72,7 @@ impl WriteLimits {
         if bytes > limit {
             return Err(CacheError::ValueTooLarge { bytes, limit });
         }
-        if bytes > VALUE_BYTES_LIMIT { self.check_members(bytes, VALUE_BYTES_LIMIT) } else { Ok(()) }
+        Ok(())
     }
 
     /// Fails if a key's data would be too large.
@@ -101,28 +82,14 @@ impl WriteLimits {
         if bytes > limit {
             return Err(CacheError::KeyFull { bytes, limit });
         }
-        if bytes > PAYLOAD_BYTES_LIMIT { self.check_members(bytes, PAYLOAD_BYTES_LIMIT) } else { Ok(()) }
-    }
-
-    /// Fails if a size exceeds a `limit` of wire version 4, and a member may have that version.
-    #[cold]
-    pub(crate) fn check_members(&self, bytes: usize, limit: usize) -> Result<(), CacheError> {
-        let members = self.old_members.lock();
-        if bytes <= limit || members.is_empty() {
-            return Ok(());
-        }
-        Err(CacheError::LimitNeedsUpgrade { bytes, limit, nodes: members.iter().cloned().collect() })
+        Ok(())
     }
 }
 
 /// Accepts a write that has failed [`WriteLimits::check_payload`] by at most `reserve_bytes`.
 pub(crate) fn allow_reserve(checked: Result<(), CacheError>, reserve_bytes: usize) -> Result<(), CacheError> {
     match checked {
-        Err(CacheError::KeyFull { bytes, limit } | CacheError::LimitNeedsUpgrade { bytes, limit, .. })
-            if bytes - limit <= reserve_bytes =>
-        {
-            Ok(())
-        }
+        Err(CacheError::KeyFull { bytes, limit }) if bytes - limit <= reserve_bytes => Ok(()),
         checked => checked,
     }
 }
@@ -155,18 +122,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn higher_limits_wait_for_old_members() {
+    fn configured_limits_apply_and_a_reserve_extends_them() {
         let limits = WriteLimits::new(VALUE_BYTES_MAX, PAYLOAD_BYTES_MAX);
-        limits.set_old_members(["b", "a"].map(|name| name.parse().expect("a name")).into());
-        assert_eq!(limits.check_value(VALUE_BYTES_LIMIT), Ok(()));
-        let refused = limits.check_value(VALUE_BYTES_LIMIT + 1).expect_err("members are old");
-        assert!(refused.to_string().ends_with("upgrade a, b"), "{refused}");
-        assert!(allow_reserve(limits.check_payload(PAYLOAD_BYTES_LIMIT + 2), 1).is_err());
-        assert_eq!(allow_reserve(limits.check_payload(PAYLOAD_BYTES_LIMIT + 2), 2), Ok(()));
-
-        limits.set_old_members(BTreeSet::new());
         assert_eq!(limits.check_value(VALUE_BYTES_MAX), Ok(()));
         assert_eq!(limits.check_payload(PAYLOAD_BYTES_MAX), Ok(()));
         assert!(matches!(limits.check_value(VALUE_BYTES_MAX + 1), Err(CacheError::ValueTooLarge { .. })));
+
+        let limits = WriteLimits::new(VALUE_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT);
+        assert!(allow_reserve(limits.check_payload(PAYLOAD_BYTES_LIMIT + 2), 1).is_err());
+        assert_eq!(allow_reserve(limits.check_payload(PAYLOAD_BYTES_LIMIT + 2), 2), Ok(()));
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_5};
 use crate::replica::clock::{ClockChange, SkewSample};
 use crate::report::events::Event;
 
@@ -136,7 +136,7 @@ pub(crate) struct ReadClock;
 
 impl Rpc for ReadClock {
     const KIND: u8 = 5;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const MEMBERS_ONLY: bool = false;
     type Reply = ClockReading;
 }

@@ -16,7 +16,7 @@ use crate::base::lite::is_lite;
 use crate::cluster::configuration::ConfigOutcome;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 use crate::progress::OwnerTable;
 use crate::services::replication;
 
@@ -227,9 +227,6 @@ impl Runtime {
     /// Handles a new connection: gossips with the peer and, if it belongs to this cluster, replicates to it
     /// and compares digests.
     pub(super) fn peer_connected(self: &Arc<Self>, peer: &Peer) {
-        if let Err(error) = self.check_supports_lite(peer) {
-            return self.fail(&error);
-        }
         let info = peer.info();
         tracing::info!(peer = %info.node, addr = %info.addr, "connected");
         self.replica.conflicts.record_writer_name(ActorId::new(info.incarnation), &info.node);
@@ -333,7 +330,7 @@ pub(crate) struct Greeting {
 
 impl Rpc for Greeting {
     const KIND: u8 = 1;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Self;
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Runtime;
 use crate::engine::NodeControl;
 use crate::error::{ForgetError, MaintenanceError};
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_5};
 use crate::report::status::{Figures, Status};
 use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus};
 
@@ -83,7 +83,7 @@ pub(crate) struct FiguresRequest;
 
 impl Rpc for FiguresRequest {
     const KIND: u8 = 22;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Figures;
 
     fn encode_reply(figures: &Figures) -> Result<Bytes, PeerError> {

@@ -106,7 +106,6 @@ impl Runtime {
                     continue;
                 }
                 StopStep::AwaitSuccessor if is_overdue => return Release::AllStop(waited),
-                StopStep::Exit if !departure.is_leave && self.may_peers_stop_unannounced() => break,
                 // The snapshot comes first, because the process may be killed during the handover.
                 _ if must_save && hurried_at.is_some() && self.replica.cluster.lock().may_be_succeeded() => {
                     saved = self.snapshot_at_stop(announced).await;
@@ -202,10 +201,8 @@ impl Runtime {
     async fn send_notice(self: Arc<Self>, incarnation: u64) {
         let Some(peer) = self.peers.by_incarnation(incarnation) else { return };
         let notice = self.replica.cluster.lock().stop_notice();
-        if !StopNotice::is_supported_by(&peer) {
-            self.replica.cluster.lock().handle_stop_reply(incarnation, &notice, None);
-        } else if let Ok(reply) = notice.send(&peer, NOTICE_TIMEOUT).await {
-            self.replica.cluster.lock().handle_stop_reply(incarnation, &notice, Some(&reply));
+        if let Ok(reply) = notice.send(&peer, NOTICE_TIMEOUT).await {
+            self.replica.cluster.lock().handle_stop_reply(incarnation, &notice, &reply);
         }
     }
 }

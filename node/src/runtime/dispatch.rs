@@ -24,7 +24,6 @@ use crate::progress::DeliveryRequest;
 use crate::services::Services;
 use crate::services::clients::{ClientRequest, ReplicaLookup};
 use crate::services::eviction::{HotKeysRequest, ReadHints};
-use crate::services::forwarding::version_4::{Forward, ForwardUpdates, QueryRequest};
 use crate::services::forwarding::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, KeepPayload,
     PayloadPart, UploadPart, Work,
@@ -41,14 +40,13 @@ use crate::services::progress::{Confirm, LastConfirmation, MergedRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::RateLimitCounts;
 use crate::services::reads::{
-    CompareRequest, DifferenceRequest, ExportRequest, KeysRequest, ListRequest, PositionsRequest, Prompt,
-    PullRequest, ReadRequest, TransferQuery,
+    DifferenceRequest, ExportRequest, ListRequest, PositionsRequest, Prompt, PullRequest, ReadRequest,
+    TransferQuery,
 };
 use crate::services::removal::VersionsRequest;
 use crate::services::routing::{
-    Announcement, AvailabilityQuery, AwaitHolders, CompressedAnnouncement, EnterReign, Heartbeat, Job,
-    JobKind, JobResult, PassReceipts, ReignDigests, ReignEntries, ReignQuery, ReignVersions, RoutedReply,
-    RoutedRequest, Seal,
+    AvailabilityQuery, AwaitHolders, CompressedAnnouncement, EnterReign, Heartbeat, Job, JobKind, JobResult,
+    PassReceipts, ReignDigests, ReignEntries, ReignQuery, ReignVersions, RoutedReply, RoutedRequest, Seal,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{
@@ -61,10 +59,7 @@ use crate::snapshot::protocol;
 impl Runtime {
     /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
     pub(super) fn is_brief(kind: u8) -> bool {
-        matches!(
-            kind,
-            ReadRequest::KIND | PositionsRequest::KIND | Execute::KIND | Forward::KIND | ForwardUpdates::KIND
-        )
+        matches!(kind, ReadRequest::KIND | PositionsRequest::KIND | Execute::KIND)
     }
 
     /// Returns whether a request of this kind may merge its sender's entries after a wait.
@@ -121,10 +116,8 @@ impl Runtime {
             ReadRequest::KIND => request.serve::<ReadRequest>(reads).await,
             PositionsRequest::KIND => request.serve::<PositionsRequest>(reads).await,
             Prompt::KIND => request.serve::<Prompt>(reads).await,
-            CompareRequest::KIND => request.serve::<CompareRequest>(reads).await,
             PullRequest::KIND => request.serve::<PullRequest>(reads).await,
             TransferQuery::KIND => request.serve::<TransferQuery>(reads).await,
-            KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
             ListRequest::KIND => request.serve::<ListRequest>(reads).await,
             ExportRequest::KIND => request.serve::<ExportRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
@@ -154,21 +147,10 @@ impl Runtime {
             HotKeysRequest::KIND => request.serve::<HotKeysRequest>(eviction).await,
             RaftRequest::KIND => request.serve::<RaftRequest>(locks).await,
             GroupRequest::KIND => request.serve::<GroupRequest>(locks).await,
-            QueryRequest::KIND => self.count_reply(request.serve::<QueryRequest>(self).await?),
-            Forward::KIND => self.count_reply(request.serve::<Forward>(self).await?),
-            ForwardUpdates::KIND => {
-                // The outcome of an update must be sent in any case.
-                let reply = request.serve::<ForwardUpdates>(self).await?;
-                self.count_reply(reply.clone()).or(Ok(reply))
-            }
-            Execute::KIND => {
-                let reply = request.serve::<Execute>(self).await?;
-                self.count_reply(reply.clone()).or(Ok(reply))
-            }
+            Execute::KIND => Ok(self.count_reply(request.serve::<Execute>(self).await?)),
             AwaitDelivery::KIND => request.serve::<AwaitDelivery>(&self.services.forwarding).await,
             HasMerged::KIND => request.serve::<HasMerged>(&self.services.forwarding).await,
             AwaitReplication::KIND => request.serve::<AwaitReplication>(self).await,
-            Announcement::KIND => request.serve::<Announcement>(routing).await,
             CompressedAnnouncement::KIND => request.serve::<CompressedAnnouncement>(routing).await,
             AvailabilityQuery::KIND => request.serve::<AvailabilityQuery>(routing).await,
             Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
@@ -216,14 +198,12 @@ impl Runtime {
         }
     }
 
-    /// Charges a reply to the memory for the Redis port's buffers until it has been sent.
-    fn count_reply(self: &Arc<Self>, reply: Bytes) -> Result<Bytes, RequestRefused> {
+    /// Charges a reply to the memory for the Redis port's buffers until it has been sent. The outcome of an update must
+    /// be sent even if that memory is used up.
+    fn count_reply(self: &Arc<Self>, reply: Bytes) -> Bytes {
         #[cfg(feature = "redis")]
-        let reply = self
-            .answerer()
-            .count(reply)
-            .ok_or_else(|| crate::peers::unavailable("replies to peers use all of the buffer memory"))?;
-        Ok(reply)
+        let reply = self.answerer().count(reply.clone()).unwrap_or(reply);
+        reply
     }
 
     #[cfg(feature = "redis")]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Runtime;
 use crate::cluster::membership::MemberState;
 use crate::error::ForgetError;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of incarnations of one node in a forget request. A node normally knows only a few.
@@ -98,7 +98,7 @@ pub(crate) struct Forgotten {
 
 impl Rpc for Forgotten {
     const KIND: u8 = 10;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

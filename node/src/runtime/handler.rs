@@ -61,7 +61,6 @@ impl Handler for Inbox {
 
     fn connected(&self, peer: Peer) {
         if let Some(runtime) = self.runtime() {
-            runtime.services.removal.track_member_versions();
             runtime.peer_connected(&peer);
         }
     }

@@ -21,8 +21,7 @@ const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval of the join task.
 const JOIN_TICK: Duration = Duration::from_millis(50);
 
-/// How long the join waits for a silent peer that has little data or wire version 4. Sync tracks the progress of all
-/// other copies.
+/// How long the join waits for a silent peer that has little data. Sync tracks the progress of all other copies.
 const FILL_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Runtime {

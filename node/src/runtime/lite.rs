@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
-use crate::error::NodeError;
 use crate::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::limits::Shortage;
 
@@ -97,15 +96,6 @@ impl Runtime {
         let members = cluster.other_members();
         cluster.has_lease(steady_ms)
             && members.iter().all(|(member, _)| linked.contains(member) && cluster.is_caught_up(*member))
-    }
-
-    /// Fails if this node is lite, and the peer is so old that it would admit it as an owner.
-    pub(super) fn check_supports_lite(&self, peer: &Peer) -> Result<(), NodeError> {
-        if self.replica.is_lite() && peer.protocol_version() < VERSION_5 {
-            let text = format!("weight 0 needs release 0.5.0 on every node: upgrade {} first", peer.node());
-            return Err(NodeError::Config(text));
-        }
-        Ok(())
     }
 
     pub(super) fn is_lite_peer(&self, node: &NodeId) -> bool {

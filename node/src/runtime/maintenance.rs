@@ -10,7 +10,7 @@ use super::Runtime;
 use crate::cluster::configuration::{MAINTENANCE_LIMIT, Maintenance};
 use crate::cluster::membership::MemberState;
 use crate::error::MaintenanceError;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -67,7 +67,7 @@ impl Runtime {
 
 impl Rpc for Maintenance {
     const KIND: u8 = 23;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }
 

@@ -14,7 +14,6 @@ mod departed_peers;
 mod departure;
 mod dispatch;
 mod forget;
-mod forwarded_version_4;
 mod handler;
 mod hot_keys;
 mod housekeeping;

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Runtime;
 use crate::cluster::membership::MemberState;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::NEW_OWNER_GRACE;
 use crate::services::sync::Thoroughness;
 
@@ -42,7 +42,7 @@ pub(crate) struct Settle;
 
 impl Rpc for Settle {
     const KIND: u8 = 121;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = bool;
 }
 

@@ -15,7 +15,7 @@ use super::{Outcome, Runtime};
 use crate::cluster::configuration::StopStage;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 use crate::services::sync::Thoroughness;
 
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
@@ -106,17 +106,10 @@ impl Runtime {
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
         let saves = !self.peers.stop.is_cancelled() && self.saves_at_stop(departure.saves);
-        let may_be_last = saves && !departure.is_leave && self.may_peers_stop_unannounced();
         self.close().await;
         // The nodes that were to stay may have begun their final snapshot before this one closed.
         let is_late = self.replica.cluster.lock().peer_stop_stages().any(StopStage::is_final);
-        let saved = if may_be_last {
-            self.snapshot_beside_version_4().await
-        } else if saves && is_late {
-            self.final_snapshot(Instant::now()).await
-        } else {
-            Ok(())
-        };
+        let saved = if saves && is_late { self.final_snapshot(Instant::now()).await } else { Ok(()) };
         let send = async {
             tokio::select! {
                 biased;
@@ -397,7 +390,7 @@ pub(crate) struct Goodbye {
 
 impl Rpc for Goodbye {
     const KIND: u8 = 4;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }
@@ -426,7 +419,7 @@ pub(crate) struct PausePops;
 
 impl Rpc for PausePops {
     const KIND: u8 = 48;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = bool;
 }
 

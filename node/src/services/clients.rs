@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::pubsub::BacklogLimits;
-use crate::peers::{Peers, Rpc, Serve, VERSION_4, VERSION_5};
+use crate::peers::{Peers, Rpc, Serve, VERSION_5};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size at which a node's descriptions end, so that they fit into one message.
@@ -69,7 +69,7 @@ impl ClientReply {
 
 impl Rpc for ClientRequest {
     const KIND: u8 = 95;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ClientReply;
 }
 

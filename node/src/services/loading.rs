@@ -18,7 +18,7 @@ use super::invalidation::InvalidationService;
 use crate::caching::loads::{IfBusy, Keep, Kept, Known, LoadDecision, LoadOutcome, StaleUse};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
-use crate::peers::{Peers, Rpc, Serve, VERSION_4, VERSION_5, unavailable};
+use crate::peers::{Peers, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::Replica;
 
 /// How long a caller waits for another caller's load before it checks again which node grants the lease and
@@ -79,7 +79,7 @@ pub(crate) enum LoadReply {
 
 impl Rpc for LoadRequest {
     const KIND: u8 = 13;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = LoadReply;
 }
 
@@ -232,7 +232,7 @@ impl LoadingService {
 
     /// Returns the stale value that the key's granter has, if that is a peer. Only owners keep stale values.
     pub(crate) async fn fetch_stale(&self, key: &Bytes) -> Option<Bytes> {
-        let peer = self.granter(key).filter(|peer| peer.protocol_version() >= VERSION_5)?;
+        let peer = self.granter(key)?;
         self.send_invalidations(&peer).await;
         let step = LoadStep::Stale { key: key.clone(), known: self.replica.newest(key) };
         match self.request_load(&peer, step).await? {

@@ -11,7 +11,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::base::kill_switch::KillSwitch;
-use crate::peers::{Peers, Rpc, Serve, VERSION_4};
+use crate::peers::{Peers, Rpc, Serve, VERSION_5};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ pub(crate) enum KillOutcome {
 
 impl Rpc for Kill {
     const KIND: u8 = 102;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = KillOutcome;
 }
 

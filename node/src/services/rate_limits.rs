@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::caching::rate_limits::{
     BATCH_SHARES, Decision, KeyId, Quota, RateLimitShare, RateLimitStatus, RateTable,
 };
-use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4};
+use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
 
 /// The pause after a message, in which further changes gather. It is part of the documented overshoot.
 const SEND_PAUSE: Duration = Duration::from_millis(5);
@@ -28,7 +28,7 @@ pub(crate) struct RateLimitCounts(Vec<(KeyId, RateLimitShare)>);
 
 impl Rpc for RateLimitCounts {
     const KIND: u8 = 38;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }
 

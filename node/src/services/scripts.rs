@@ -13,7 +13,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::peers::{Peers, Rpc, Serve, VERSION_4};
+use crate::peers::{Peers, Rpc, Serve, VERSION_5};
 
 /// The size of the cached sources at which the least recently used ones are dropped.
 const CACHE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
@@ -36,7 +36,7 @@ pub(crate) enum ScriptRequest {
 
 impl Rpc for ScriptRequest {
     const KIND: u8 = 42;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Option<Bytes>;
 }
 

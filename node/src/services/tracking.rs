@@ -14,7 +14,7 @@ use super::reads::ReadService;
 use crate::caching::near_copies::SILENCE_LIMIT;
 use crate::caching::subscriptions::{Poll, widened};
 use crate::caching::tracked_keys::{Notices, Reason};
-use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4};
+use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
 use crate::replica::Replica;
 
 /// Time after which a poll is answered even if nothing has changed.
@@ -32,7 +32,7 @@ struct Polling {
 
 impl Rpc for Poll {
     const KIND: u8 = 37;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Notices;
 }
 

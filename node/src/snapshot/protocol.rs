@@ -27,13 +27,13 @@ pub(crate) enum Request {
     /// Instructs the receiver to load the slots that it owns in this configuration, with which the sender
     /// will found the cluster. Repeated until the load is done.
     Load(Box<Located>, Configuration),
-    /// Asks which snapshot the receiver's cluster was founded from. Since wire version 5.
+    /// Asks which snapshot the receiver's cluster was founded from.
     Loaded,
-    /// Asks whose location a waiting node has. Since wire version 5.
+    /// Asks whose location a waiting node has.
     Predecessor,
-    /// Asks when the receiver last ran units. Repeated while it runs a long one. Since wire version 5.
+    /// Asks when the receiver last ran units. Repeated while it runs a long one.
     LatestUnits,
-    /// Asks up to which time the receiver has the data of a majority. Since wire version 5.
+    /// Asks up to which time the receiver has the data of a majority.
     CompleteUntil,
 }
 

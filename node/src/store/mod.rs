@@ -87,9 +87,9 @@ pub(crate) use removal::fence::{Evictable, ReplacedDots};
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::tombstone_collection::{Collected, CollectionRule, Pressure};
 pub(crate) use rollback::WriteOrigins;
-pub(crate) use scan::{
-    CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, Tombstones, cursor_at, slot_at, slots_of,
-};
+#[cfg(feature = "redis")]
+pub(crate) use scan::cursor_at;
+pub(crate) use scan::{CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, Tombstones, slots_of};
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};
 

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use rumour_crdt::Hlc;
-use rumour_transport::{Peer, codec};
+use rumour_transport::codec;
 use tokio::time::Instant;
 
 use super::execution::{Role, execute};
@@ -13,7 +13,6 @@ use crate::base::consistency::Consistency;
 use crate::cache::Cache;
 use crate::engine::{Access, Engine, Forwarded};
 use crate::error::{CacheError, Failure};
-use crate::peers::VERSION_5;
 use crate::services::routing::{CLAIM_PATIENCE, Job, JobKind, JobResult};
 
 /// A longer call may not fit into a message for an owner, so its caller executes it.
@@ -34,7 +33,7 @@ impl Cache {
         if self.routes(key, call) {
             outcome = route(engine, key, call).await;
             if matches!((&outcome, call), (Ok(None), Call::Turn(..))) {
-                return Err(engine.outdated_primary());
+                return Err(CacheError::NoPrimary);
             }
         }
         if matches!(outcome, Ok(None)) && self.forwards(key, call) {
@@ -50,9 +49,8 @@ impl Cache {
 
 async fn route(engine: &Engine, key: &[u8], call: &Call<'_>) -> Outcome {
     let here = || execute(engine, key, call, Role::CallerIfPrimary);
-    let job = |primary: &Peer| {
-        let commands =
-            encode_request(engine, key, call).filter(|_| primary.protocol_version() >= VERSION_5)?;
+    let job = || {
+        let commands = encode_request(engine, key, call)?;
         Some(Job { kind: JobKind::Call, commands, ..Job::default() })
     };
     let decode = |reply: &[u8]| receive_reply(engine, key, call, reply);

@@ -68,7 +68,7 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     /// wait for it, so it must not make one itself. It gets `None` for a value that is not cached or does not decode.
     ///
     /// Other nodes wait for the first attempt for about a second, and the call gives up after 32 attempts. Nothing is
-    /// loaded from a source, and keys that are written to one are refused. The primary must run 0.5.0 or later.
+    /// loaded from a source, and keys that are written to one are refused.
     ///
     /// ```
     /// use rumour::cache::{Computed, Op};

@@ -117,15 +117,13 @@ impl ClusterConfig {
         }
     }
 
-    /// Handles the reply to the notice `sent`. A peer of an earlier release has none.
-    pub(crate) fn handle_stop_reply(&mut self, from: u64, sent: &StopNotice, reply: Option<&StopNotice>) {
-        if let Some(reply) = reply {
-            self.handle_stop_notice(from, reply);
-        }
+    /// Handles the reply to the notice `sent`.
+    pub(crate) fn handle_stop_reply(&mut self, from: u64, sent: &StopNotice, reply: &StopNotice) {
+        self.handle_stop_notice(from, reply);
         self.stops.answered.insert(from, sent.number);
         // A vote that began before the notice could still give this node other slots.
         let epoch = self.configuration().map(Configuration::epoch);
-        if reply.is_none_or(|reply| !reply.is_voting && (epoch.is_none() || reply.epoch <= epoch)) {
+        if !reply.is_voting && (epoch.is_none() || reply.epoch <= epoch) {
             self.stops.confirmed.insert(from);
         }
     }

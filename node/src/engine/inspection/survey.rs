@@ -140,7 +140,6 @@ where
     }
     let peer = peers.by_name(&owner).filter(|_| peers.is_met(&owner)).ok_or(UNREACHABLE)?;
     request.transfer(&peer, stall).await.map_err(|error| match error {
-        PeerError::Unsupported(_) => "too old; upgrade it to 0.5.0".to_owned(),
         PeerError::Request(RequestError::Refused(refused)) => refused.text,
         PeerError::Request(_) => UNREACHABLE.to_owned(),
         other => other.to_string(),

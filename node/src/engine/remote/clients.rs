@@ -12,7 +12,7 @@ use crate::cluster::membership::{Member, RedisAddr};
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::peers::{Probe, Rpc};
-use crate::services::clients::{ClientService, ReplicaLookup};
+use crate::services::clients::ClientService;
 
 impl Engine {
     pub(crate) fn clients(&self) -> &Arc<ClientService> {
@@ -66,12 +66,10 @@ impl Engine {
         routing.needs_majority() && (!routing.has_majority() || routing.outage().is_some())
     }
 
-    /// Returns whether a member would confirm to a Sentinel client that it is a replica. Members of 0.4.0 and those
-    /// without a Sentinel port would not.
+    /// Returns whether a member would confirm to a Sentinel client that it is a replica. A member without a Sentinel
+    /// port would not.
     pub(crate) fn can_report_replica_role(&self, node: &NodeId) -> bool {
-        let peers = &self.services().peers;
-        let has_port = node == self.node() || peers.view.lock().sentinel(node).is_some();
-        has_port && peers.by_name(node).is_none_or(|peer| ReplicaLookup::is_supported_by(&peer))
+        node == self.node() || self.services().peers.view.lock().sentinel(node).is_some()
     }
 
     /// Returns whether a member answers a request within `timeout`.

@@ -6,19 +6,10 @@ use bytes::Bytes;
 
 use crate::caching::update_turns::UpdateTurns;
 use crate::engine::{Engine, SetExpiry, Ttl, Writer};
-use crate::error::CacheError;
-use crate::peers::VERSION_5;
 
 impl Engine {
     pub(crate) fn update_turns(&self) -> &Arc<UpdateTurns> {
         &self.services().update_turns
-    }
-
-    /// Returns the error for a call that needs a primary, if that primary does not support calls.
-    pub(crate) fn outdated_primary(&self) -> CacheError {
-        let peers = self.services().peers.met();
-        let outdated = peers.iter().find(|peer| peer.protocol_version() < VERSION_5);
-        outdated.map_or(CacheError::NoPrimary, |peer| CacheError::Outdated { node: peer.node().clone() })
     }
 }
 

@@ -23,7 +23,7 @@ impl Engine {
         keys: &[&[u8]],
         access: Access,
         here: impl Fn() -> F,
-        job: impl Fn(&Peer) -> Option<Job>,
+        job: impl Fn() -> Option<Job>,
         decode: impl Fn(&[u8]) -> Result<Option<R>, CacheError>,
     ) -> Result<Option<R>, CacheError> {
         let routing = self.routing();
@@ -39,7 +39,7 @@ impl Engine {
                 Primary::Other(primary) => {
                     let slots = keys.iter().copied().map(slot_of).collect();
                     let visit = Box::pin(self.enter_primary(&primary, slots)).await;
-                    let Some(job) = job(&primary) else { return Ok(None) };
+                    let Some(job) = job() else { return Ok(None) };
                     if let Some(reply) = self.route_to(&primary, keys, access, Job { slot, ..job }).await? {
                         if access == Access::Write {
                             self.forwarding().note_routed_writes(&primary, &visit);

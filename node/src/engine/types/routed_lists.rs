@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rumour_crdt::Selection;
-use rumour_transport::{Peer, codec};
+use rumour_transport::codec;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, 
 pub(crate) struct ListOperation {
     pub(crate) key: Bytes,
     pub(crate) change: ListChange,
-    /// Ignored. The encoding of wire version 4 has a flag here.
+    /// Ignored. The encoding of wire version 5 has a flag here.
     pub(in crate::engine) unused: bool,
     /// The caller, if it waits. It travels in the job.
     #[serde(skip)]
@@ -89,7 +89,7 @@ impl Engine {
         let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
         let deadline = Instant::now() + HOLD_LIMIT;
         let here = || self.change_list_here(operation, deadline).boxed();
-        let job = |_: &Peer| {
+        let job = || {
             operation.check_wanted().ok()?;
             let Levels { read, write } = self.levels;
             let commands = codec::encode_large(operation).ok()?;

@@ -224,8 +224,7 @@ impl Watermarks {
             if row.actor == self.me {
                 continue;
             }
-            // Only a node of release 0.4.0 has rows for lite nodes.
-            if self.ended.contains_key(&row.actor) || is_lite(row.actor.get()) {
+            if self.ended.contains_key(&row.actor) {
                 ended.push(row.actor);
                 continue;
             }

@@ -6,7 +6,7 @@ use super::strong;
 use super::unknown_command::{unknown_at_sentinel, unknown_command, unknown_subcommand};
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::{COMMANDS, SENTINEL_COMMANDS};
-use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, CommandResult, REQUEST_BYTES_LIMIT};
+use crate::redis::protocol::{Args, CommandError, CommandResult};
 use crate::redis::server_state::RedisStats;
 
 impl Executor {
@@ -37,19 +37,7 @@ impl Executor {
         {
             return Err(error.into());
         }
-        if args.bytes() > BULK_BYTES_LIMIT {
-            self.check_large_request(args)?;
-        }
         Ok(Some(command))
-    }
-
-    /// Refuses a request above the default limits while a member runs an older release.
-    #[cold]
-    fn check_large_request(&self, args: Args<'_>) -> CommandResult {
-        let limits = self.session.engine.limits();
-        let lengths = || args.from(0).map(<[u8]>::len);
-        limits.check_members(lengths().max().unwrap_or(0), BULK_BYTES_LIMIT)?;
-        Ok(limits.check_members(lengths().sum(), REQUEST_BYTES_LIMIT)?)
     }
 
     /// Like [`admit`](Self::admit), at the Sentinel port. Only administrative commands need a permission there.

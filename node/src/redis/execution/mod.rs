@@ -31,7 +31,6 @@ mod strong;
 mod transaction;
 mod unknown_command;
 mod unseen_keys;
-mod version_4;
 
 pub(crate) use answerer::QueryExecutor;
 pub(crate) use pipeline::{Batch, Pipeline, Waited};

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::{Queued, TransactionState};
-use super::version_4;
 use crate::base::route::Route;
 use crate::cluster::slot::slot_of;
 use crate::redis::command::{Command, Control, Routing, flag};
@@ -20,8 +19,7 @@ pub(super) fn routed_slot(
     command: &Command,
     args: Args<'_>,
 ) -> Option<u16> {
-    if !session.authenticated || !command.accepts(args.len()) || version_4::prevents_routing(session, command)
-    {
+    if !session.authenticated || !command.accepts(args.len()) {
         return None;
     }
     let is_watching = || transaction.watched_keys().any(|key| session.route_of(key) >= Route::Decisions);

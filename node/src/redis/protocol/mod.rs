@@ -19,6 +19,6 @@ pub(crate) use buffer_budget::{BufferBudget, BufferShare, Overflow, UNCOUNTED_BY
 pub(crate) use command_error::{CommandError, CommandResult};
 pub(crate) use number::{format_f64, parse_f64, parse_i64, parse_score_bound};
 pub(crate) use parser::Parser;
-pub(crate) use protocol_error::{BULK_BYTES_LIMIT, ProtocolError, REQUEST_BYTES_LIMIT};
+pub(crate) use protocol_error::{ProtocolError, REQUEST_BYTES_LIMIT};
 pub(crate) use reply::{Protocol, REPLY_BYTES_LIMIT, Reply};
 pub(crate) use split::{split_reply, try_split_reply};

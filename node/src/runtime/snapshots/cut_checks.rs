@@ -6,7 +6,6 @@ use rumour_crdt::{ActorId, Hlc};
 use tokio::time::sleep;
 
 use super::{Outcome, POLL, Party, ask};
-use crate::peers::VERSION_5;
 use crate::runtime::Runtime;
 use crate::snapshot::SnapshotError;
 use crate::snapshot::protocol::{LatestUnits, Reply, Request};
@@ -54,7 +53,6 @@ impl Runtime {
     async fn latest_units_of(&self, party: &Party) -> Outcome<LatestUnits> {
         loop {
             let reply = match &party.peer {
-                Some(peer) if peer.protocol_version() < VERSION_5 => return Ok(LatestUnits::default()),
                 Some(peer) => ask(peer, &Request::LatestUnits).await?,
                 None => self.report_latest_units(),
             };

@@ -10,7 +10,6 @@ use tokio::time::timeout;
 use super::{Outcome, Snapshots, ask};
 use crate::cluster::placement::Configuration;
 use crate::error::NotReady;
-use crate::peers::VERSION_5;
 use crate::runtime::Runtime;
 use crate::snapshot::SnapshotError;
 use crate::snapshot::protocol::{Reply, Request};
@@ -111,8 +110,7 @@ impl Runtime {
     /// Returns the time of the snapshot that the cluster was founded from. Nodes that joined later fetch it.
     async fn loaded(&self, snapshots: &Snapshots) -> Outcome<Option<Hlc>> {
         if snapshots.loaded.get().is_none() {
-            let mut peers = self.peers.met_owners();
-            peers.retain(|peer| peer.protocol_version() >= VERSION_5);
+            let peers = self.peers.met_owners();
             let request = Request::Loaded;
             for reply in try_join_all(peers.iter().map(|peer| ask(peer, &request))).await? {
                 if let Reply::Loaded(Some(time)) = reply {

@@ -16,7 +16,6 @@ mod rewrite;
 mod round;
 mod start;
 mod survivors;
-mod version_4;
 mod write;
 
 use std::sync::{Arc, OnceLock};
@@ -32,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Runtime;
 use crate::error::CacheError;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{
     Activity, Archive, Progress, RestoreOptions, Restored, STORAGE_TIMEOUT, SnapshotError, SnapshotInfo,
@@ -283,7 +282,7 @@ async fn ask(peer: &Peer, request: &Request) -> Outcome<Reply> {
 
 impl Rpc for Request {
     const KIND: u8 = 20;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Outcome<Reply>;
 }
 

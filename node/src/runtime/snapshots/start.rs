@@ -20,7 +20,6 @@ use super::{Outcome, Party, Snapshots, ask};
 use crate::cluster::membership::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
 use crate::error::NodeError;
-use crate::peers::VERSION_5;
 use crate::runtime::Runtime;
 use crate::snapshot::plan::{Next, RestoreBarrier};
 use crate::snapshot::protocol::{Predecessor, Reply, Request, State};
@@ -318,10 +317,9 @@ impl Runtime {
     /// Returns whose location a party has, if it waits under a new name.
     async fn predecessor_of(self: &Arc<Self>, party: &Party, state: &State) -> Option<Predecessor> {
         let State::Waits(Some(latest)) = state else { return None };
-        let is_too_old = party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_5);
         // The snapshot of a lone node counts as shared, even if no other node has its location.
         let has_shared_location = latest.is_shared && latest.portions.len() > 1;
-        if is_too_old || has_shared_location || latest.awaited().contains(&party.node) {
+        if has_shared_location || latest.awaited().contains(&party.node) {
             return None;
         }
         match timeout(STATE_TIMEOUT, self.call_participant(party, Request::Predecessor)).await {

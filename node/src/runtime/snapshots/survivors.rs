@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout};
 use super::start::STATE_TIMEOUT;
 use super::{Outcome, Party, Snapshots};
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::VERSION_5;
 use crate::progress::Transfer;
 use crate::report::events::Event;
 use crate::runtime::Runtime;
@@ -93,9 +92,6 @@ impl Runtime {
 
     /// Returns whether a party may have all writes from before a snapshot, or `None` if it does not answer.
     async fn has_data_of(self: &Arc<Self>, party: &Party, manifest: &Manifest) -> Option<bool> {
-        if party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_5) {
-            return Some(true);
-        }
         match timeout(STATE_TIMEOUT, self.call_participant(party, Request::CompleteUntil)).await {
             Ok(Ok(Reply::CompleteUntil(time))) => {
                 Some(time.is_none_or(|time| time.millis() >= manifest.began_ms))

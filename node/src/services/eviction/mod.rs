@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::progress::ProgressService;
 use super::sync::SyncService;
 use crate::base::worker;
-use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_4, actor_of};
+use crate::peers::{Jobs, Peers, Rpc, Serve, VERSION_5, actor_of};
 use crate::replica::Replica;
 use crate::store::{Hint, HotKeys};
 pub(crate) use task::EvictionHost;
@@ -27,7 +27,7 @@ pub(crate) struct ReadHints(Vec<Hint>);
 
 impl Rpc for ReadHints {
     const KIND: u8 = 28;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Vec<Position>;
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct HotKeysRequest(pub(crate) u64);
 
 impl Rpc for HotKeysRequest {
     const KIND: u8 = 21;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Vec<Bytes>;
 }
 

@@ -49,7 +49,7 @@ impl ForwardingService {
         let replies = if is_short && !has_updates {
             self.pack(Payload::Inline(replies), &mut room)
         } else {
-            self.pack_replies(replies, &sender, &mut room)
+            self.pack_replies(replies, &mut room)
         };
         Ok(Executed {
             clock: replica.clock.send_time(),

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::links::{Affinity, Link};
 use super::prober::{Prober, QUIET_LIMIT, SILENCE_LIMIT};
 use super::queue::{BatchResult, CommandBatch, Patience};
-use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Payload, SlotVisit, version_4};
+use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Payload, SlotVisit};
 use crate::base::traces::SpanKind;
 use crate::peers::{PeerError, Rpc};
 use crate::services::reads::ANSWER_TIMEOUT;
@@ -116,9 +116,6 @@ impl ForwardingService {
             parents: spans.contexts().unwrap_or_default(),
             commands: self.pack(commands, &mut room),
         };
-        if !Execute::is_supported_by(peer) {
-            return Box::pin(version_4::send(request, peer, patience)).await;
-        }
         let reply = request.send(peer, patience).await;
         spans.end(reply.as_ref().err().map(ToString::to_string).as_deref());
         reply

@@ -15,10 +15,9 @@ use tokio::time::Instant;
 use super::prober::Prober;
 use super::queue::{Health, OwnerQueue};
 use super::turns::ForwardingTurns;
-use super::{Execute, Site, Work};
+use super::{Site, Work};
 use crate::cluster::placement::{Owners, Share};
 use crate::cluster::slot::SLOTS;
-use crate::peers::Rpc;
 
 /// How long the order of the owners is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
@@ -71,7 +70,7 @@ impl Link {
     }
 
     fn can_execute(&self, work: &Work) -> bool {
-        (self.has_redis || *work == Work::Call) && (work.is_short() || Execute::is_supported_by(&self.peer))
+        self.has_redis || *work == Work::Call
     }
 }
 

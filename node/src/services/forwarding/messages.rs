@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::payload::Payload;
 use crate::base::traces::TraceParent;
-use crate::peers::{Rpc, VERSION_4, VERSION_5};
+use crate::peers::{Rpc, VERSION_5};
 
 /// What the commands of a request are, and how they are encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ pub(crate) struct HasMerged(pub(crate) Vec<(ActorId, Hlc)>);
 
 impl Rpc for HasMerged {
     const KIND: u8 = 75;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = bool;
 }
 
@@ -109,6 +109,6 @@ pub(crate) struct AwaitReplication;
 
 impl Rpc for AwaitReplication {
     const KIND: u8 = 71;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }

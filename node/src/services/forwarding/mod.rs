@@ -17,7 +17,6 @@ mod sender;
 mod sites;
 mod turns;
 mod updated_slots;
-pub(crate) mod version_4;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::ForwardingService;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4, VERSION_5, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::limits::VALUE_BYTES_MAX;
 
 /// The maximum size of the payloads that one message carries inline.
@@ -48,7 +48,7 @@ pub(crate) struct PayloadPart(u64);
 
 impl Rpc for PayloadPart {
     const KIND: u8 = 41;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     // A node rolls back before it reports its cluster.
     const MEMBERS_ONLY: bool = false;
     type Reply = (Bytes, bool);
@@ -89,10 +89,6 @@ pub(super) struct Payloads {
     is_swept: bool,
 }
 
-fn is_large(bytes: &Bytes, peer: &Peer) -> bool {
-    bytes.len() > LARGE_BYTES && UploadPart::is_supported_by(peer)
-}
-
 fn parts_of(bytes: &Bytes) -> VecDeque<Bytes> {
     bytes.chunks(PART_BYTES).map(|part| bytes.slice_ref(part)).collect()
 }
@@ -100,7 +96,7 @@ fn parts_of(bytes: &Bytes) -> VecDeque<Bytes> {
 impl ForwardingService {
     /// Sends commands ahead of their request if they are large. Pass the result to [`pack`](Self::pack).
     pub(crate) async fn upload(&self, commands: Bytes, to: &Peer) -> Result<Payload, PeerError> {
-        if !is_large(&commands, to) {
+        if commands.len() <= LARGE_BYTES {
             return Ok(Payload::Inline(commands));
         }
         let number = self.next_payload_number();
@@ -123,8 +119,8 @@ impl ForwardingService {
     }
 
     /// Like [`pack`](Self::pack), but lets the peer fetch large replies even if they would fit.
-    pub(crate) fn pack_replies(self: &Arc<Self>, replies: Bytes, to: &Peer, room: &mut usize) -> Payload {
-        if is_large(&replies, to)
+    pub(crate) fn pack_replies(self: &Arc<Self>, replies: Bytes, room: &mut usize) -> Payload {
+        if replies.len() > LARGE_BYTES
             && let Some(number) = self.offer(&replies)
         {
             return Payload::Kept(number);

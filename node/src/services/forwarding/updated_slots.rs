@@ -67,7 +67,7 @@ impl ForwardingService {
     pub(crate) async fn await_updates_at_primary(&self, primary: &Peer, visit: &SlotVisit) {
         let site = primary.info().incarnation;
         let updated = self.links.lock().updated_elsewhere(visit.slots(), site, Instant::now());
-        if !updated.is_empty() && HasMerged::is_supported_by(primary) {
+        if !updated.is_empty() {
             Box::pin(self.await_or_give_up(site, updated)).await;
         }
     }
@@ -76,7 +76,7 @@ impl ForwardingService {
     pub(crate) fn note_routed_writes(&self, primary: &Peer, visit: &SlotVisit) {
         let is_forwarded =
             |slot: &u16| *slot != UNDECLARED_SLOT && !self.replica.store.serves_slot(usize::from(*slot));
-        for slot in visit.slots().filter(is_forwarded).filter(|_| AwaitDelivery::is_supported_by(primary)) {
+        for slot in visit.slots().filter(is_forwarded) {
             let affinity = Affinity {
                 incarnation: primary.info().incarnation,
                 // The reply has advanced this node's clock past the writes.

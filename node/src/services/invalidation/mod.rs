@@ -24,7 +24,7 @@ use crate::base::consistency::{Consistency, Tally};
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::ConfigProgress;
 use crate::error::CacheError;
-use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
+use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::Replica;
 use crate::store::invalidations::{Invalidation, SendSchedule};
 
@@ -64,7 +64,7 @@ pub(crate) struct InvalidationAck {
 
 impl Rpc for Invalidated {
     const KIND: u8 = 14;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = InvalidationAck;
 }
 

@@ -20,7 +20,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
-use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
+use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
 pub(crate) use catalog::{Catalog, Library, Policy};
 use catalog::{Refusal, Summary};
 #[cfg(feature = "scripts")]
@@ -41,7 +41,7 @@ pub(crate) struct LibraryExchange {
 
 impl Rpc for LibraryExchange {
     const KIND: u8 = 101;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Self;
 }
 

@@ -7,7 +7,7 @@ use crate::cluster::placement::HeritageId;
 use crate::consensus::command::{Answer, Applied, Batch, Query};
 use crate::consensus::recovery::Sealed;
 use crate::consensus::{LeaseRange, Readings};
-use crate::peers::{Rpc, VERSION_4};
+use crate::peers::{Rpc, VERSION_5};
 
 /// A request for one incarnation in one generation of the group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub(crate) struct GroupRequest {
 
 impl Rpc for GroupRequest {
     const KIND: u8 = 36;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     // Only nodes of this cluster know the group's number. `Ask::Found` has its own check.
     const MEMBERS_ONLY: bool = false;
     type Reply = Reply;

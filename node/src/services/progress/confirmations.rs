@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::ProgressService;
-use crate::peers::{Rpc, Serve, VERSION_4, actor_of, unavailable};
+use crate::peers::{Rpc, Serve, VERSION_5, actor_of, unavailable};
 use crate::progress::Confirmed;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ pub(crate) struct Confirm(Hlc);
 
 impl Rpc for Confirm {
     const KIND: u8 = 27;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Confirmation;
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct LastConfirmation(Confirmation);
 
 impl Rpc for LastConfirmation {
     const KIND: u8 = 120;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::base::lite::is_lite;
 use crate::cluster::placement::Lineage;
-use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, actor_of};
+use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, actor_of};
 use crate::progress::{DeliveryReport, DeliveryRequest, Layer, later};
 use crate::replica::Replica;
 use crate::services::invalidation::InvalidationService;
@@ -25,7 +25,7 @@ const LATE_REPORTS_LIMIT: usize = 3;
 
 impl Rpc for DeliveryRequest {
     const KIND: u8 = 51;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = DeliveryReport;
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct MergedRequest(Option<Lineage>, Evictable);
 /// if the receiver may have evicted keys that the sender would take for deleted.
 impl Rpc for MergedRequest {
     const KIND: u8 = 52;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const NEEDS_DATA: bool = true;
     type Reply = (Hlc, Vec<Layer>);
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::log::{MessageBatch, Published};
 use super::senders::ReceiveProgress;
 use super::{Audience, PubSubService, PublishedMessage};
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size above which a batch yields to small requests, and times out only if it makes no progress.
@@ -38,7 +38,7 @@ pub(crate) struct Broadcast {
 
 impl Rpc for Broadcast {
     const KIND: u8 = 43;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = Vec<u32>;
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Received(Vec<ReceiveProgress>);
 
 impl Rpc for Received {
     const KIND: u8 = 46;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }
 

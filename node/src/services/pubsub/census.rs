@@ -12,7 +12,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use super::{PubSubService, Topic};
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 
 #[cfg(feature = "redis")]
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ pub(crate) enum Census {
 
 impl Rpc for Census {
     const KIND: u8 = 44;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = BTreeMap<Bytes, u64>;
 }
 

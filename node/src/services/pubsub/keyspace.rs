@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::database::{DATABASES, database_of, name_of};
 use crate::base::keyspace_events::KeyspaceEvents;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -49,7 +49,7 @@ pub(crate) struct EventSetting {
 
 impl Rpc for EventSetting {
     const KIND: u8 = 45;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }
 

@@ -59,8 +59,8 @@ pub(crate) use messages::{
 pub use outcome::Access;
 pub(crate) use outcome::{Fetched, Intent, ListedPage, QuorumRead};
 pub(super) use owner::ForwardedUpdates;
-pub(crate) use positions::{CompareRequest, DifferenceRequest, PeerCopy, Positions, Prompt, PullRequest};
-pub(crate) use scan::{KeysRequest, ListRequest, ScanScope};
+pub(crate) use positions::{DifferenceRequest, PeerCopy, Positions, Prompt, PullRequest};
+pub(crate) use scan::{ListRequest, ScanScope};
 pub(super) use search::Search;
 pub(crate) use transfers::TransferQuery;
 

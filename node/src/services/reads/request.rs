@@ -60,13 +60,6 @@ pub(super) enum LargeKeys {
     Whole,
 }
 
-impl Given {
-    /// Returns whether the peer counts towards a quorum for all keys.
-    pub(super) fn is_whole(&self) -> bool {
-        self.held.iter().all(|held| held.whole)
-    }
-}
-
 /// Awaits a reply for as long as a large message makes progress: the reply itself, or a key that must precede it.
 async fn unless_stalled<R>(
     peer: &Peer,

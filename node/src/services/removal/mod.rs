@@ -1,14 +1,13 @@
 //! Runs the rounds that remove tombstones, and the sweeps of spent shares. [`progress`](crate::replica::progress) decides
 //! what may go.
 
-mod member_versions;
 mod spent_shares;
+mod version_5;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout};
@@ -22,8 +21,7 @@ use crate::replica::Replica;
 use crate::replica::progress::{Members, ProgressRound};
 use crate::report::events::Event;
 use crate::store::Pressure;
-use member_versions::MemberVersions;
-pub(crate) use member_versions::VersionsRequest;
+pub(crate) use version_5::VersionsRequest;
 
 /// The time between two rounds: usually, when tombstones may soon need their room, and when they do.
 const TICK: Duration = Duration::from_millis(500);
@@ -45,7 +43,6 @@ pub(crate) struct RemovalService {
     progress: Arc<ProgressService>,
     sync: Arc<SyncService>,
     tombstones_limit: usize,
-    member_versions: Mutex<MemberVersions>,
     jobs: Jobs<RemovalJob>,
 }
 
@@ -53,7 +50,6 @@ pub(crate) struct RemovalService {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RemovalJob {
     CompareFormerSlots,
-    AskVersions,
 }
 
 impl RemovalService {
@@ -71,7 +67,6 @@ impl RemovalService {
             progress,
             sync,
             tombstones_limit,
-            member_versions: Mutex::default(),
             jobs: Jobs::default(),
         }
     }
@@ -89,7 +84,7 @@ impl RemovalService {
                 self.tombstones_limit,
                 Instant::now(),
             );
-            self.track_member_versions();
+            self.replica.store.set_may_drop_shares(self.replica.data_holders().is_some());
             self.progress.poll(&peers, PollReason::Removal { is_waiting: round.is_waiting });
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);

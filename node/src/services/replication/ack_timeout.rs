@@ -4,25 +4,18 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::timeouts::ACK_TIMEOUT;
-
-/// The timeout since version 5, which only ends a channel whose receiver hangs. The connection's idle timeout detects a
+/// The timeout only ends a channel whose receiver hangs. The connection's idle timeout detects a
 /// peer or a link that has stopped.
 pub(super) const HUNG_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Tracks the frames that were sent and not yet answered.
 #[derive(Debug, Default)]
 pub(super) struct AckTimeout {
-    is_patient: bool,
     unanswered: usize,
     since: Option<Instant>,
 }
 
 impl AckTimeout {
-    pub(super) fn new(is_patient: bool) -> Self {
-        Self { is_patient, ..Self::default() }
-    }
-
     /// Records that a frame is being sent.
     pub(super) fn sent(&mut self, now: Instant) {
         if self.unanswered == 0 {
@@ -39,8 +32,7 @@ impl AckTimeout {
 
     /// Returns the deadline for the next response, or `None` if no response is outstanding.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let timeout = if self.is_patient { HUNG_TIMEOUT } else { ACK_TIMEOUT };
-        self.since.map(|since| since + timeout)
+        self.since.map(|since| since + HUNG_TIMEOUT)
     }
 }
 
@@ -55,12 +47,12 @@ mod tests {
         let at = |s| start + Duration::from_secs(s);
         ack_timeout.sent(at(0));
         ack_timeout.sent(at(10));
-        assert_eq!(ack_timeout.deadline(), Some(at(15)), "what is sent later gives no respite");
+        assert_eq!(ack_timeout.deadline(), Some(at(0) + HUNG_TIMEOUT), "what is sent later gives no respite");
         ack_timeout.answered(at(14));
-        assert_eq!(ack_timeout.deadline(), Some(at(29)));
+        assert_eq!(ack_timeout.deadline(), Some(at(14) + HUNG_TIMEOUT));
         ack_timeout.answered(at(28));
         assert_eq!(ack_timeout.deadline(), None, "an idle link is never overdue");
         ack_timeout.sent(at(100));
-        assert_eq!(ack_timeout.deadline(), Some(at(115)));
+        assert_eq!(ack_timeout.deadline(), Some(at(100) + HUNG_TIMEOUT));
     }
 }

@@ -36,15 +36,15 @@ pub(super) mod kind {
     pub(crate) const AFTER: u8 = 74;
     /// Frame on a replication channel: a header and the records of a part of a log.
     pub(crate) const LOG: u8 = 80;
-    /// Since version 5: the sender keeps its tombstones and sends nothing else until the next frame is answered. Empty.
+    /// The sender keeps its tombstones and sends nothing else until the next frame is answered. Empty.
     pub(crate) const RENEWABLE: u8 = 165;
-    /// Since version 5: the receiver's empty request for a new clock of a [`RENEWABLE`] frame, and the reply with it.
+    /// The receiver's empty request for a new clock of a [`RENEWABLE`] frame, and the reply with it.
     pub(crate) const RENEW: u8 = 166;
-    /// Since version 5: the ID under which the next batch can be resumed.
+    /// The ID under which the next batch can be resumed.
     pub(crate) const RESUMABLE: u8 = 167;
-    /// Since version 5: the ID of an interrupted batch. The reply has the number of parts received, or 0 to abandon it.
+    /// The ID of an interrupted batch. The reply has the number of parts received, or 0 to abandon it.
     pub(crate) const RESUME: u8 = 168;
-    /// Since version 5: a large key of the next batch. The reply says whether another peer has just delivered it.
+    /// A large key of the next batch. The reply says whether another peer has just delivered it.
     pub(crate) const OFFER: u8 = 169;
 }
 

@@ -111,7 +111,7 @@ impl RoutingService {
             Primary::Undecided => return false,
         };
         // Where each slot has its own primary, that node reports its own outage.
-        if !self.has_one_primary() || !AvailabilityQuery::is_supported_by(&primary) {
+        if !self.has_one_primary() {
             return true;
         }
         let Some(hops) = hops.checked_sub(1) else { return false };

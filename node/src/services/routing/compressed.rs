@@ -11,8 +11,9 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::election::Announcement;
 use super::primaries::CandidacyExtension;
-use super::{Announcement, RoutingService, SILENCE_LIMIT};
+use super::{RoutingService, SILENCE_LIMIT};
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, malformed};
 
 const ZSTD_LEVEL: i32 = 1;
@@ -58,13 +59,10 @@ impl Announcement {
         Ok(announcement)
     }
 
-    /// Sends this announcement in the smallest form that the peer understands, and returns the peer's.
+    /// Sends this announcement in compressed form, and returns the peer's.
     pub(super) async fn exchange(&self, peer: &Peer) -> Result<Self, PeerError> {
         // The peer may use nearly all of the limit to deliver its writes.
         let patience = SILENCE_LIMIT + 2 * peer.rtt();
-        if !CompressedAnnouncement::is_supported_by(peer) {
-            return self.send(peer, patience).await;
-        }
         let request = self.compress()?;
         let reply = request.send(peer, patience).await?;
         Ok(Self::from_compressed(&reply)?)
@@ -78,7 +76,7 @@ impl Serve<CompressedAnnouncement> for RoutingService {
         request: CompressedAnnouncement,
     ) -> Result<CompressedAnnouncement, RequestRefused> {
         let theirs = Announcement::from_compressed(&request).map_err(malformed)?;
-        let answer = <Self as Serve<Announcement>>::serve(self, from, theirs).await?;
+        let answer = self.answer_announcement(from, theirs).await?;
         answer.compress().map_err(malformed)
     }
 }

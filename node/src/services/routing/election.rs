@@ -16,7 +16,7 @@ use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4, VERSION_5, unavailable};
+use crate::peers::{PeerError, unavailable};
 
 /// The interval at which the surroundings are read, and a failed round is repeated.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -34,12 +34,6 @@ pub(crate) struct Announcement {
     clock: Hlc,
     flushed: Stamp,
     pub(super) candidacy: PrimaryCandidacy,
-}
-
-impl Rpc for Announcement {
-    const KIND: u8 = 81;
-    const SINCE: u16 = VERSION_4;
-    type Reply = Self;
 }
 
 fn connection_of(peer: &Peer) -> Connection {
@@ -130,13 +124,10 @@ impl RoutingService {
             (cluster.owners().cloned(), cluster.voters())
         };
         let connected = peers.iter().map(|peer| (peer.node().clone(), connection_of(peer))).collect();
-        let old_peers = peers.iter().filter(|peer| peer.protocol_version() < VERSION_5);
-        let old_peers = old_peers.map(|peer| peer.node().clone()).collect();
         self.update_majority_round_trip(&peers, &voters);
         let evicts = replica.store.has_evicted_keys();
         let writes = self.writes.load(Relaxed);
-        let surroundings =
-            Surroundings { connected, old_peers, owners, voters, servable, is_serving, evicts, writes };
+        let surroundings = Surroundings { connected, owners, voters, servable, is_serving, evicts, writes };
         self.state.write().connected = peers.into();
         if self.update(|primaries| primaries.handle_surroundings(surroundings)) {
             self.changed.notify_waiters();
@@ -306,8 +297,8 @@ impl RoutingService {
     }
 }
 
-impl Serve<Announcement> for RoutingService {
-    async fn serve(
+impl RoutingService {
+    pub(super) async fn answer_announcement(
         self: &Arc<Self>,
         from: &PeerInfo,
         theirs: Announcement,

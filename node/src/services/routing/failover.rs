@@ -15,7 +15,7 @@ use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
 use super::primaries::{Heartbeat, PAUSE_MS};
 use crate::cluster::configuration::Voters;
-use crate::peers::{PeerError, Probe, Rpc, Serve, VERSION_4};
+use crate::peers::{PeerError, Probe, Rpc, Serve, VERSION_5};
 
 /// The pause between two probes of one member. A tick may add to it.
 const PROBE_PAUSE: Duration = Duration::from_millis(400);
@@ -37,7 +37,7 @@ pub(crate) struct PrimaryView {
 
 impl Rpc for Heartbeat {
     const KIND: u8 = 82;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = bool;
 }
 
@@ -62,13 +62,6 @@ impl RoutingService {
     /// Returns whether `Partition::Majority` is in force.
     pub(crate) fn needs_majority(&self) -> bool {
         self.state.read().primaries.needs_majority()
-    }
-
-    /// Returns whether this node or a member is connected to a node of wire version 4.
-    #[cfg(feature = "redis")]
-    pub(crate) fn has_old_member(&self) -> bool {
-        let state = self.state.read();
-        state.primaries.old_members().next().is_some()
     }
 
     /// Returns whether routed commands should be refused at once.

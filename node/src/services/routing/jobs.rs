@@ -19,7 +19,7 @@ use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::caching::waiters::Ticket;
-use crate::peers::{Probe, Rpc, VERSION_4, VERSION_5, malformed, unavailable};
+use crate::peers::{Probe, Rpc, VERSION_5, malformed, unavailable};
 use crate::replica::Version;
 use crate::services::forwarding::{INLINE_BYTES_LIMIT, LARGE_BYTES, Payload, QUIET_LIMIT};
 use crate::services::reads::is_transferring;
@@ -59,7 +59,7 @@ pub(crate) enum JobKind {
     RedisWith(Bytes),
     /// No commands: asks for the receipt of an earlier job.
     Receipt(ReceiptQuery),
-    /// Like `List`, for any other call. Since wire version 5.
+    /// Like `List`, for any other call.
     Call,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Job {
     pub(crate) user: Option<(String, String)>,
     /// Whether a node has passed the job on already.
     pub(crate) is_relayed: bool,
-    /// The incarnation of the client's node, unless the job was relayed or came over wire version 4.
+    /// The incarnation of the client's node, unless the job was relayed.
     #[serde(skip)]
     #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "only Redis clients track keys"))]
     pub(crate) sender: Option<u64>,
@@ -144,7 +144,7 @@ pub(crate) struct RoutedReply {
 
 impl Rpc for RoutedRequest {
     const KIND: u8 = 40;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = RoutedReply;
@@ -404,18 +404,13 @@ impl RoutingService {
             if is_kept && arrived_at.elapsed() >= FETCH_LIMIT {
                 return Ok(JobResult::default());
             }
-            let sender =
-                (!job.is_relayed && peer.protocol_version() >= VERSION_5).then_some(from.incarnation);
+            let sender = (!job.is_relayed).then_some(from.incarnation);
             match self.primary(job.slot) {
                 // The sender may be unable to reach the earlier candidate.
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
                     let may_relay = self.state.read().primaries.may_relay(peer.node(), earlier.node());
                     if !may_relay && !matches!(job.kind, JobKind::Receipt(_)) {
                         return Ok(JobResult::default());
-                    }
-                    if matches!(job.kind, JobKind::Call) && earlier.protocol_version() < VERSION_5 {
-                        // An empty reply makes the sender run the call without a primary.
-                        return Ok(JobResult { executed: 1, ..JobResult::default() });
                     }
                     let job = Job { commands, is_relayed: true, ..job };
                     self.send_job(&earlier, job, Some((peer, deadline))).await
@@ -440,7 +435,7 @@ impl RoutingService {
         }
         let mut room = INLINE_BYTES_LIMIT;
         let mut packed = |mut result: JobResult| {
-            let replies = self.forwarding.pack_replies(std::mem::take(&mut result.replies), peer, &mut room);
+            let replies = self.forwarding.pack_replies(std::mem::take(&mut result.replies), &mut room);
             (result, replies)
         };
         let results = outcomes.into_iter().map(|outcome| outcome.map(&mut packed)).collect();

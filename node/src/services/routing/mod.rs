@@ -34,6 +34,7 @@ use crate::peers::{Jobs, Peers};
 pub(crate) use availability::AvailabilityQuery;
 pub(crate) use capability::Capability;
 pub(crate) use compressed::CompressedAnnouncement;
+#[cfg(fuzzing)]
 pub(crate) use election::Announcement;
 pub(crate) use failover::PrimaryView;
 pub(crate) use holders::AwaitHolders;

@@ -102,7 +102,7 @@ impl SyncService {
         self.turns.gate.lock().tick(&peers.iter().map(actor_of).collect(), is_large, Instant::now());
         self.expect_returns();
         let mut behind = BTreeSet::new();
-        for peer in peers.into_iter().filter(BacklogNotice::is_supported_by) {
+        for peer in peers {
             let has_backlog =
                 self.backlog_age(&peer) >= Some(NOTICE_DELAY) || self.is_repairing_overflow(peer.node());
             if has_backlog {

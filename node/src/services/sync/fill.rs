@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::backlogs::NOTICE_PATIENCE;
 use super::turns::{PAUSE_MAX, is_far, pause_since};
-use super::{SyncService, Thoroughness, TurnQuery};
-use crate::peers::{PeerError, Rpc, actor_of};
+use super::{SyncService, Thoroughness};
+use crate::peers::{PeerError, actor_of};
 
 /// How long a fill waits for the keys that writers are sending. Its own source may be much faster.
 const REQUESTED_PATIENCE: Duration = Duration::from_secs(30);
@@ -125,7 +125,7 @@ impl SyncService {
         let others = configuration.members().iter().filter(|it| it.node != *me && it.node != *link.node());
         let nearer = others.filter(|member| {
             let peer = peers.iter().find(|peer| peer.info().incarnation == member.incarnation);
-            peer.map_or(includes_unconnected, TurnQuery::is_supported_by)
+            (peer.is_some() || includes_unconnected)
                 && (Some(&member.zone) != zone_of(me), peer.is_some_and(is_far)) < distance
         });
         nearer.map(|member| ActorId::new(member.incarnation)).collect()

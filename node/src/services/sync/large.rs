@@ -179,10 +179,6 @@ impl SyncService {
     ) -> Result<usize, PeerError> {
         let exchange = &mut session.exchange;
         let keys = exchange.large.split_off(exchange.large.len().saturating_sub(OUTLINES_LIMIT));
-        if !OutlineRequest::is_supported_by(link) {
-            self.compare_with_version_4(exchange, link, &keys).await;
-            return Ok(0);
-        }
         let began = Instant::now();
         let is_copy = exchange.set_aside.is_some();
         let earlier = Vec::from_iter(keys.iter().map(|it| Outline::of(&self.replica, &it.key.name)));

@@ -244,7 +244,7 @@ impl SyncService {
     }
 
     /// Compares slots that this node has given up with an owner. Returns whether all differing entries have arrived.
-    /// Large ones may take `patience` more than the peer reports, because a version 4 peer reports nothing.
+    /// Large ones may take `patience` more than the peer reports.
     pub(crate) async fn compare_former(&self, link: &Peer, slots: &SlotSet, patience: Duration) -> bool {
         let salt = self.peers.rng.lock().random();
         let mut session = SyncSession::new(link.node().clone(), actor_of(link), salt, false)

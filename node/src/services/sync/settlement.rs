@@ -154,7 +154,7 @@ impl SyncService {
 
     /// Returns whether a debt must be sent to a peer. The peer is asked only about large debts to other nodes.
     async fn offer_debt(&self, peer: &Peer, handover: &Handover) -> Result<bool, PeerError> {
-        if handover.creditor == actor_of(peer) || !DebtOffer::is_supported_by(peer) {
+        if handover.creditor == actor_of(peer) {
             return Ok(true);
         }
         let Some(fingerprint) = handover.fingerprint() else { return Ok(true) };

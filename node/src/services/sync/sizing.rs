@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::ENTRIES_BYTES_LIMIT;
 use super::sending::Answered;
-use crate::peers::{PeerError, VERSION_5};
+use crate::peers::PeerError;
 
 /// The smallest messages have 16 KiB of entries.
 pub(super) const HALVINGS_LIMIT: u8 = 6;
@@ -23,8 +23,7 @@ pub(super) struct MessageSizes(Mutex<BTreeMap<NodeId, u8>>);
 
 impl MessageSizes {
     pub(super) fn halvings(&self, link: &Peer) -> u8 {
-        let halvings = self.0.lock().get(link.node()).copied();
-        halvings.filter(|_| link.protocol_version() >= VERSION_5).unwrap_or(0)
+        self.0.lock().get(link.node()).copied().unwrap_or(0)
     }
 
     /// Waits for a reply, and adjusts the size of later messages to the time that it took.

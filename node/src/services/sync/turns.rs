@@ -1,4 +1,4 @@
-//! Makes sessions wait for the [gates](super::gate) of both nodes. Sessions with version 4 peers never wait.
+//! Makes sessions wait for the [gates](super::gate) of both nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -125,7 +125,7 @@ impl SyncService {
 
     /// Like [`sync_with`](Self::sync_with), but lets logs and copies deliver first.
     pub(crate) async fn sync_in_turn(self: &Arc<Self>, peer: &NodeId, care: Thoroughness) -> bool {
-        let Some(link) = self.peers.by_name(peer).filter(TurnQuery::is_supported_by) else {
+        let Some(link) = self.peers.by_name(peer) else {
             return self.sync_with(peer, care).await;
         };
         let actor = actor_of(&link);
@@ -243,7 +243,7 @@ impl SyncService {
         };
         SessionFacts {
             peer: actor_of(link),
-            takes_turns: TurnQuery::is_supported_by(link) && self.is_large(),
+            takes_turns: self.is_large(),
             is_far: is_far(link),
             is_moving,
             is_serving: self.replica.phase.is_serving(),
@@ -255,7 +255,7 @@ impl SyncService {
 
     /// Waits until the peer's log has delivered the large keys of a session, if that has `handed` over any.
     pub(super) async fn await_arrival(&self, link: &Peer, handed: u64) -> Result<(), PeerError> {
-        if handed == 0 || !TurnQuery::is_supported_by(link) {
+        if handed == 0 {
             return Ok(());
         }
         let began = Instant::now();

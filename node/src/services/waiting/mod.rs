@@ -20,7 +20,7 @@ use super::routing::{Primary, RoutingService};
 use crate::caching::waiters::{HOLD_STEP, hold_step};
 use crate::caching::waiters::{Queues, Ticket};
 use crate::cluster::slot::slot_of;
-use crate::peers::{Peers, Rpc, Serve, VERSION_4};
+use crate::peers::{Peers, Rpc, Serve, VERSION_5};
 
 /// The interval at which waiters follow a new primary, and late turns end.
 const TICK: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ const STOP_PAUSE: Duration = Duration::from_secs(2);
 
 impl Rpc for WaiterReport {
     const KIND: u8 = 105;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = BTreeSet<u64>;
 }
 

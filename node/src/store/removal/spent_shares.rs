@@ -9,7 +9,7 @@ use rumour_crdt::{Entry, SpentShares};
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 impl Store {
-    /// Returns whether every member can merge keys from which shares were dropped.
+    /// Returns whether shares may be dropped. A node keeps them until it has reached its cluster.
     #[inline]
     pub(crate) fn may_drop_shares(&self) -> bool {
         self.may_drop_shares.load(Relaxed)

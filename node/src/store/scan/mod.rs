@@ -271,7 +271,7 @@ pub(crate) const fn cursor_at(slot: usize) -> u64 {
 }
 
 /// Returns the slot that a cursor points into.
-pub(crate) fn slot_at(cursor: u64) -> usize {
+fn slot_at(cursor: u64) -> usize {
     SLOTS.min((cursor >> HASH_BITS) as usize)
 }
 

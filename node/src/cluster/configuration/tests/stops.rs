@@ -11,7 +11,7 @@ fn send_notices(world: &mut World, node: usize) {
         let notice = world.cluster(node).stop_notice();
         world.cluster(peer).handle_stop_notice(from, &notice);
         let reply = world.cluster(peer).stop_notice();
-        world.cluster(node).handle_stop_reply(to, &notice, Some(&reply));
+        world.cluster(node).handle_stop_reply(to, &notice, &reply);
     }
 }
 

@@ -1,7 +1,6 @@
 //! Executes commands for other nodes: forwarded commands on keys that this node owns, and routed commands.
 
 mod preparation;
-mod version_4;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,8 +29,6 @@ use crate::replica::limits::VALUE_BYTES_MAX;
 use crate::services::forwarding::{COMMANDS_LIMIT, ForwardedOutcome, Outcomes, Work};
 use crate::services::routing::{Job, JobResult};
 
-/// The maximum total size of the replies to one query of wire version 4. Its largest value fits.
-const REPLIES_BYTES_LIMIT: usize = 9 * 1024 * 1024;
 /// The maximum size of the reply to an update. The largest value fits.
 const UPDATE_REPLY_BYTES_LIMIT: usize = VALUE_BYTES_MAX + 1024 * 1024;
 
@@ -94,14 +91,14 @@ impl QueryExecutor {
 
     /// Executes a pipeline of short reads. Returns the outcome of each command,
     /// and all replies. Stops at the first malformed command, or after `limit` commands.
-    pub(crate) fn answer_short(&self, commands: Bytes, resp3: bool, limit: usize) -> Outcomes {
+    fn answer_short(&self, commands: Bytes, resp3: bool, limit: usize) -> Outcomes {
         let _guard = self.server.execution_lock.shared();
         execute_pipeline(self.executor(resp3), commands, limit, None)
     }
 
     /// Like [`answer_short`](Self::answer_short), for commands that may be updates. Their sender, the incarnation
     /// `from`, has checked the user's permissions. On error, nothing was executed.
-    pub(crate) async fn execute_updates(
+    async fn execute_updates(
         &self,
         from: u64,
         sent: Hlc,
@@ -186,13 +183,6 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
-/// Whether a command may take a millisecond or more.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Patience {
-    Short,
-    Long,
-}
-
 /// Executes updates only if their keys were `recalled`.
 fn execute_pipeline(
     mut executor: Executor,
@@ -221,7 +211,7 @@ fn execute_pipeline(
                 if may_update && command.has(flag::WRITE) {
                     update(&mut executor, command, key, args, &mut output)
                 } else {
-                    read(&mut executor, command, args, Patience::Short, &mut output, SHORT_REPLY_BYTES_LIMIT)
+                    read(&mut executor, command, args, &mut output)
                 }
             });
         if may_update && outcome.is_none() {
@@ -247,24 +237,23 @@ fn has_state(
     is_held || recalled.is_some_and(|pins| engine.is_recalled(key, pins))
 }
 
-/// Executes a read and appends its reply of at most `room` bytes to `output`. Returns `None` and appends
+/// Executes a read and appends its reply to `output`. Returns `None` and appends
 /// nothing if the other node must read the key in another way.
 fn read(
     executor: &mut Executor,
     command: &Command,
     args: Args<'_>,
-    patience: Patience,
     output: &mut BytesMut,
-    room: usize,
 ) -> Option<ForwardedOutcome> {
     let takes_long = executor.takes_long(command, args);
     let engine = &executor.session.engine;
-    if command.has(flag::WRITE) || !engine.is_serving() || takes_long && patience == Patience::Short {
+    if command.has(flag::WRITE) || !engine.is_serving() || takes_long {
         return None;
     }
     let start = output.len();
-    let (outcome, error) = call(executor, command, takes_long, args, output, room);
-    let is_too_long = matches!(error, Some(CommandError::ReplyTooLong { .. })) || output.len() - start > room;
+    let (outcome, error) = call(executor, command, false, args, output, SHORT_REPLY_BYTES_LIMIT);
+    let is_too_long = matches!(error, Some(CommandError::ReplyTooLong { .. }))
+        || output.len() - start > SHORT_REPLY_BYTES_LIMIT;
     if executor.session.deferred.take().is_some() || is_too_long {
         output.truncate(start);
         return None;

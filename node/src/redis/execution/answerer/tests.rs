@@ -1,6 +1,6 @@
 use super::*;
+use crate::engine::SetOptions;
 use crate::engine::testing::{engine_at, engine_within, evict};
-use crate::engine::{SetOptions, VALUE_BYTES_LIMIT};
 use crate::redis::protocol::OwnedArgs;
 
 fn commands(requests: &[&str]) -> Vec<Bytes> {
@@ -23,10 +23,11 @@ fn only_commands_with_one_key_are_short() {
     }
 }
 
-fn answer(answerer: &QueryExecutor, commands: Vec<Bytes>, resp3: bool) -> Vec<Option<String>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let replies = runtime.block_on(answerer.answer(commands, resp3));
-    replies.iter().map(|reply| Some(reply.as_ref()?.escape_ascii().to_string())).collect()
+fn answer(answerer: &QueryExecutor, commands: &[Bytes], resp3: bool) -> Vec<Option<String>> {
+    let (outcomes, mut replies) = answerer.answer_short(commands.concat().into(), resp3, COMMANDS_LIMIT);
+    let mut reply =
+        |outcome: ForwardedOutcome| replies.split_to(outcome.reply_bytes as usize).escape_ascii().to_string();
+    outcomes.into_iter().map(|outcome| outcome.map(&mut reply)).collect()
 }
 
 fn put(engine: &Engine, member: &[u8]) {
@@ -42,12 +43,12 @@ fn owner_answers_forwarded_reads_and_refuses_writes() {
     let mut asked = commands(&["SISMEMBER set a", "SMEMBERS set", "GET none", "HGET set a"]);
     asked.push(Bytes::from_static(b"*2\r\n$3\r\nDEL\r\n$3\r\nset\r\n"));
     asked.push(Bytes::from_static(b"*2\r\n$3\r\nGET"));
-    let replies = answer(&answerer, asked.clone(), true);
+    let replies = answer(&answerer, &asked, true);
     let expected = [Some(r":1\r\n"), Some(r"~1\r\n$1\r\na\r\n"), Some(r"_\r\n")];
     assert_eq!(replies[..3], expected.map(|reply| reply.map(str::to_owned)));
     assert!(replies[3].as_ref().is_some_and(|reply| reply.starts_with("-WRONGTYPE")), "{replies:?}");
-    assert_eq!(replies[4..], [None, None]);
-    assert_eq!(answer(&answerer, asked, false)[1].as_deref(), Some(r"*1\r\n$1\r\na\r\n"));
+    assert_eq!(replies[4..], [None], "the write is left out, and the incomplete command ends the pipeline");
+    assert_eq!(answer(&answerer, &asked, false)[1].as_deref(), Some(r"*1\r\n$1\r\na\r\n"));
 }
 
 #[test]
@@ -162,18 +163,12 @@ fn unsent_replies_to_peers_are_limited_by_the_buffer_budget() {
 }
 
 #[test]
-fn owner_answers_only_plain_reads_of_an_evicted_key_and_limits_the_length_of_replies() {
+fn owner_answers_only_plain_reads_of_an_evicted_key() {
     let replica = engine_within(1, 1_000_000, 60_000);
     replica.store.set_alone(false);
     let engine = Engine::offline(replica);
     put(&engine, b"a");
     evict(&engine, b"set");
-    let replies = answer(&QueryExecutor::new(engine), commands(&["GET set", "SCARD set"]), false);
+    let replies = answer(&QueryExecutor::new(engine), &commands(&["GET set", "SCARD set"]), false);
     assert_eq!(replies, [Some(r"$-1\r\n".to_owned()), None]);
-
-    let engine = Engine::offline(engine_at(1, 1_000_000));
-    engine.set(b"k", vec![b'x'; VALUE_BYTES_LIMIT].into(), SetOptions::default()).expect("it serves");
-    let replies = answer(&QueryExecutor::new(engine), commands(&["GET k", "GET k", "STRLEN k"]), false);
-    let lengths = replies.iter().map(|reply| reply.as_ref().map(|reply| reply.len() > VALUE_BYTES_LIMIT));
-    assert_eq!(lengths.collect::<Vec<_>>(), [Some(true), None, Some(false)]);
 }

@@ -25,7 +25,6 @@ use crate::redis::execution::job_options::JobOptions;
 use crate::redis::execution::plan::Plan;
 use crate::redis::execution::route_choice::{bypasses_primary, routed_slot, runs_at_receiver};
 use crate::redis::execution::transaction::Transaction;
-use crate::redis::execution::version_4;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::ForwardedTracking;
@@ -305,13 +304,6 @@ impl Pipeline {
         output: &mut BytesMut,
         is_gone: impl Fn() -> bool,
     ) -> bool {
-        if let Err(error) = version_4::check_transaction(primary, &self.executor.transaction)
-            && let Some(request) = self.routing.held.pop_front()
-        {
-            self.routing.held_since = None;
-            self.refuse(request.args(), error.into(), output);
-            return true;
-        }
         let (mut job, count, only_reads) = self.job(primary, slot);
         let slots = self.held_slots(count);
         let visit = self.executor.session.engine.enter_primary(primary, slots).await;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Types;
 use crate::cluster::placement::LogPosition;
 use crate::consensus::command::Command;
-use crate::peers::{Rpc, VERSION_4};
+use crate::peers::{Rpc, VERSION_5};
 
 /// A message for one incarnation in one generation of the group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub(crate) struct RaftRequest {
 
 impl Rpc for RaftRequest {
     const KIND: u8 = 35;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     // Only nodes of this cluster know the group's number.
     const MEMBERS_ONLY: bool = false;
     type Reply = Response;

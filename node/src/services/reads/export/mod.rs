@@ -23,7 +23,7 @@ use super::ReadService;
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::SLOTS;
-use crate::peers::{Rpc, Serve, VERSION_4, malformed};
+use crate::peers::{Rpc, Serve, VERSION_5, malformed};
 use crate::replica::Replica;
 use crate::store::{Copies, Found, VersionItem};
 #[cfg(feature = "redis")]
@@ -49,7 +49,7 @@ pub(crate) struct ExportRequest {
 
 impl Rpc for ExportRequest {
     const KIND: u8 = 110;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const NEEDS_DATA: bool = true;
     type Reply = ExportReply;
 }

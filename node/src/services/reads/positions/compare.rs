@@ -5,7 +5,7 @@ use rumour_crdt::Entry;
 use rumour_transport::Peer;
 use tokio::time::Instant;
 
-use super::{DifferenceRequest, PeerCopy};
+use super::PeerCopy;
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, actor_of};
 use crate::replica::Replica;
@@ -30,11 +30,8 @@ impl ReadService {
         let replica = &self.replica;
         let asked = replica.store.compared.next_number();
         let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-        let PeerCopy { clock, positions, state } = if DifferenceRequest::is_supported_by(peer) {
-            self.reconstruct(&key.name, |request| async move { request.transfer(peer, limit).await }).await?
-        } else {
-            self.reconstruct_by_ranges(peer, &key.name, limit).await?
-        };
+        let PeerCopy { clock, positions, state } =
+            self.reconstruct(&key.name, |request| async move { request.transfer(peer, limit).await }).await?;
         match (&positions, state) {
             (Some(positions), Some(theirs)) => {
                 // If the merge brought deltas that are on their way, it would end this node's baseline. The owners

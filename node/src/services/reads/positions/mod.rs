@@ -10,7 +10,6 @@ mod difference;
 mod share;
 #[cfg(test)]
 mod tests;
-mod version_4;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -25,14 +24,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{ANSWER_TIMEOUT, ReadKey, ReadService};
 use crate::cluster::membership::MemberState;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of};
 use crate::replica::Replica;
 use crate::store::LargeKey;
 use crate::store::compared_keys::KeyComparison;
 
 pub(crate) use difference::{DifferenceRequest, PeerCopy};
 pub(crate) use share::PullRequest;
-pub(crate) use version_4::CompareRequest;
 
 /// How long a read waits for a writer's deltas, in addition to four round trips.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(200);
@@ -65,7 +63,7 @@ pub(crate) struct Prompt {
 
 impl Rpc for Prompt {
     const KIND: u8 = 61;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = ();
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::consistency::Consistency;
 use crate::cluster::configuration::ConfigProgress;
-use crate::peers::{Rpc, Serve, VERSION_4, unavailable};
+use crate::peers::{Rpc, Serve, VERSION_5, unavailable};
 use crate::services::reads::{ANSWER_TIMEOUT, ReadKey, ReadKeys, ReadService, Wanted};
 use crate::store::Pinned;
 
@@ -25,21 +25,13 @@ pub(crate) struct PullRequest {
 
 impl Rpc for PullRequest {
     const KIND: u8 = 63;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = ConfigProgress;
 }
 
 impl ReadService {
-    /// Returns whether this node has merged all that `peer` now has of these large keys, which both own.
-    pub(crate) async fn pull(self: &Arc<Self>, peer: &Peer, keys: &[Bytes]) -> bool {
-        let keys = ReadKey::locate_all(&self.replica.store, keys);
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
-        let given = timeout_at(deadline, self.fetch_batched(peer, &keys, Wanted::Latest, deadline)).await;
-        matches!(given, Ok(Ok(given)) if given.is_whole())
-    }
-
     /// Returns the connected peers that hold the slot of a key.
     pub(crate) fn holders_of(&self, key: &ReadKey) -> Vec<Peer> {
         self.connected_holders(&ReadKeys::from([key.clone()])).into_iter().map(|(peer, _)| peer).collect()

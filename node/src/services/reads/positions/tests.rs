@@ -1,7 +1,4 @@
-use rumour_transport::codec;
-
 use super::compare::snapshot;
-use super::version_4::State;
 use super::*;
 use crate::engine::testing::{engine_within, engines, evict};
 use crate::services::replication::testing::carry;
@@ -94,16 +91,4 @@ fn eviction_ends_the_comparisons_of_a_key() {
     a.store.compared.note(hash, owner, KeyComparison { baseline: 1, asked: 1 });
     evict(&a.engine(), KEY);
     assert_eq!(a.store.compared.comparison(hash, owner), None);
-}
-
-#[test]
-fn comparison_transfers_a_small_part_of_the_key() {
-    let [a, b] = owners();
-    a.engine().add_members(KEY, MEMBERS..MEMBERS + 1);
-    let [theirs, mine] = [&a, &b].map(|replica| snapshot(replica, KEY).expect("it is held"));
-    let state = State::of(theirs.clone(), &mine.range_fingerprints(), usize::MAX).expect("it fits");
-    let (sent, whole) = (codec::encode(&state).expect("it fits"), codec::encode(&theirs).expect("it fits"));
-    assert!(10 * sent.len() < whole.len(), "{} of {} bytes", sent.len(), whole.len());
-    assert_eq!(state.rebuild(Some(&mine)).map(|entry| entry.version()), Some(theirs.version()));
-    assert!(State::of(theirs, &[], 1_000).is_none(), "the whole key is too large for a reply");
 }

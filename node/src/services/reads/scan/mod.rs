@@ -4,7 +4,6 @@
 
 mod listing;
 mod local;
-mod version_4;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,6 @@ use crate::store::{KeySelection, Tombstones};
 use listing::{Listing, Page};
 use local::DiskStall;
 pub(crate) use local::ListRequest;
-pub(crate) use version_4::KeysRequest;
 
 /// Maximum number of values that one call examines at this node.
 const COUNT_LIMIT: usize = 10_000;
@@ -170,11 +168,7 @@ impl ReadService {
     }
 
     async fn list_at(self: Arc<Self>, peer: Peer, selection: KeySelection) -> Option<Listing> {
-        let listing = if ListRequest::is_supported_by(&peer) {
-            ListRequest(selection).send(&peer, LATE_TIMEOUT).await
-        } else {
-            self.list_at_version_4(&peer, &selection, LATE_TIMEOUT).await
-        };
+        let listing = ListRequest(selection).send(&peer, LATE_TIMEOUT).await;
         listing
             .inspect_err(|error| tracing::debug!(peer = %peer.node(), %error, "a peer did not list its keys"))
             .ok()

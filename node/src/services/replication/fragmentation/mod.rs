@@ -24,8 +24,6 @@ const PIECE_BYTES_LIMIT: usize = 256 * 1024;
 /// The maximum size of a transferred batch in bytes. Each side of a partition may grow a key to its size
 /// limit, and a merge is never refused, so there must be room for several times that limit.
 pub(super) const TRANSFER_BYTES_LIMIT: usize = PAYLOAD_BYTES_MAX.saturating_mul(4);
-/// The maximum size of a batch for a peer of wire version 4.
-pub(super) const VERSION_4_BYTES_LIMIT: usize = 1 << 30;
 /// The size above which a batch is large.
 pub(super) const LARGE_BYTES: usize = 2 * 1024 * 1024;
 

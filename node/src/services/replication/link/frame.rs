@@ -46,15 +46,14 @@ pub(super) struct Frame {
     pub(super) due: Option<Hlc>,
 }
 
-/// Builds a frame if there is something to send. A peer of wire version 4 takes no patches.
+/// Builds a frame if there is something to send.
 pub(super) async fn next_frame(
     replica: &Replica,
     queue: &PeerQueue,
     link: u64,
     peer: ActorId,
-    takes_patches: bool,
 ) -> Option<Frame> {
-    let mut builder = Builder::begin(replica, queue, link, peer, takes_patches)?;
+    let mut builder = Builder::begin(replica, queue, link, peer)?;
     // A key that was read, or a flush, may belong to a unit that another thread is still executing.
     while builder.has_read() {
         replica.await_logged_if(&|| builder.may_show_unlogged()).await;
@@ -69,7 +68,6 @@ struct Builder<'a> {
     queue: &'a PeerQueue,
     link: u64,
     peer: ActorId,
-    takes_patches: bool,
     began: Hlc,
     now_ms: u64,
     bytes_limit: usize,
@@ -125,13 +123,7 @@ impl Stale {
 }
 
 impl<'a> Builder<'a> {
-    fn begin(
-        replica: &'a Replica,
-        queue: &'a PeerQueue,
-        link: u64,
-        peer: ActorId,
-        takes_patches: bool,
-    ) -> Option<Self> {
+    fn begin(replica: &'a Replica, queue: &'a PeerQueue, link: u64, peer: ActorId) -> Option<Self> {
         // In this order, all writes through the time lie before the end of the log.
         let logged_until = replica.logged_until();
         let FrameStart { log_end, is_requested, is_retry, flushed, taken } =
@@ -144,7 +136,6 @@ impl<'a> Builder<'a> {
             queue,
             link,
             peer,
-            takes_patches,
             began,
             now_ms: replica.clock.due_ms(),
             bytes_limit: replica.store.fault_points().limit(Limit::BatchBytes, FRAME_BYTES_LIMIT),
@@ -263,8 +254,7 @@ impl<'a> Builder<'a> {
                 Some(shared) if is_fresh && !shared.is_patch() => {
                     self.push(Item::Entry(segment.share(record.key), shared.clone()));
                 }
-                // For any other peer, one read also replaces the key's patches.
-                None if is_fresh && self.takes_patches => self.read_whole(segment, record.key),
+                None if is_fresh => self.read_whole(segment, record.key),
                 shared => {
                     let unread = Stale { delta: None, since: Hlc::MAX, records: 0, is_read: false };
                     let joined = stale.entry(record.key).or_insert(unread);
@@ -303,7 +293,7 @@ impl<'a> Builder<'a> {
                 && entry.newest().time > self.collected()
                 && self.replica.store.peek(key, self.now_ms, Entry::is_visible) == Some(true)
         };
-        self.takes_patches && entry.is_patch() && (is_fresh || is_alive())
+        entry.is_patch() && (is_fresh || is_alive())
     }
 
     fn add_patch(&mut self, key: Bytes, patch: &Arc<Entry>) {

@@ -24,8 +24,7 @@ impl SendLoop<'_> {
         let store = &self.answers.replica.store;
         let batch = outbox.lock().resumable(self.answers.link);
         // A key may have been deleted, and its tombstone removed, while this node was disconnected.
-        self.large = batch
-            .filter(|batch| self.is_version_5 && batch.keys.iter().all(|key| store.version(key).is_some()));
+        self.large = batch.filter(|batch| batch.keys.iter().all(|key| store.version(key).is_some()));
         if let Some(batch) = self.large.clone() {
             let received: usize = codec::decode(&self.ask(kind::RESUME, codec::encode(&batch.id)?).await?)?;
             if received > 0 {

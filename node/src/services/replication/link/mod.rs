@@ -28,14 +28,11 @@ use rumour_transport::{FrameReceiver, FrameSender, Peer, codec};
 use tokio::time::{Instant, sleep_until};
 
 use super::ack_timeout::{AckTimeout, HUNG_TIMEOUT};
-use super::fragmentation::{
-    Cut, Item, LARGE_BYTES, Outgoing, Piece, TRANSFER_BYTES_LIMIT, VERSION_4_BYTES_LIMIT, process,
-};
+use super::fragmentation::{Cut, Item, LARGE_BYTES, Outgoing, Piece, TRANSFER_BYTES_LIMIT, process};
 use super::log_frame::Flags;
 use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
-use crate::peers::VERSION_5;
 use crate::replica::Replica;
 use crate::replica::outbox::{BatchId, LargeBatch, LinkStep, PeerQueue, SendWindow};
 use acknowledgement::acknowledge;
@@ -57,7 +54,6 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
     let mut channel = peer.open_channel().await?;
     let incarnation = peer.info().incarnation;
     let mut link = replica.link_queue(&queue, incarnation);
-    let is_version_5 = peer.protocol_version() >= VERSION_5;
     let mut large = None;
     let ended = loop {
         let (tx, rx) = channel;
@@ -67,14 +63,14 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
             link,
             peer: ActorId::new(incarnation),
             rx,
-            ack_timeout: AckTimeout::new(is_version_5),
+            ack_timeout: AckTimeout::default(),
             pace: Pace::default(),
             reply: None,
             spans: VecDeque::new(),
             wanted: BTreeSet::new(),
             due: None,
         };
-        let mut sender = SendLoop { peer, is_version_5, tx, gathering: Gathering::default(), answers, large };
+        let mut sender = SendLoop { peer, tx, gathering: Gathering::default(), answers, large };
         let ended = sender.run().await;
         let may_be_too_old = sender
             .answers
@@ -86,9 +82,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
         let next = match &ended {
             Err(ChannelError::Rejected(wanted)) => queue.outbox.lock().reject(link, wanted),
             // The peer ends the channel at a frame that is too old. Closing the connection would also end its sync sessions.
-            Err(ChannelError::Stalled | ChannelError::Stream(_))
-                if is_version_5 && may_be_too_old && peer.is_open() =>
-            {
+            Err(ChannelError::Stalled | ChannelError::Stream(_)) if may_be_too_old && peer.is_open() => {
                 let mut outbox = queue.outbox.lock();
                 outbox.is_latest(link).then(|| outbox.connected(incarnation))
             }
@@ -114,7 +108,6 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
 /// The send loop of one link.
 struct SendLoop<'a> {
     peer: &'a Peer,
-    is_version_5: bool,
     tx: FrameSender,
     gathering: Gathering,
     answers: Answers<'a>,
@@ -161,7 +154,7 @@ impl SendLoop<'_> {
             let next = queue.poll(link, window);
             let wakes_at = match next {
                 LinkStep::Frame => {
-                    if let Some(frame) = next_frame(replica, queue, link, peer, self.is_version_5).await {
+                    if let Some(frame) = next_frame(replica, queue, link, peer).await {
                         self.gathering.sent(
                             began,
                             frame.batch.bytes,
@@ -215,8 +208,8 @@ impl SendLoop<'_> {
             let oldest = began.checked_sub(FRESH_AGE_MAX + replica.clock.max_skew());
             replica.progress().begin_transfer(oldest.unwrap_or(began))
         };
-        let is_large = self.is_version_5 && batch.bytes > LARGE_BYTES;
-        let is_renewable = is_large || self.is_version_5 && self.answers.pace.is_slow_for(batch.bytes);
+        let is_large = batch.bytes > LARGE_BYTES;
+        let is_renewable = is_large || self.answers.pace.is_slow_for(batch.bytes);
         let mut tombstones = is_renewable.then(keep_tombstones);
         let has_omitted = is_large && self.offer(&mut batch).await?;
 
@@ -224,8 +217,7 @@ impl SendLoop<'_> {
         let after = self.logs_shown_by(&batch);
         let id = BatchId { link: self.answers.link, end: batch.header.end, read: batch.header.clock };
         let keys = (is_large && !has_omitted).then(|| batch.keys());
-        let bytes_limit = if self.is_version_5 { TRANSFER_BYTES_LIMIT } else { VERSION_4_BYTES_LIMIT };
-        let (units, encoded) = process(batch.bytes, || encode(replica, batch, bytes_limit))?;
+        let (units, encoded) = process(batch.bytes, || encode(replica, batch, TRANSFER_BYTES_LIMIT))?;
         if matches!(&encoded, Encoded::Batch(cut) if cut.is_fragmented()) {
             tombstones.get_or_insert_with(keep_tombstones);
         }

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rumour_crdt::{ActorId, UNPATCHED_BYTES};
+use rumour_crdt::UNPATCHED_BYTES;
 
-use super::frame::next_frame;
 use super::testing::{Wire, carry};
 use crate::engine::testing::engines;
 use crate::engine::{Condition, SetOptions};
 use crate::replica::Replica;
-use crate::services::replication::fragmentation::Item;
 
 const KEY: &[u8] = b"large";
 const LARGE_BYTES: usize = 100_000;
@@ -120,21 +118,6 @@ fn unit_waits_for_the_base_of_its_patch() {
     }
     assert!(sent < 2 * LARGE_BYTES);
     assert_eq!(a.export(), b.export());
-}
-
-#[tokio::test(start_paused = true)]
-async fn peer_of_version_4_receives_one_whole_value() {
-    let [a, b] = engines();
-    share(&a, &b, LARGE_BYTES);
-    let queue = a.fanout.queue(&b.node);
-    let link = queue.outbox.lock().connected(b.incarnation);
-    touch(&a);
-    touch(&a);
-    let mut items = Vec::new();
-    while let Some(frame) = next_frame(&a, &queue, link, ActorId::new(b.incarnation), false).await {
-        items.extend(frame.batch.items);
-    }
-    assert!(matches!(&items[..], [Item::Entry(_, entry)] if **entry == a.export()[0].1));
 }
 
 #[cfg(feature = "redis")]

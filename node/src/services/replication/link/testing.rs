@@ -15,7 +15,7 @@ use crate::services::replication::reassembly::{Incoming, Reassembler};
 
 /// Builds a frame that need not wait for another thread.
 pub(super) fn frame_of(replica: &Replica, queue: &PeerQueue, link: u64, peer: ActorId) -> Option<Frame> {
-    next_frame(replica, queue, link, peer, true).now_or_never().expect("no write is open")
+    next_frame(replica, queue, link, peer).now_or_never().expect("no write is open")
 }
 
 /// A link that stays connected, so that later writes are sent as they were logged.

@@ -71,7 +71,7 @@ async fn frame_that_has_read_a_key_waits_for_a_running_unit() {
     let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
     let link = queue.outbox.lock().connected(b.incarnation);
     a.fanout.enqueue(b"a", &OutboundChange::Whole, Priority::Normal, None);
-    let mut frame = pin!(next_frame(&a, &queue, link, ActorId::new(b.incarnation), true));
+    let mut frame = pin!(next_frame(&a, &queue, link, ActorId::new(b.incarnation)));
     a.as_unit(|| {
         here.set_plain("a", "half");
         assert!((&mut frame).now_or_never().is_none());
@@ -103,8 +103,7 @@ async fn frame_waits_for_a_long_unit_only_if_that_has_changed_its_keys() {
         a.set_buffering(Buffering::Unit);
         here.set_plain("a", "half");
         let frame =
-            timeout(Duration::from_secs(1), next_frame(&a, &queue, link, ActorId::new(b.incarnation), true))
-                .await;
+            timeout(Duration::from_secs(1), next_frame(&a, &queue, link, ActorId::new(b.incarnation))).await;
         a.set_buffering(Buffering::Off);
         assert_eq!(frame.is_err(), waits);
     }

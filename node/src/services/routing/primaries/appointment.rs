@@ -57,19 +57,15 @@ impl Primaries {
     }
 
     /// Issues an appointment whose number is higher by `step`. Returns whether it applies.
-    pub(super) fn appoint(&mut self, node: Option<NodeId>, step: u64) -> bool {
-        let member = node.as_ref().and_then(|node| self.members.get(node));
+    pub(super) fn appoint(&mut self, node: NodeId, step: u64) -> bool {
+        let member = self.members.get(&node);
         let incarnation = member.map_or(self.incarnation, |member| member.connection.0);
         let number = self.appointment.number.saturating_add(step);
-        self.adopt(Appointment { number, node, incarnation, has_restarted: false })
+        self.adopt(Appointment { number, node: Some(node), incarnation, has_restarted: false })
     }
 
     /// Issues an appointment if one is due. Returns whether it has.
     pub(super) fn update_appointment(&mut self) -> bool {
-        if self.old_members().next().is_some() {
-            // They rank by name, and nodes that rank differently would wait for each other.
-            return self.appointment.node.is_some() && self.appoint(None, TAKEOVER_STEP);
-        }
         if !self.needs_majority || self.appointment.precedence_of(&self.me) == Precedence::Appointed {
             return false;
         }
@@ -78,13 +74,7 @@ impl Primaries {
             Some(first) => self.should_replace(first),
             None => false,
         };
-        is_due && self.appoint(Some(self.me.clone()), TAKEOVER_STEP)
-    }
-
-    /// Returns the nodes of wire version 4 that this node or a member is connected to, with repetitions.
-    pub(in crate::services::routing) fn old_members(&self) -> impl Iterator<Item = &NodeId> {
-        let candidacies = self.members.values().filter_map(|member| member.candidacy.as_ref());
-        self.old_peers.iter().chain(candidacies.flat_map(|theirs| &theirs.extension.old_peers))
+        is_due && self.appoint(self.me.clone(), TAKEOVER_STEP)
     }
 
     /// Returns whether a node could take over all keys from `primary`.

@@ -26,7 +26,7 @@ pub(crate) struct PrimaryCandidacy {
     side: Side,
     /// Whether the node claims slots. The recipient then delivers its queued writes before it replies.
     pub(crate) is_claim: bool,
-    /// Always 1. Release 0.4.0 decodes the remaining fields as an `Option`.
+    /// Always 1. The encoding of wire version 5 has this byte.
     option_tag: u8,
     partition: Partition,
     /// Whether any node has needed a primary.
@@ -43,14 +43,14 @@ pub(crate) struct PrimaryCandidacy {
     pub(crate) extension: CandidacyExtension,
 }
 
-/// The fields of a candidacy that wire version 4 lacks.
+/// The fields of a candidacy that are encoded after the rest of its announcement.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CandidacyExtension {
     appointment: Appointment,
     /// The connected members that the node finds slow.
     pub(super) slow: BTreeSet<NodeId>,
-    /// The connected nodes of wire version 4.
-    pub(super) old_peers: BTreeSet<NodeId>,
+    /// Always empty. Release 0.5.0 lists its peers of 0.4.0 here.
+    old_peers: BTreeSet<NodeId>,
 }
 
 /// A candidate that is known only through another member.
@@ -101,7 +101,7 @@ impl Primaries {
             extension: CandidacyExtension {
                 appointment: self.appointment.clone(),
                 slow: self.slow.clone(),
-                old_peers: self.old_peers.clone(),
+                old_peers: BTreeSet::new(),
             },
         }
     }

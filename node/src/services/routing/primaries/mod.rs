@@ -59,8 +59,6 @@ pub(super) type Connection = (u64, Instant);
 /// What the choice of primaries depends on, besides the members' candidacies.
 pub(super) struct Surroundings {
     pub(super) connected: BTreeMap<NodeId, Connection>,
-    /// The connected nodes of wire version 4.
-    pub(super) old_peers: BTreeSet<NodeId>,
     pub(super) owners: Option<Arc<Owners>>,
     pub(super) voters: Voters,
     /// The slots for which this node could execute commands.
@@ -113,7 +111,6 @@ pub(super) struct Primaries {
     evicts: bool,
     members: BTreeMap<NodeId, Member>,
     absent: BTreeMap<NodeId, Absent>,
-    old_peers: BTreeSet<NodeId>,
     round_trips: RoundTrips,
     /// The connected members that have been late for a while.
     slow: BTreeSet<NodeId>,
@@ -182,7 +179,6 @@ impl Primaries {
             evicts: false,
             members: BTreeMap::new(),
             absent: BTreeMap::new(),
-            old_peers: BTreeSet::new(),
             round_trips: RoundTrips::default(),
             slow: BTreeSet::new(),
             appointment: Appointment::default(),
@@ -245,8 +241,7 @@ impl Primaries {
 
     /// Applies the current surroundings. Returns whether any primary may have changed.
     pub(super) fn handle_surroundings(&mut self, surroundings: Surroundings) -> bool {
-        let Surroundings { connected, old_peers, owners, voters, servable, is_serving, evicts, writes } =
-            surroundings;
+        let Surroundings { connected, owners, voters, servable, is_serving, evicts, writes } = surroundings;
         let has_new_owners = self.owners.as_ref().map(Arc::as_ptr) != owners.as_ref().map(Arc::as_ptr);
         if has_one_primary(owners.as_deref()) {
             self.outgrown_at_ms = None;
@@ -263,7 +258,6 @@ impl Primaries {
         self.servable = servable;
         self.is_serving = is_serving;
         self.evicts = evicts;
-        self.old_peers = old_peers;
         let has_new_members = self.update_members(connected, writes);
         let has_new_slow = self.update_round_trips();
         if has_new_members || has_new_slow {

@@ -1,9 +1,5 @@
 //! Moves the role of the primary at an operator's request.
 
-use std::collections::BTreeSet;
-
-use rumour_transport::NodeId;
-
 use super::Primaries;
 
 /// Why the role of the primary was not moved.
@@ -15,14 +11,8 @@ pub(crate) enum MoveError {
     NoCandidate,
     #[error("a handover is in progress: try again when it has ended")]
     InProgress,
-    #[error("moving the primary needs release 0.5.0 on every member: upgrade {}", list(.0))]
-    TooOld(Vec<NodeId>),
     #[error("each slot has its own primary: use `--replicas all` for a single one")]
     SeparatePrimaries,
-}
-
-fn list(nodes: &[NodeId]) -> String {
-    Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ")
 }
 
 impl Primaries {
@@ -30,10 +20,6 @@ impl Primaries {
     pub(crate) fn handle_move(&mut self) -> Result<(), MoveError> {
         if !self.has_one_primary() {
             return Err(MoveError::SeparatePrimaries);
-        }
-        let old = BTreeSet::from_iter(self.old_members().cloned());
-        if !old.is_empty() {
-            return Err(MoveError::TooOld(Vec::from_iter(old)));
         }
         let primary = self.first_candidate(0).ok_or(MoveError::NoPrimary)?;
         let has_claimed = self.candidacy_of(primary).is_none_or(|theirs| theirs.keeps.contains(0));
@@ -46,7 +32,7 @@ impl Primaries {
         let candidates = nodes.filter(|node| self.could_succeed(node, primary) && !slow.contains(node));
         let successor = candidates.min_by_key(|node| (*node < primary, *node));
         let successor = successor.cloned().ok_or(MoveError::NoCandidate)?;
-        let has_changed = self.appoint(Some(successor), 1);
+        let has_changed = self.appoint(successor, 1);
         self.decide(has_changed);
         Ok(())
     }

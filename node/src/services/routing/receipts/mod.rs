@@ -20,7 +20,7 @@ use self::table::{PassedReceipts, ReceiptTable, Takeover};
 pub(crate) use self::table::{Receipt, ReceiptQuery};
 use super::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutingService, SILENCE_LIMIT};
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::Replica;
 use crate::services::sync::Thoroughness;
 
@@ -38,7 +38,7 @@ pub(crate) struct PassReceipts;
 
 impl Rpc for PassReceipts {
     const KIND: u8 = 90;
-    const SINCE: u16 = VERSION_4;
+    const SINCE: u16 = VERSION_5;
     type Reply = PassedReceipts;
 }
 

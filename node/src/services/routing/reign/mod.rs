@@ -6,7 +6,7 @@
 //! entries names a reign.
 //!
 //! A joining node adopts a peer's reign, and is no source until it has all slots, so nobody rolls back to an empty
-//! store. A reign inherits no data across a recovery or beside a member of 0.4.0, and a node that merges a snapshot
+//! store. A reign inherits no data across a recovery, and a node that merges a snapshot
 //! leaves its reign: the later reign may lack answered writes, so the two merge. Reigns end when the cluster outgrows
 //! one primary, because no node could be the source of a rollback.
 
@@ -57,7 +57,7 @@ pub(super) struct Reigns {
     libraries: Arc<LibraryService>,
 }
 
-/// This node's reign, and the connections over which it exchanges data. Peers of wire version 4 are not listed.
+/// This node's reign, and the connections over which it exchanges data.
 #[derive(Default)]
 struct Circle {
     state: ReignState,
@@ -135,7 +135,7 @@ impl RoutingService {
     /// Waits until this node may exchange data with a peer, and rolls back first if the peer is in a later reign.
     /// Standings must wait for this, because they open a connection to all other requests.
     pub(crate) async fn admit(&self, peer: &Peer) -> Result<(), PeerError> {
-        if !self.reigns.is_enabled.load(SeqCst) || !ReignQuery::is_supported_by(peer) {
+        if !self.reigns.is_enabled.load(SeqCst) {
             return Ok(());
         }
         while !self.has_admitted(peer) {

@@ -260,10 +260,10 @@ impl Serve<ReignEntries> for RoutingService {
         from: &PeerInfo,
         request: ReignEntries,
     ) -> Result<(usize, Payload), RequestRefused> {
-        let peer = self.peers.sender(from).map_err(unavailable)?;
+        self.peers.sender(from).map_err(unavailable)?;
         let encoded = self.read_in_reign(request.reign, |store| encode_entries(store, &request.positions))?;
         let (count, bytes) = encoded.map_err(unavailable)?;
         let mut room = INLINE_BYTES_LIMIT;
-        Ok((count, self.forwarding.pack_replies(bytes, &peer, &mut room)))
+        Ok((count, self.forwarding.pack_replies(bytes, &mut room)))
     }
 }

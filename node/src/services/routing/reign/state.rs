@@ -38,8 +38,6 @@ pub(super) struct Reign {
 pub(super) struct Electorate {
     pub(super) lineage: Lineage,
     pub(super) generation: u64,
-    /// Whether a member of wire version 4 is connected. It passes writes between reigns.
-    pub(super) has_old_member: bool,
 }
 
 /// A node's part in the reigns, as it reports it to a peer.
@@ -123,10 +121,10 @@ impl ReignState {
 
     /// Returns the reign that this node begins under a new lease.
     pub(super) fn propose(&self, me: u64, electorate: Electorate, now: Hlc) -> Reign {
-        let Electorate { lineage, generation, has_old_member } = electorate;
+        let Electorate { lineage, generation } = electorate;
         // A recovery needs no majority, so the nodes on each side of it may have answered writes that the others lack.
         let is_inherited = |former: &Reign| former.lineage == lineage && former.generation == generation;
-        let former = self.latest().filter(|former| is_inherited(former) && !has_old_member);
+        let former = self.latest().filter(|former| is_inherited(former));
         let earliest = self.latest().map_or(0, |latest| latest.id.began.bits().saturating_add(1));
         let id = ReignId { began: now.max(Hlc::from_bits(earliest)), primary: me };
         let mut primaries = former.map(|former| former.primaries.clone()).unwrap_or_default();

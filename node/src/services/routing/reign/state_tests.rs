@@ -4,7 +4,7 @@ use super::state::{Admission, Electorate, Reign, ReignState, ReignStatus};
 use crate::cluster::placement::Lineage;
 
 const LINEAGE: Lineage = Lineage { founded_ms: 1, founder: 1, alone: false };
-const ELECTORATE: Electorate = Electorate { lineage: LINEAGE, generation: 0, has_old_member: false };
+const ELECTORATE: Electorate = Electorate { lineage: LINEAGE, generation: 0 };
 
 fn joiner(reign: &Reign) -> ReignState {
     let mut state = ReignState::default();
@@ -47,8 +47,7 @@ fn reign_that_has_not_inherited_the_data_causes_no_rollback() {
     let propose = |electorate| member(&first).propose(3, electorate, Hlc::from_bits(20));
     let foreign = propose(Electorate { lineage: Lineage { founder: 3, ..LINEAGE }, ..ELECTORATE });
     let recovered = propose(Electorate { generation: 1, ..ELECTORATE });
-    let mixed = propose(Electorate { has_old_member: true, ..ELECTORATE });
-    for reign in [after_loss, foreign, recovered, mixed] {
+    for reign in [after_loss, foreign, recovered] {
         assert_eq!(member(&first).judge(status(&reign, true), true), Admission::AdmitStranger);
     }
 }

@@ -152,11 +152,9 @@ impl RoutingService {
     /// Returns a new reign of this node, and the primary of the one before.
     fn propose_reign(&self) -> Option<(Reign, Option<u64>)> {
         let replica = &self.peers.replica;
-        let has_old_member = self.peers.met().iter().any(|peer| !Seal::is_supported_by(peer));
         let electorate = replica.cluster.lock().configuration().map(|configuration| Electorate {
             lineage: configuration.lineage(),
             generation: configuration.epoch().generation,
-            has_old_member,
         })?;
         let now = replica.clock.send_time();
         let circle = self.circle();
@@ -268,13 +266,9 @@ impl RoutingService {
         }
     }
 
-    /// Returns whether these peers form a majority with this node. Members of wire version 4 know no reigns, and count
-    /// while they are connected.
+    /// Returns whether these peers form a majority with this node.
     fn form_majority(&self, peers: &[Peer]) -> bool {
-        let mut counted = self.peers.met();
-        counted.retain(|peer| !Seal::is_supported_by(peer));
-        counted.extend_from_slice(peers);
-        let counted = incarnations_of(&counted);
+        let counted = incarnations_of(peers);
         let voters = self.peers.replica.cluster.lock().voters();
         voters.is_majority(|voter| voter == self.peers.me.incarnation || counted.contains(&voter))
     }

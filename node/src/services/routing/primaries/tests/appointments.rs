@@ -21,16 +21,6 @@ fn incumbent_precedes_an_earlier_name() {
 }
 
 #[test]
-fn member_of_version_4_restores_the_order_of_names() {
-    let mut net = after_takeover();
-    net.old.insert(2);
-    net.run(GRANT_MS + 1_000);
-    assert_eq!(net.leaders(), [0]);
-    #[cfg(feature = "redis")]
-    assert_eq!(net.nodes[0].handle_move(), Err(MoveError::TooOld(vec![name(2)])));
-}
-
-#[test]
 fn primary_that_restarts_before_it_is_replaced_comes_last() {
     let mut net = Net::three(Partition::Majority);
     net.nodes[0] = Primaries::new(name(0), 9, Scripts, Partition::Majority, net.now_ms);

@@ -27,8 +27,6 @@ struct Net {
     paused: BTreeSet<usize>,
     /// The links whose probes report a round trip of a second, each with the lower index first.
     slow_links: BTreeSet<(usize, usize)>,
-    /// The nodes that count as having wire version 4.
-    old: BTreeSet<usize>,
     resigned: BTreeSet<usize>,
     /// The slots that the resigned nodes still offer.
     retained: SlotSet,
@@ -60,7 +58,6 @@ impl Net {
             links: BTreeMap::new(),
             paused: BTreeSet::new(),
             slow_links: BTreeSet::new(),
-            old: BTreeSet::new(),
             resigned: BTreeSet::new(),
             retained: SlotSet::none(),
             syncs_stall: false,
@@ -132,7 +129,6 @@ impl Net {
                 .into_iter()
                 .map(|other| (name(other), self.connection(me, other)))
                 .collect(),
-            old_peers: self.others(me).into_iter().filter(|it| self.old.contains(it)).map(name).collect(),
             owners: self.owners.clone(),
             voters: self.voters[me].clone(),
             servable: if self.resigned.contains(&me) { self.retained.clone() } else { SlotSet::all() },
@@ -293,7 +289,7 @@ fn earlier_candidate_behind_a_broken_link_waits_for_the_release() {
         assert_eq!(net.leaders(), [1]);
         (net.resigned, net.sessions, net.releases_stall) = (BTreeSet::new(), Vec::new(), true);
         if partition == Partition::Majority {
-            net.nodes[0].appoint(Some(name(0)), 1);
+            net.nodes[0].appoint(name(0), 1);
         }
         assert!(net.run(5_000) <= 1 && net.leaders().is_empty());
         net.releases_stall = false;
