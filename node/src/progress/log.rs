@@ -33,6 +33,8 @@ pub(crate) struct LogProgress {
     is_broken: bool,
     /// The local time at which a break was last noticed.
     broken_at: Hlc,
+    /// The local time at which writes were last left to the peer's fellow owners. No repair by this node covers those.
+    abandoned_at: Hlc,
 }
 
 impl LogProgress {
@@ -43,6 +45,7 @@ impl LogProgress {
             self.confirmed = MarkQueue::default();
             self.acknowledged = MarkQueue::default();
             self.is_stalled = false;
+            self.abandoned_at = Hlc::ZERO;
         }
         is_other
     }
@@ -69,6 +72,16 @@ impl LogProgress {
     pub(crate) fn handle_dropped_write(&mut self) {
         self.confirmed.interrupt();
         self.is_broken = true;
+    }
+
+    /// Records that this node will never deliver some of its writes up to `clock`, and leaves that to other owners.
+    pub(crate) fn handle_abandoned_writes(&mut self, clock: Hlc) {
+        self.abandoned_at = clock;
+    }
+
+    /// Returns whether the peer may lack abandoned writes, given that all owners have every write up to `floor`.
+    pub(crate) fn may_lack_abandoned(&self, floor: Hlc) -> bool {
+        self.abandoned_at > floor
     }
 
     /// Records that a write counts as sent although the peer may never merge it.

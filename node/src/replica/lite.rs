@@ -1,7 +1,7 @@
 //! The foreign copies of a [lite node](crate::base::lite).
 //!
 //! The owners stop keeping tombstones for such a node when it disconnects, so no write may outlast the link that was
-//! to deliver it. Each answered write has reached an owner, from which sync passes it on.
+//! to deliver it. Each answered write has reached an owner, which relays it to the others.
 
 use super::Replica;
 use super::limits::Shortage;
@@ -35,7 +35,7 @@ impl Replica {
     /// offers a copy again.
     pub(super) fn drop_undelivered(&self) {
         self.with_all_stored(|| {
-            if self.fanout.clear_unlinked() {
+            if self.fanout.clear_unlinked(|| self.clock.latest()) {
                 self.store.note_undelivered(self.clock.minted());
             }
         });

@@ -18,6 +18,8 @@ const EXPIRY_NEWS_MS: u64 = 30_000;
 pub(crate) enum ChangeCause<'a> {
     /// A client of this node wrote the key. `listener` is that client's key-tracking listener, if any.
     Write { listener: Option<u64> },
+    /// Another node may have written the key for a client of this node. Its stamp is unknown here.
+    RemoteWrite,
     /// A peer's entry changed the key, or was discarded. `newest` is its latest write, if the namespace loads
     /// or cascades. Clients are not notified if it `is_silent`: the delete of an absent key changes nothing for them,
     /// and the owners of a fetched foreign copy send their own notices.
@@ -48,6 +50,7 @@ impl Replica {
     pub(crate) fn on_change(&self, key: &[u8], cause: ChangeCause<'_>) {
         match cause {
             ChangeCause::Write { listener } => self.on_write(key, listener),
+            ChangeCause::RemoteWrite => self.wanted.changed_elsewhere(key),
             ChangeCause::Peer { newest, is_silent } => {
                 if let Some(newest) = newest.filter(|_| self.namespaces.now().loads_key(key)) {
                     self.invalidate_loads(key, newest);

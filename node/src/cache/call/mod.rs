@@ -15,7 +15,6 @@ use rumour_crdt::Registers;
 use serde::{Deserialize, Serialize};
 
 use super::Cache;
-use crate::base::consistency::Consistency;
 use crate::base::route::Route;
 use crate::engine::{Access, Sibling, VersionedValue};
 use crate::error::CacheError;
@@ -150,8 +149,8 @@ impl Cache {
 
     #[inline]
     fn forwards(&self, key: &[u8], call: &Call<'_>) -> bool {
-        let stays_local = matches!(call, Call::Update(Update::Set(set)) if set.if_exists.is_none())
-            && self.engine.level(key, Access::Write) == Consistency::One;
+        let is_blind = matches!(call, Call::Update(Update::Set(set)) if set.if_exists.is_none());
+        let stays_local = is_blind && !self.engine.awaits_owners_at(self.engine.level(key, Access::Write));
         !stays_local && self.engine.may_forward_key(key)
     }
 

@@ -125,7 +125,7 @@ pub(crate) enum LoadDecision {
 pub(crate) struct Known {
     /// The stamp of the latest write that the requester knows.
     pub(crate) write: Stamp,
-    /// When that write happened, if the requester made it. Stamps alone are not enough, because a node whose
+    /// When that write happened, if a client of the requester made it. Stamps alone are not enough, because a node whose
     /// clock is ahead may have given an earlier write a later stamp.
     pub(crate) changed: Option<Instant>,
     /// Whether the requester accepts a stale value.
@@ -334,11 +334,22 @@ impl<H> Loads<H> {
     /// Reports a change of `key`, whose latest write is `newest`. Later requesters must not get the result of
     /// an earlier load.
     pub(crate) fn changed(&self, key: &[u8], newest: Stamp) {
+        self.outdate(key, |after| newest > after);
+    }
+
+    /// Reports a change of `key` that this node has not stored, so that no running load can know of it.
+    pub(crate) fn changed_elsewhere(&self, key: &[u8]) {
+        self.outdate(key, |_| true);
+    }
+
+    /// `began_before` is given the latest write that was known at the start of a load.
+    #[inline]
+    fn outdate(&self, key: &[u8], began_before: impl Fn(Stamp) -> bool) {
         // This fence pairs with the one in `ask`: the change precedes this check, and a load is registered
         // before it reads the key.
         fence(SeqCst);
         if self.noted.load(SeqCst) > 0 {
-            self.table.lock().changed(key, |after, _| newest > after);
+            self.table.lock().changed(key, |after, _| began_before(after));
         }
     }
 

@@ -55,7 +55,8 @@ impl Engine {
     pub(crate) fn latest_known_write(&self, key: &[u8], number: Option<u64>) -> Known {
         let newest = || self.inner.newest(key);
         let write = number.map_or_else(newest, |number| self.inner.wanted.set_latest_write(number, newest));
-        let is_own = write.actor.get() == self.inner.incarnation;
+        let is_own = write.actor.get() == self.inner.incarnation
+            || !self.serves_key(key) && self.forwarding().may_have_forwarded(key, write);
         let ago = Duration::from_millis(self.inner.clock.now_ms().saturating_sub(write.time.millis()));
         let changed = Instant::now().checked_sub(ago).filter(|_| is_own);
         let stale = if self.accepts_stale(key) { StaleUse::Later } else { StaleUse::Never };

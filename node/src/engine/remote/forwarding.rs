@@ -57,17 +57,26 @@ impl Engine {
             && !self.inner.strong.contains(key)
     }
 
-    /// Returns whether this node needs a copy of a foreign key: as a near copy, for the version on which other values
-    /// depend, or because its running loads must learn of a write at once.
+    /// Returns whether this node needs a copy of a foreign key: as a near copy, or for the version on which other values
+    /// depend. A lite node writes no copy if an owner can execute the write.
     pub(crate) fn prefers_copy(&self, key: &[u8], access: Access) -> bool {
-        let namespaces = self.inner.namespaces.now();
-        let needs_copy = match access {
-            Access::Read => self.inner.near.is_some() && self.level(key, access) == Consistency::One,
-            Access::Write => self.loads_key(key),
-        };
-        needs_copy || namespaces.cascades_key(key)
+        let is_parent = || self.inner.namespaces.now().cascades_key(key);
+        match access {
+            Access::Read => {
+                self.inner.near.is_some() && self.level(key, access) == Consistency::One || is_parent()
+            }
+            Access::Write => !self.forwards_blind_writes() && is_parent(),
+        }
     }
 
+    /// Returns whether writes at level `One` go to an owner even if they do not depend on their keys. A server logs them
+    /// for the owners instead, and so neither waits for an owner nor fails with one. A lite node must wait anyway.
+    #[inline]
+    pub(crate) fn forwards_blind_writes(&self) -> bool {
+        self.awaits_owners_at(Consistency::One)
+    }
+
+    #[cfg(feature = "redis")]
     pub(crate) fn loads_key(&self, key: &[u8]) -> bool {
         self.inner.namespaces.now().loads_key(key)
     }
@@ -87,20 +96,13 @@ impl Engine {
         turn: TurnUse,
     ) {
         let services = self.services();
-        let is_short = work.is_short();
         // The owner's notifications must follow those of this node's earlier writes.
         #[cfg(feature = "redis")]
-        if !is_short && self.notifies() {
+        if !work.is_short() && self.notifies() {
             Box::pin(services.pubsub.settle_all()).await;
         }
         services.forwarding.forward(commands, work, again, turn).await;
-        if self.inner.tracked.has_listeners() || services.reads.has_fetches() {
-            self.forget_near_copies(commands.updated_keys());
-        }
-        // The owner has invalidated the dependent values, some of which this node may hold.
-        if !is_short && commands.updated_keys().any(|key| self.inner.namespaces.now().cascades_key(key)) {
-            services.forwarding.await_spread().await;
-        }
+        self.note_remote_writes(commands.updated_keys());
         self.inner.counters.fetched.add(commands.hits());
     }
 

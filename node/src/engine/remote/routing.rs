@@ -12,6 +12,7 @@ use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::caching::tracked_keys::{Notices, Reason};
 use crate::engine::Engine;
+use crate::replica::ChangeCause;
 use crate::services::routing::RoutingService;
 
 impl Engine {
@@ -69,11 +70,21 @@ impl Engine {
         }
     }
 
-    /// Like [`forget_copies`](Self::forget_copies), but clients are notified only when an owner reports a change.
-    pub(crate) fn forget_near_copies<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let keys = self.notices_for_foreign(keys);
-        if !keys.is_empty() {
-            self.services().tracking.drop_near_copies(keys);
+    /// Handles the writes that an owner or a primary may have executed for this node's clients, so that no load, fetch
+    /// or near copy shows them an earlier state. Tracking clients are notified only when an owner reports the change.
+    pub(crate) fn note_remote_writes<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let services = self.services();
+        let has_copies = self.inner.tracked.has_listeners() || services.reads.has_fetches();
+        let mut copied = Vec::new();
+        for key in keys {
+            self.inner.on_change(key, ChangeCause::RemoteWrite);
+            if has_copies {
+                copied.push(key);
+            }
+        }
+        let notices = self.notices_for_foreign(copied.into_iter());
+        if !notices.is_empty() {
+            services.tracking.drop_near_copies(notices);
         }
     }
 

@@ -73,6 +73,7 @@ impl Engine {
             (Err(_), Some(lane)) => Box::pin(self.recover(lane, keys)).await,
         };
         if access == Access::Write {
+            self.note_remote_writes(keys.iter().copied());
             self.forget_copies(keys.iter().copied());
         }
         replies.map(Some).ok_or(CacheError::PrimaryLost)

@@ -2,10 +2,11 @@
 
 use bytes::BytesMut;
 
+use super::route_choice::runs_at_receiver;
 use super::transaction::{Transaction, TransactionState};
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
-use crate::engine::Access;
+use crate::engine::{Access, Engine};
 use crate::redis::command::{Command, Keys, flag};
 use crate::redis::protocol::{Args, Protocol, Reply};
 use crate::redis::session::Session;
@@ -22,19 +23,27 @@ pub(super) fn has_other_owner(
 ) -> bool {
     let engine = &session.engine;
     let keys = transaction.keys_of(command, args);
-    // This node keeps the tokens of its loads and the versions of parents, and executes such commands of a transaction.
-    let needs_this_node = |command: &Command| {
-        transaction.open().is_some()
-            || command.has(flag::NO_MULTI) && !matches!(keys[..], [key] if !engine.loads_key(key))
+    // This node keeps the tokens of its loads, and executes the unrouted commands of a transaction.
+    let uses_token = |command: &Command, args: Args<'_>| {
+        command.has(flag::NO_MULTI)
+            && runs_at_receiver(command, args)
+            && keys.iter().any(|key| engine.loads_key(key))
     };
-    let stays = |command: &Command| {
-        command.has(flag::FLUSHES) || command.may_stay_unrouted() && needs_this_node(command)
+    let stays = |command: &Command, args: Args<'_>| {
+        command.has(flag::FLUSHES)
+            || command.may_stay_unrouted() && (transaction.open().is_some() || uses_token(command, args))
     };
     !keys.iter().all(|key| engine.serves_key(key))
         && !transaction.open().is_some_and(Transaction::has_failed)
-        && !transaction.executed_by(command, args).any(|(command, _)| stays(command))
+        && !transaction.executed_by(command, args).any(|(command, args)| stays(command, args))
         && keys.iter().all(|key| engine.may_run_elsewhere(key))
         && engine.forwarding().has_common_owner(&keys.iter().map(|key| slot_of(key)))
+}
+
+/// Returns whether a request is a write that this node logs for the owners without waiting for any of them.
+#[inline]
+pub(super) fn needs_no_owner(engine: &Engine, command: &Command, args: Args<'_>, level: Consistency) -> bool {
+    !engine.awaits_owners_at(level) && command.is_blind_write(args)
 }
 
 /// Returns whether the owner of each slot may count its part of a request's keys. That is preceded by a fetch of the

@@ -10,6 +10,7 @@ use super::forwardable::{has_other_owner, may_split};
 use super::pending_request::{PendingRequest, SizeCheck};
 use super::pipeline::Pipeline;
 use super::route_choice::time_to_block;
+use crate::engine::Access;
 use crate::redis::command::{Command, Control};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::Args;
@@ -85,7 +86,24 @@ impl Pipeline {
             }
             _ => PendingRequest::of(args, session, transaction),
         };
-        pending.map_or(Plan::Run, |pending| self.plan_lacking(pending))
+        match pending {
+            Some(pending) => self.plan_lacking(pending),
+            None if session.engine.forwards_blind_writes() => self.plan_without_fetch(args),
+            None => Plan::Run,
+        }
+    }
+
+    /// Plans a request that needs no keys. If it writes any, it goes to their owner all the same.
+    #[inline(never)]
+    fn plan_without_fetch(&mut self, args: Args<'_>) -> Plan {
+        let Executor { session, transaction, .. } = &self.executor;
+        let is_untried = self.tried.take().is_none();
+        let has_owner = |command| has_other_owner(session, transaction, command, args);
+        if is_untried && session.authenticated && COMMANDS.named(args).is_some_and(has_owner) {
+            Plan::Forward
+        } else {
+            Plan::Run
+        }
     }
 
     /// Plans a request that cannot run on what this node has. It goes to the data if it can.
@@ -106,12 +124,15 @@ impl Pipeline {
         if !has_owner && !may_split(session, transaction, command, args) {
             return Plan::Fetch(pending);
         }
-        let wants_copy = |(command, args): (&Command, Args<'_>)| {
-            command.key_args(args).any(|key| session.engine.prefers_copy(key, command.access()))
-        };
+        let executed = transaction.executed_by(command, args);
+        // The reads of a transaction are no reason to execute its writes here.
+        let writes = executed.clone().any(|(command, _)| command.access() == Access::Write);
+        let access = if writes { Access::Write } else { Access::Read };
+        let mut keys = executed.flat_map(|(command, args)| command.key_args(args));
+        let wants_copy = keys.any(|key| session.engine.prefers_copy(key, access));
+        drop(keys);
         // Small keys of several owners are cheaper to fetch, because a pipeline shares the fetch.
-        if tried == Some(Tried::Copy) || has_owner && !transaction.executed_by(command, args).any(wants_copy)
-        {
+        if tried == Some(Tried::Copy) || has_owner && !wants_copy {
             return Plan::Forward;
         }
         pending.size = SizeCheck::Due;

@@ -100,7 +100,7 @@ impl Executor {
         self.finish(command, args, error.is_some());
         self.stats.error(error.as_deref());
         if command.may_write() {
-            self.session.engine.forget_near_copies(command.key_args(args));
+            self.session.engine.note_remote_writes(command.key_args(args));
             if self.session.tracking.is_some() {
                 tracking.note_write(command.key_args(args));
             }

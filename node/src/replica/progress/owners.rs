@@ -187,7 +187,7 @@ impl Replica {
     /// Returns the time up to which each peer has this node's own writes.
     fn confirmed_own_writes(&self, owners: &[ActorId]) -> Vec<(ActorId, Hlc)> {
         let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
-        let confirmed = self.fanout.confirmed(before.min(self.logged_until()));
+        let confirmed = self.fanout.confirmed(before.min(self.logged_until()), self.store.floor_time());
         if self.clock.is_pristine() && !self.fanout.has_logged() && self.is_filling() {
             // This node has nothing of its own yet. No merged state would be confirmed for any owner until it has
             // synced with that owner.

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rumour_crdt::Hlc;
 use rumour_transport::{PeerInfo, RequestRefused};
+use tokio::time::Instant;
 
-use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Outcomes, Payload, Work};
+use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Outcomes, Payload, Work, lag_limit};
 use crate::base::traces::SpanKind;
 use crate::peers::{Rpc, unavailable};
 
@@ -40,7 +41,13 @@ impl ForwardingService {
             // The request gets its own task, so that it does not delay the others of its stream.
             tokio::task::yield_now().await;
         }
+        let last_invalidation = replica.store.invalidations().last();
         let ((outcomes, replies), written) = self.with_time_of_writes(execute(work, commands)).await;
+        if has_updates && replica.store.invalidations().last() > last_invalidation {
+            // The updates may have invalidated dependent values, which their client must not read any more.
+            let deadline = Instant::now() + lag_limit(&sender);
+            Box::pin(self.invalidation.bring_up_to_date(&sender, deadline)).await;
+        }
         drop(operation);
         spans.end(None);
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -53,6 +53,12 @@ impl ForwardingService {
 
     fn updated_elsewhere(&self, keys: &[Bytes], site: u64) -> BTreeMap<u16, Affinity> {
         self.links.lock().updated_elsewhere(keys.iter().map(|key| slot_of(key)), site, Instant::now())
+    }
+
+    /// Returns whether an owner may have made this write of a key for one of this node's clients.
+    pub(crate) fn may_have_forwarded(&self, key: &[u8], write: Stamp) -> bool {
+        let latest = self.links.lock().affinity(slot_of(key), Instant::now());
+        latest.is_some_and(|latest| latest.incarnation == write.actor.get() && write.time <= latest.written)
     }
 
     /// Waits until any quorum would show the updates of these keys that this node has forwarded.

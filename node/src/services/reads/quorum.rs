@@ -416,7 +416,7 @@ impl ReadService {
             }
             differing.insert(key.clone());
             // An owner that holds a large key usually lacks only the deltas that replication is delivering.
-            if held.has_positions || self.replica.is_lite() || !self.replica.may_repair(key) {
+            if held.has_positions || !self.replica.may_repair(key) {
                 continue;
             }
             let bytes = store.peek(key, self.replica.clock.due_ms(), Entry::payload_bytes);

@@ -12,6 +12,7 @@ use super::log_frame::{ChannelProgress, Flags};
 use super::messages::Ack;
 use super::reassembly::Incoming;
 use crate::base::database::{JOURNAL, database_of};
+use crate::base::lite::is_lite;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
 use crate::progress::CollectedKey;
@@ -39,6 +40,8 @@ pub(super) fn apply<G>(
     let received = bytes.as_ref().map(|bytes| decode(bytes, from, &mut batch.attachments)).transpose()?;
     let has_units = batch.flags.has(Flags::UNITS);
     let has_steps = has_units && count_steps(replica, &mut batch, received.as_deref())? > 1;
+    // A lite node answers a write once one owner has it, and keeps no log for an owner that it cannot reach.
+    let relayed = if is_lite(from.get()) { keys_of(&mut batch, received.as_deref())? } else { Vec::new() };
 
     let paused = has_steps.then(pause_commands);
     let mut merger = Merger::new(replica, from, &mut batch, caught_up.is_none());
@@ -53,6 +56,7 @@ pub(super) fn apply<G>(
         return Ok((None, wanted));
     }
     replica.units.note_frame(from, newest, has_units);
+    replica.fanout.relay(&relayed, has_steps);
     drop(paused);
 
     replica.counters.replication_applied.add(applied);
@@ -114,6 +118,14 @@ fn count_steps(
         None => batch.peek()?.len(),
     };
     Ok(changes + usize::from(batch.flushed > replica.store.flushed()))
+}
+
+/// Returns the keys that a frame changes. Decodes the entries of a batch.
+fn keys_of(batch: &mut Incoming, received: Option<&[Received<'_>]>) -> Result<Vec<Bytes>, CodecError> {
+    Ok(match received {
+        Some(received) => received.iter().map(|one| Bytes::copy_from_slice(one.key)).collect(),
+        None => batch.peek()?.iter().map(|(key, _)| key.clone()).collect(),
+    })
 }
 
 /// A validated record of a log frame.

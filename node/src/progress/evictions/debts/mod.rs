@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::doubt::Doubt;
 use super::key_filter::{EvictedWrite, KeyHashFilter};
+use crate::base::lite::is_lite;
 use crate::cluster::slot_set::SlotSet;
 use crate::progress::confirmations::Confirmations;
 use receipts::Receipts;
@@ -170,6 +171,12 @@ impl Debts {
         Self { me, accounts: BTreeMap::new(), filled: None, fills: Vec::new(), added: Hlc::ZERO }
     }
 
+    /// Returns `false` for a lite node, whose debts would only purge current copies. It is the last holder of no
+    /// answered write, and the owners that lose one record that themselves.
+    fn keeps_debts(&self) -> bool {
+        !is_lite(self.me.get())
+    }
+
     /// Records that this node has evicted a write that the creditor may lack.
     pub(crate) fn add(
         &mut self,
@@ -180,6 +187,9 @@ impl Debts {
         write: EvictedWrite,
         clock: Hlc,
     ) {
+        if !self.keeps_debts() {
+            return;
+        }
         let account = self.accounts.entry(creditor).or_default();
         account.changed = clock;
         let debt = Arc::make_mut(account.open.get_or_insert_with(|| {
@@ -268,10 +278,10 @@ impl Debts {
     /// followed by [`note_applied`](Self::note_applied).
     pub(crate) fn take_over(&mut self, handover: &Handover, clock: Hlc) -> Option<(SlotSet, Hlc)> {
         let Handover { creditor, debt, is_paid } = handover;
-        if self.accounts.len() >= CREDITORS_LIMIT
-            && *creditor != self.me
-            && !self.accounts.contains_key(creditor)
-        {
+        let has_room = self.accounts.len() < CREDITORS_LIMIT
+            || *creditor == self.me
+            || self.accounts.contains_key(creditor);
+        if !has_room || !self.keeps_debts() {
             return None;
         }
         let account = self.accounts.entry(*creditor).or_default();

@@ -15,7 +15,7 @@ use crate::engine::{Access, Levels};
 use crate::redis::command::{Command, flag};
 use crate::redis::execution::authorization::is_permitted;
 use crate::redis::execution::databases::in_database;
-use crate::redis::execution::forwardable::{encode, is_short, single_key};
+use crate::redis::execution::forwardable::{encode, is_short, needs_no_owner, single_key};
 use crate::redis::execution::plan::Tried;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
 use crate::redis::session::Session;
@@ -144,8 +144,7 @@ impl Pipeline {
     fn forwards(&self, command: &'static Command, key: &[u8], args: Args<'_>, level: Consistency) -> bool {
         let session = &self.executor.session;
         let engine = &session.engine;
-        // A blind write needs nothing from an owner, so it neither waits for one nor fails with one.
-        (engine.awaits_owners_at(level) || !command.is_blind_write(args))
+        !needs_no_owner(engine, command, args, level)
             // Only `admit` checks the permissions for keys that a pattern names.
             && (command.pattern_option)(args).is_none()
             && engine.may_run_elsewhere(key)
@@ -198,8 +197,8 @@ impl Pipeline {
         let engine = &self.executor.session.engine;
         let is_served = engine.serves_slot(step.slot);
         let has_state = is_served && !engine.has_evicted_keys() && step.command.asks_owners.is_none();
-        let needs_nothing =
-            step.level == Consistency::One && (has_state || step.command.is_blind_write(args));
+        let needs_nothing = step.level == Consistency::One && has_state
+            || needs_no_owner(engine, step.command, args, step.level);
         let gate = &engine.forwarding().gate;
         if needs_nothing
             && (!step.command.has(flag::WRITE) || gate.try_enter(&mut self.gate.visit, step.slot, Site::Here))

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rumour_crdt::ActorId;
 use smallvec::SmallVec;
 
@@ -53,6 +54,25 @@ impl Fanout {
         buffer.push(write, ChangePayload::Change(change), ActorId::new(0));
         self.append(&buffer, false);
         buffer.unlogged().next().is_none()
+    }
+
+    /// Logs keys that another node has written for the peers that hold them, as if this node had written them.
+    pub(crate) fn relay(&self, keys: &[Bytes], is_unit: bool) {
+        if keys.is_empty() {
+            return;
+        }
+        let mut buffer = Buffer::default();
+        for key in keys {
+            let write = KeyWrite {
+                key,
+                slot: slot_of(key),
+                is_foreign: false,
+                priority: Priority::Normal,
+                tracker: None,
+            };
+            buffer.push(write, ChangePayload::Change(&OutboundChange::Whole), ActorId::new(0));
+        }
+        self.append(&buffer, is_unit);
     }
 
     /// Appends each record to the log of every peer that holds its key. A peer gets its part of a unit in one frame.

@@ -81,11 +81,18 @@ impl Fanout {
     }
 
     /// Returns, for each peer, the timestamp through which it has acknowledged all writes; see
-    /// [`Outbox::confirmed`](super::Outbox::confirmed).
-    pub(crate) fn confirmed(&self, queued: Hlc) -> Vec<(ActorId, Hlc)> {
-        let queues = self.queues.read();
-        let confirmed = queues.by_node.values().filter_map(|queue| queue.outbox.lock().confirmed(queued));
-        confirmed.map(|(incarnation, until)| (ActorId::new(incarnation), until)).collect()
+    /// [`Outbox::confirmed`](super::Outbox::confirmed). All owners have every write up to `floor`.
+    pub(crate) fn confirmed(&self, queued: Hlc, floor: Hlc) -> Vec<(ActorId, Hlc)> {
+        let mut confirmed = Vec::new();
+        for queue in self.queues.read().by_node.values() {
+            let mut outbox = queue.outbox.lock();
+            if let Some((incarnation, until)) = outbox.confirmed(queued)
+                && !outbox.progress.may_lack_abandoned(floor)
+            {
+                confirmed.push((ActorId::new(incarnation), until));
+            }
+        }
+        confirmed
     }
 
     /// Returns whether `key` is queued or in flight for any peer that holds it. Does not block: a locked

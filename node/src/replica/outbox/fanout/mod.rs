@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -239,12 +240,14 @@ impl Fanout {
     }
 
     /// Empties the logs of the disconnected peers. Returns whether that has dropped any change.
-    pub(crate) fn clear_unlinked(&self) -> bool {
+    /// `clock` returns the local time.
+    pub(crate) fn clear_unlinked(&self, clock: impl Fn() -> Hlc) -> bool {
         let mut has_dropped = false;
         for queue in self.queues.read().by_node.values() {
             let mut outbox = queue.outbox.lock();
             if outbox.linked().is_none() && !outbox.is_empty() {
                 outbox.clear(|_| false);
+                outbox.progress.handle_abandoned_writes(clock());
                 has_dropped = true;
             }
         }

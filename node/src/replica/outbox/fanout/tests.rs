@@ -187,7 +187,7 @@ fn overflow_is_reported_for_its_peer_until_a_repair_has_finished() {
     fanout.begin_repair(&peers[0]);
     fanout.finish_repair(&peers[0]);
     assert_eq!(
-        (state(&peers[0]), fanout.confirmed(now)),
+        (state(&peers[0]), fanout.confirmed(now, Hlc::ZERO)),
         ((false, false, 1), vec![(ActorId::new(1), Hlc::ZERO)])
     );
     for peer in &peers {
@@ -277,4 +277,19 @@ fn peer_lacks_an_overflowed_write_while_its_repair_is_still_queued() {
     assert!(!fanout.overflowed(&peer) && fanout.lacks_unlogged(&peer));
     queue.change(|outbox| outbox.clear(|_| false));
     assert!(!fanout.lacks_unlogged(&peer));
+}
+
+#[test]
+fn repair_confirms_no_abandoned_write_before_all_owners_have_it() {
+    let [abandoned, later] = [5, 9].map(Hlc::from_bits);
+    let fanout = Fanout::new(10, 1_000, Arc::default());
+    let queue = fanout.queue(&name(1));
+    queue.change(|outbox| outbox.push_key(b"k", Priority::Foreign));
+    assert!(fanout.clear_unlinked(|| abandoned));
+
+    queue.change(|outbox| outbox.connected(1));
+    fanout.begin_repair(&name(1));
+    fanout.finish_repair(&name(1));
+    assert_eq!(fanout.confirmed(later, Hlc::ZERO), []);
+    assert_eq!(fanout.confirmed(later, abandoned), [(ActorId::new(1), later)]);
 }
