@@ -147,6 +147,43 @@ fn worker_replicates_no_write_that_one_owner_can_execute() {
     }));
 }
 
+#[test]
+fn planned_operations_fail_no_write_of_a_worker() {
+    let two_copies = simulation(|builder| builder).replicas(NonZeroU16::new(2).unwrap());
+    for simulation in first_or_all([two_copies, simulation(|builder| builder)]) {
+        output_of(simulation.run(|cluster| async move {
+            sleep(5 * SECOND).await;
+            let operations = async {
+                for server in [0, 1] {
+                    cluster.stop(server).await.unwrap();
+                    cluster.start(server).await.unwrap();
+                    while cluster.engine(server).unwrap().check_ready().is_err() {
+                        sleep(SECOND / 10).await;
+                    }
+                }
+                cluster.leave(2).await.unwrap();
+                sleep(SECOND).await;
+            };
+            let writes = async {
+                for step in 0.. {
+                    let key = step % 10;
+                    let total = (step / 10 + 1).to_string();
+                    let requests =
+                        format!("SET key:{key} {total}\r\nINCR counter:{key}\r\nGET key:{key}\r\n");
+                    let expected = format!("+OK\r\n:{total}\r\n${}\r\n{total}\r\n", total.len());
+                    assert_eq!(exchange(&cluster, WORKER, &requests).await, expected);
+                    cluster.cache(WORKER).unwrap().set(format!("rust:{key}"), total).await.unwrap();
+                    sleep(SECOND / 100).await;
+                }
+            };
+            tokio::select! {
+                () = operations => {}
+                () = writes => {}
+            }
+        }));
+    }
+}
+
 /// Deletes a key during its load. Returns the results of that load, and of one that begins after the delete.
 async fn load_around_delete(first: &Cache, writer: &Cache, key: &str) -> [Option<bytes::Bytes>; 2] {
     let slow_load = first.get_or_compute(key.to_owned(), async || {
