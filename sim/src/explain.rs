@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::excerpt::Excerpt;
 use crate::report::Report;
 use crate::runner::{RunError, Settings};
-use crate::scenario::Scenario;
+use crate::scenario::Variant;
 use crate::trace::{Event, Subject};
 
 /// Maximum number of events reported. Of a longer history, only the last events are kept.
@@ -34,18 +34,19 @@ pub struct Explanation {
 ///
 /// # Errors
 /// See [`RunError`].
-pub fn explain(
-    scenario: &Scenario,
+pub fn explain<'a>(
+    scenario: impl Into<Variant<'a>>,
     nodes: usize,
     (settings, excerpt): (Settings, Excerpt),
     budget: Duration,
     mut progress: impl FnMut(&Report),
 ) -> Result<Option<Explanation>, RunError> {
-    let first = scenario.run_excerpt(nodes, settings.clone(), excerpt, true)?;
+    let variant = scenario.into();
+    let first = variant.run_excerpt(nodes, settings.clone(), excerpt, true)?;
     let Some(violation) = first.violations.first() else { return Ok(None) };
     let rule = violation.rule.clone();
     progress(&first);
-    let mut search = Search { scenario, settings, rule, until: now() + budget, runs: 1, shortest: first };
+    let mut search = Search { variant, settings, rule, until: now() + budget, runs: 1, shortest: first };
     search.shorten(&mut progress)?;
     let Search { rule, runs, shortest: report, .. } = search;
     let broken = report.violations.iter().find(|violation| violation.rule == rule);
@@ -64,7 +65,7 @@ pub fn explain(
 }
 
 struct Search<'a> {
-    scenario: &'a Scenario,
+    variant: Variant<'a>,
     settings: Settings,
     rule: String,
     until: Instant,
@@ -102,7 +103,7 @@ impl Search<'_> {
             }
             size = if size == 1 && faults.len() < before { 1 } else { size / 2 };
         }
-        while self.shortest.nodes > self.scenario.nodes_min
+        while self.shortest.nodes > self.variant.scenario.nodes_min
             && self.breaks(self.shortest.nodes - 1, self.shortest.excerpt.clone(), progress)?
         {}
         // The time after the last fault also makes the run longer, so shorten the fault phase.
@@ -129,7 +130,7 @@ impl Search<'_> {
             return Ok(false);
         }
         self.runs += 1;
-        let report = self.scenario.run_excerpt(nodes, self.settings.clone(), excerpt, true)?;
+        let report = self.variant.run_excerpt(nodes, self.settings.clone(), excerpt, true)?;
         let breaks = report.violations.iter().any(|violation| violation.rule == self.rule);
         if breaks {
             progress(&report);

@@ -32,7 +32,7 @@
 //! - [`clock`]: wall clocks with injected errors
 //! - [`trace`]: the hash that shows whether two runs were identical
 //! - [`scenario`]: the built-in scenarios. [`sweep`] runs many seeds of a scenario, [`explain`]
-//!   finds out why a seed violates a rule, and [`workload`] provides the clients
+//!   finds out why a seed violates a rule, [`workload`] provides the clients, and [`features`] lists what `swarm` turns on
 
 // Scenarios nest many futures of their own around those of the node.
 #![recursion_limit = "256"]
@@ -50,6 +50,7 @@ mod disk;
 pub mod entropy;
 pub mod excerpt;
 pub mod explain;
+pub mod features;
 pub mod net;
 pub mod ownership;
 mod panics;
@@ -61,6 +62,7 @@ pub mod seed;
 mod simulation;
 pub mod study;
 pub mod sweep;
+mod table;
 pub mod trace;
 pub mod workload;
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::excerpt::Excerpt;
+use crate::features::Features;
 use crate::net::Traffic;
 use crate::ownership::Ownership;
 use crate::runner::{Outcome, Violation};
-use crate::scenario::{Figures, MET};
+use crate::scenario::{EXERCISED, FEATURES, Figures, MET};
 use crate::trace::Event;
 
 /// The outcome of one run of a scenario. Its JSON form is what `rumour-sim run --json` prints.
@@ -89,9 +90,18 @@ impl Report {
     /// Returns the `rumour-sim` arguments that replay this run and verify its trace hash.
     pub fn replay_arguments(&self) -> String {
         let Self { scenario, seed, nodes, ownership, excerpt, trace_hash, .. } = self;
-        format!(
-            "replay {scenario} --seed {seed} --nodes {nodes}{ownership}{excerpt} --expect-hash {trace_hash}"
-        )
+        let features = self.features(FEATURES).map(|list| format!(" --features {list}")).unwrap_or_default();
+        let run = format!("{scenario} --seed {seed} --nodes {nodes}{ownership}{features}{excerpt}");
+        format!("replay {run} --expect-hash {trace_hash}")
+    }
+
+    /// Returns the features that a run of `swarm` has exercised.
+    pub fn exercised(&self) -> Option<Features> {
+        self.features(EXERCISED)
+    }
+
+    fn features(&self, parameter: &str) -> Option<Features> {
+        Features::from_names(self.parameters.get(parameter)?.as_str()?).ok()
     }
 }
 

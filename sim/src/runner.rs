@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use crate::clock::SimClock;
 use crate::entropy::{self, EntropyError};
 use crate::excerpt::Excerpt;
+use crate::features::Features;
 use crate::net::{Network, Traffic};
 use crate::ownership::Ownership;
 use crate::trace::{Trace, TraceSummary};
@@ -84,6 +85,7 @@ pub struct World {
     seed: u64,
     ownership: Ownership,
     excerpt: Excerpt,
+    features: Option<Features>,
     started: Instant,
     network: Network,
     trace: Trace,
@@ -102,7 +104,17 @@ impl World {
     fn new(seed: u64, ownership: Ownership, trace: Trace) -> Self {
         let network = Network::start(seed::stream(seed, "network"), trace.clone());
         let (excerpt, started, notes) = (Excerpt::default(), Instant::now(), Arc::default());
-        Self { seed, ownership, excerpt, started, network, trace, notes, violated: Arc::default() }
+        Self {
+            seed,
+            ownership,
+            excerpt,
+            features: None,
+            started,
+            network,
+            trace,
+            notes,
+            violated: Arc::default(),
+        }
     }
 
     /// Returns the seed of the run.
@@ -123,6 +135,15 @@ impl World {
     /// Restricts the injected faults to `excerpt`.
     pub fn with_excerpt(self, excerpt: Excerpt) -> Self {
         Self { excerpt, ..self }
+    }
+
+    /// Returns the features of a swarm run: those that were requested, or else those that the seed draws.
+    pub(crate) fn features(&self) -> Features {
+        self.features.unwrap_or_else(|| Features::draw(self.seed))
+    }
+
+    pub(crate) fn with_features(self, features: Option<Features>) -> Self {
+        Self { features, ..self }
     }
 
     /// Sets the number of owners of each key, unless it is already set.
@@ -157,6 +178,11 @@ impl World {
         let value = serde_json::to_value(value).unwrap_or(serde_json::Value::Null);
         self.trace.note(format_args!("parameter {name} = {value}"));
         self.notes.lock().parameters.insert(name.to_owned(), value);
+    }
+
+    /// Records a list of features as a parameter. It is not part of the trace, so a new feature changes no hash.
+    pub(crate) fn report_features(&self, name: &str, features: Features) {
+        self.notes.lock().parameters.insert(name.to_owned(), features.to_string().into());
     }
 
     /// Reports a violation. The run continues.

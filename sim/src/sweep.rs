@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::excerpt::Excerpt;
+use crate::features::{Coverage, Features};
 use crate::ownership::Ownership;
 use crate::report::{Report, seconds, speed};
 use crate::runner::{RunError, Settings};
@@ -66,6 +68,9 @@ pub struct SweepReport {
     pub never_met: Vec<&'static str>,
     /// How often each fault and each overlap of faults occurred. Combinations that never occurred have 0.
     pub met: BTreeMap<String, u64>,
+    /// The pairs of features that the runs exercised together, if the scenario has features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pairs: Option<Coverage>,
 }
 
 /// A seed that violated a rule.
@@ -107,11 +112,26 @@ impl SweepReport {
 /// an error.
 pub fn sweep(
     settings: &SweepSettings<'_>,
+    progress: impl FnMut(Progress<'_>),
+) -> Result<SweepReport, RunError> {
+    sweep_with_features(settings, None, progress)
+}
+
+/// Like [`sweep`], but gives every run these `features`, unless they are `None`.
+///
+/// # Errors
+/// As [`sweep`].
+pub fn sweep_with_features(
+    settings: &SweepSettings<'_>,
+    features: Option<Features>,
     mut progress: impl FnMut(Progress<'_>),
 ) -> Result<SweepReport, RunError> {
     let SweepSettings { scenario, nodes, ownership, wall_budget, .. } = *settings;
-    let run = |seed| scenario.run(nodes, Settings { ownership, wall_budget, ..Settings::new(seed) });
-    let mut tally = Tally::new(settings);
+    let run = |seed| {
+        let settings = Settings { ownership, wall_budget, ..Settings::new(seed) };
+        scenario.with_features(features).run_excerpt(nodes, settings, Excerpt::default(), false)
+    };
+    let mut tally = Tally::new(settings, features);
     in_parallel(settings.seeds.clone(), settings.jobs, run, |seed, result| {
         tally.add(seed, result).map(|()| progress(tally.progress(seed)))
     })?;
@@ -142,6 +162,8 @@ pub(crate) fn in_parallel<T: Send, E>(
 
 struct Tally<'a> {
     settings: &'a SweepSettings<'a>,
+    features: Option<Features>,
+    pairs: Option<Coverage>,
     hashes: BTreeMap<u64, String>,
     failures: BTreeMap<u64, Failure>,
     met: Vec<bool>,
@@ -155,9 +177,11 @@ struct Tally<'a> {
 }
 
 impl<'a> Tally<'a> {
-    fn new(settings: &'a SweepSettings<'a>) -> Self {
+    fn new(settings: &'a SweepSettings<'a>, features: Option<Features>) -> Self {
         Self {
             settings,
+            features,
+            pairs: None,
             hashes: BTreeMap::new(),
             failures: BTreeMap::new(),
             met: vec![false; settings.scenario.evidence.len()],
@@ -177,7 +201,9 @@ impl<'a> Tally<'a> {
             Ok(report) => self.add_report(&report),
             Err(error @ RunError::Hung { .. }) => {
                 let SweepSettings { scenario, nodes, ownership, .. } = self.settings;
-                let replay = format!("replay {} --seed {seed} --nodes {nodes}{ownership}", scenario.name);
+                let features = self.features.map(|list| format!(" --features {list}")).unwrap_or_default();
+                let replay =
+                    format!("replay {} --seed {seed} --nodes {nodes}{ownership}{features}", scenario.name);
                 self.failures.insert(seed, Failure { seed, violations: vec![error.to_string()], replay });
             }
             Err(error) => return Err(error),
@@ -192,6 +218,9 @@ impl<'a> Tally<'a> {
         for (what, times) in report.parameters.get(MET).and_then(|met| met.as_object()).into_iter().flatten()
         {
             *self.faults_met.entry(what.clone()).or_default() += times.as_u64().unwrap_or(0);
+        }
+        if let Some(exercised) = report.exercised() {
+            self.pairs.get_or_insert_default().add(exercised);
         }
         if !report.violations.is_empty() {
             let violations = report.violations.iter().map(ToString::to_string).collect();
@@ -237,6 +266,7 @@ impl<'a> Tally<'a> {
             never_met: unmet.map(|(evidence, _)| evidence.what).collect(),
             failures: self.failures.into_values().collect(),
             met: self.faults_met,
+            pairs: self.pairs,
         }
     }
 }

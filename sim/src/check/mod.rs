@@ -9,6 +9,7 @@ mod contributions;
 mod ledger;
 pub(crate) mod linearizable;
 pub(crate) mod locks;
+mod protection;
 pub(crate) mod register;
 mod replica;
 mod state;
@@ -26,9 +27,11 @@ use rumour_crdt::{Body, Entry, Expiry, Stamp};
 pub(crate) use self::contributions::{Failures, History, Shown, Site, shown_of};
 pub use self::ledger::Removals;
 pub(crate) use self::ledger::{Eviction, Ledger, Origins};
+pub(crate) use self::protection::Protection;
 pub(crate) use self::replica::Replica;
 pub(crate) use self::tracer::Tracer;
 pub(crate) use self::watch::Watch;
+use crate::cluster::ROW_PREFIX;
 
 /// A violated invariant, with details.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,9 +111,23 @@ pub(crate) fn is_collection(key: &[u8]) -> bool {
 /// type, and the ledger follows only their contributions.
 pub(crate) const SEQUENTIAL_MARK: char = '~';
 
-fn is_sequential(key: &[u8]) -> bool {
-    key.first() == Some(&(SEQUENTIAL_MARK as u8))
+/// Returns whether a key's states are not recorded writes of clients, because its scenario judges it in another way.
+fn is_unrecorded(key: &[u8]) -> bool {
+    key.first() == Some(&(SEQUENTIAL_MARK as u8)) || is_sourced(key)
 }
+
+/// Returns whether a key has a source, or is in the journal of such keys. Nodes write these by themselves, so only the
+/// model of each replica follows them.
+pub(crate) fn is_sourced(key: &[u8]) -> bool {
+    key.starts_with(ROW_PREFIX.as_bytes()) || is_journal(key)
+}
+
+/// Returns whether a key is in the hidden database of the pending writes to sources.
+pub(crate) fn is_journal(key: &[u8]) -> bool {
+    key.starts_with(JOURNAL_PREFIX)
+}
+
+const JOURNAL_PREFIX: &[u8] = b"\xffdb\xff\x10";
 
 /// Formats a key for display, without the dots that pad a long one.
 pub(crate) fn show(key: &[u8]) -> String {

@@ -7,7 +7,7 @@ use crdts::CvRDT as _;
 use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Body, Entry, Stamp};
 
-use super::{Broken, Checked, Face, Removals, require, show};
+use super::{Broken, Checked, Face, Removals, is_journal, require, show};
 
 /// The expected state of one incarnation of a node. Verifies every merge independently, and checks that no
 /// key regresses.
@@ -168,10 +168,10 @@ impl Replica {
             format!("{watermark} after {}", self.flushed)
         })?;
         self.flushed = watermark;
-        self.entries.retain(|_, entry| {
+        self.entries.retain(|key, entry| {
             let mut deleted = entry.clone();
             let _ = Entry::merge(&mut deleted, &Entry::tombstone(watermark, None));
-            entry.stamp() >= watermark || deleted.contents().is_some()
+            is_journal(key) || entry.stamp() >= watermark || deleted.contents().is_some()
         });
         Ok(())
     }
@@ -215,7 +215,7 @@ impl Replica {
     }
 
     fn store(&mut self, key: &[u8], after: &Entry) -> Checked {
-        require(after.stamp() >= self.flushed, "flushed keys do not return", || {
+        require(after.stamp() >= self.flushed || is_journal(key), "flushed keys do not return", || {
             format!("{} came back with {}, flushed at {}", show(key), after.stamp(), self.flushed)
         })?;
         if let Some(known) = self.entries.get(key) {

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rumour::NodeId;
 use rumour::internals::{Engine, FaultPoint, Limit, Observer, Removal};
+use rumour::{EvictionPolicy, NodeId};
 use rumour_crdt::{Body, Entry, Stamp};
 use tokio::time::Instant;
 
 use super::state::State;
 use super::{
-    Broken, Checked, Eviction, History, Ledger, Replica, Shown, Site, is_collection, is_sequential, require,
-    shown_of,
+    Broken, Checked, Eviction, History, Ledger, Protection, Replica, Shown, Site, is_collection, is_journal,
+    is_unrecorded, require, shown_of,
 };
 use crate::clock::SimClock;
 use crate::cluster::{INVALIDATED_PREFIXES, Injector};
@@ -36,8 +36,8 @@ pub(crate) struct Watch {
     /// The highest stamp that this node's peers knew when it started, in cases where the node must have
     /// learned it.
     floor: Stamp,
-    /// Tests whether this node must keep an entry although other nodes evict.
-    is_protected: fn(&Entry) -> bool,
+    protection: Protection,
+    is_worker: bool,
     /// Whether the node started before the first write of the run, so that every write was meant to reach it.
     saw_all_writes: bool,
     injector: Arc<Injector>,
@@ -70,7 +70,8 @@ impl Watch {
             early_ms_max,
             skew_ms_max,
             floor: Stamp::ZERO,
-            is_protected: |_| false,
+            protection: Protection::default(),
+            is_worker: false,
             saw_all_writes,
             injector: Arc::default(),
             seen,
@@ -78,8 +79,28 @@ impl Watch {
     }
 
     /// Sets which entries the node may not evict.
-    pub(crate) fn protecting(self, is_protected: fn(&Entry) -> bool) -> Self {
-        Self { is_protected, ..self }
+    pub(crate) fn protecting(self, protection: Protection) -> Self {
+        Self { protection, ..self }
+    }
+
+    pub(crate) fn protection(&self) -> Protection {
+        self.protection
+    }
+
+    /// Returns whether the node holds a value that its policy allows it to evict.
+    pub(crate) fn has_evictable_value(&self) -> bool {
+        let is_evictable =
+            |(key, entry): (&Bytes, &Entry)| entry.is_visible() && !self.protection.covers(key, entry);
+        self.replica(|replica| replica.entries().iter().any(is_evictable))
+    }
+
+    /// Sets whether the node is a worker, whose failures excuse no answered write.
+    pub(crate) fn of_worker(self, is_worker: bool) -> Self {
+        Self { is_worker, ..self }
+    }
+
+    pub(crate) fn is_worker(&self) -> bool {
+        self.is_worker
     }
 
     pub(crate) fn saw_all_writes(&self) -> bool {
@@ -173,7 +194,9 @@ impl Watch {
     pub(crate) fn walked(&self, keys: &BTreeSet<Bytes>) {
         let now_ms = self.now_ms();
         let seen = self.seen.lock();
-        let visible = |(key, entry): (&Bytes, &Entry)| entry.kind(now_ms).map(|_| key.clone());
+        let visible = |(key, entry): (&Bytes, &Entry)| {
+            entry.kind(now_ms).filter(|_| !is_journal(key)).map(|_| key.clone())
+        };
         let expected: BTreeSet<_> = seen.replica.entries().iter().filter_map(visible).collect();
         let evicted = |key: &Bytes| keys.contains(key) && self.ledger.lock().was_evicted_at(&self.label, key);
         // A scan omits an invalidated value at once, but the model keeps it until the node reclaims it.
@@ -213,7 +236,7 @@ impl Watch {
         let (is_owner, is_alone) = (self.is_owner(key), self.is_alone());
         let site = Site { node: &self.label, is_owner, is_alone, now_ms: self.now_ms() };
         let checked = event(self.ledger.lock().history_mut(key), site);
-        if checked.is_err() && !self.ledger.lock().history_mut(key).is_rolled_back {
+        if checked.is_err() && !self.ledger.lock().history_mut(key).is_unjudged {
             self.report(checked.map_err(|broken| broken.of_key(key)));
         }
     }
@@ -223,10 +246,12 @@ impl Watch {
         self.report(require(!after.is_delta(), "a store holds no deltas", || super::show(key)));
         let is_shown = self.is_owner(key) && after.kind(self.now_ms()).is_some();
         let mut ledger = self.ledger.lock();
-        if is_shown && !is_sequential(key) {
+        // A node never refuses a state that it may not evict, although `volatile-ttl` may have evicted a later one.
+        let is_protected = self.protection.covers(key, after);
+        if is_shown && !is_protected && !is_unrecorded(key) {
             self.report(ledger.check_stored(&self.label, key, after, before.is_none()));
         }
-        if (self.is_protected)(after) {
+        if is_protected {
             ledger.protect(&self.label, key, after, self.is_owner(key), Instant::now());
         }
     }
@@ -235,12 +260,16 @@ impl Watch {
     fn dropped(&self, key: &[u8], entry: &Entry) {
         let by_owner = self.is_owner(key);
         self.report(require(
-            !(by_owner && (self.is_protected)(entry)),
+            !(by_owner && self.protection.covers(key, entry)),
             "a node evicts only what its policy allows",
             || format!("{} was {}", super::show(key), State(entry)),
         ));
         self.record(key, |history, site| history.see(entry, site.now_ms).map(drop));
         self.ledger.lock().unprotect(&self.label, key, Instant::now());
+        if self.is_worker {
+            // The copies that a worker drops must never cost the cluster a key.
+            return;
+        }
         let eviction = Eviction {
             node: self.label.clone(),
             by_owner,
@@ -286,6 +315,9 @@ impl Observer for Watch {
         self.world.trace().merge_into(node.as_str(), "write", key, after.version(), &State(after));
         self.report(self.ledger.lock().mint(key, before, after));
         self.record(key, |history, site| history.mint(site, before, after));
+        if self.is_worker {
+            self.ledger.lock().await_answer(key, after);
+        }
         self.report(require(
             after.newest() > self.floor,
             "a node reads its peers' clocks before it writes",
@@ -321,12 +353,20 @@ impl Observer for Watch {
     fn fenced(&self, node: &NodeId, key: &[u8], sent: &Entry, kept: &Entry) {
         let change = format_args!("{} becomes {}", State(sent), State(kept));
         self.world.trace().merge_into(node.as_str(), "fence", key, kept.version(), &change);
-        self.record(key, |history, site| history.fence(site, sent, kept));
+        // Under `volatile-ttl`, a copy may have missed the expiry with which this node evicted the key.
+        let is_volatile = self.protection.policy == Some(EvictionPolicy::VolatileTtl);
+        let is_eviction = is_volatile && self.ledger.lock().was_evicted_at(&self.label, key);
+        self.record(key, |history, site| history.fence(site, sent, kept, is_eviction));
     }
 
     fn invalidated(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.world.trace().merge_into(node.as_str(), "invalidation", key, after.version(), &State(after));
         self.report(self.ledger.lock().invalidate(key, after));
+        // A node does not report the former state of a cached value that a pending write to its source has replaced.
+        let is_replaced =
+            |held: &&Entry| super::is_sourced(key) && held.invalidated().version() == after.version();
+        let replaced = self.replica(|replica| replica.entries().get(key).filter(is_replaced).cloned());
+        let before = before.or(replaced.as_ref());
         self.record(key, |history, site| history.invalidate(site, before, after));
         if let Some(before) = before {
             self.change("an invalidation", |replica, now_ms| replica.invalidate(key, before, after, now_ms));
@@ -369,8 +409,9 @@ impl Observer for Watch {
         let keeps_all = before
             .zip(after)
             .is_some_and(|(before, after)| !Entry::merge(&mut after.clone(), before).changed);
-        self.ledger.lock().history_mut(key).is_rolled_back |= !keeps_all;
-        if let Some(before) = before.filter(|_| !keeps_all) {
+        let has_lost = !keeps_all && !self.is_worker;
+        self.ledger.lock().history_mut(key).is_unjudged |= has_lost;
+        if let Some(before) = before.filter(|_| has_lost) {
             let lost = BTreeMap::from([(Bytes::copy_from_slice(key), before.clone())]);
             self.ledger.lock().crash(&self.label, &lost, Stamp::ZERO);
         }

@@ -4,10 +4,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rumour_sim::explain::{Explanation, explain};
+use rumour_sim::features::{Coverage, Features};
 use rumour_sim::report::Report;
 use rumour_sim::runner::{RunError, Settings};
 use rumour_sim::scenario::{self, Scenario};
-use rumour_sim::sweep::{Failure, Progress, SweepReport, SweepSettings, sweep};
+use rumour_sim::sweep::{Failure, Progress, SweepReport, SweepSettings, sweep_with_features};
 use serde::Serialize;
 
 use super::output::{complain, print_json, repeated, say};
@@ -67,7 +68,7 @@ pub(super) fn run(
     expect_hash: Option<&str>,
 ) -> Result<ExitCode, RunError> {
     let common = &arguments.common;
-    let report = scenario.run_excerpt(
+    let report = scenario.with_features(common.features).run_excerpt(
         nodes(scenario, common),
         settings(arguments),
         arguments.excerpt.clone(),
@@ -91,7 +92,11 @@ pub(super) fn run(
 
 pub(super) fn run_to_violation(scenario: &Scenario, arguments: &RunArguments) -> Result<ExitCode, RunError> {
     let (nodes, excerpt) = (nodes(scenario, &arguments.common), arguments.excerpt.clone());
-    let report = scenario.run_to_violation(nodes, settings(arguments), excerpt)?;
+    let report = scenario.with_features(arguments.common.features).run_to_violation(
+        nodes,
+        settings(arguments),
+        excerpt,
+    )?;
     let Some(violation) = report.violations.first() else { return Ok(ExitCode::SUCCESS) };
     complain!("violation: {violation}");
     Ok(ExitCode::from(VIOLATED))
@@ -109,7 +114,7 @@ pub(super) fn explain_seed(
         complain!("it breaks a rule with {nodes} nodes and {faults} faults, after {:.1} s", report.virtual_s);
     };
     let explained = explain(
-        scenario,
+        scenario.with_features(common.features),
         nodes(scenario, common),
         (settings(&arguments.run), arguments.run.excerpt.clone()),
         budget,
@@ -145,13 +150,14 @@ pub(super) fn sweep_seeds(
         wall_budget: wall_budget(common),
     };
     let mut bar = Bar::new();
-    let report = sweep(&settings, |Progress { done, total, failed, failure }| {
-        if let Some(failure) = failure {
-            bar.clear();
-            print_failure(failure);
-        }
-        bar.show(done as f64 / total as f64, format_args!("{done}/{total} seeds, {failed} broke a rule"));
-    });
+    let report =
+        sweep_with_features(&settings, common.features, |Progress { done, total, failed, failure }| {
+            if let Some(failure) = failure {
+                bar.clear();
+                print_failure(failure);
+            }
+            bar.show(done as f64 / total as f64, format_args!("{done}/{total} seeds, {failed} broke a rule"));
+        });
     bar.clear();
     let report = report?;
     if common.output.json {
@@ -163,6 +169,16 @@ pub(super) fn sweep_seeds(
         complain!("error: no run of this sweep covered {what}; the sweep tested less than it should");
     }
     Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) })
+}
+
+pub(super) fn pairs() -> ExitCode {
+    let mut coverage = Coverage::default();
+    for line in std::io::stdin().lines() {
+        let line = line.unwrap_or_else(|error| refuse(error));
+        coverage.add(Features::from_names(&line).unwrap_or_else(|error| refuse(error)));
+    }
+    say!("{coverage}");
+    ExitCode::SUCCESS
 }
 
 fn print_sweep(report: &SweepReport) {
@@ -178,6 +194,9 @@ fn print_sweep(report: &SweepReport) {
     }
     if !never.is_empty() {
         say!("not covered: {}", never.join(", "));
+    }
+    if let Some(pairs) = &report.pairs {
+        say!("{pairs}");
     }
     say!("{} seeds broke a rule", report.failures.len());
 }

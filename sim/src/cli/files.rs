@@ -59,9 +59,9 @@ fn read(path: &Path, output: &Output, progress: &Progress) -> Study {
 }
 
 fn refuse_overrides(common: &Common) {
-    if common.nodes.is_some() || common.ownership != Ownership::default() {
+    if common.nodes.is_some() || common.features.is_some() || common.ownership != Ownership::default() {
         refuse(
-            "--nodes, --replicas and --rebalance-after-ms apply to built-in scenarios: change the file instead",
+            "--nodes, --features, --replicas and --rebalance-after-ms apply to built-in scenarios: change the file instead",
         );
     }
 }

@@ -14,6 +14,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use rumour::settings::config_file::closest;
 use rumour_sim::excerpt::Excerpt;
+use rumour_sim::features::Features;
 use rumour_sim::ownership::Ownership;
 use rumour_sim::runner::RunError;
 use rumour_sim::scenario::{self, Scenario};
@@ -55,6 +56,8 @@ enum Command {
     Replay(ReplayArguments),
     /// Explains why a seed of a built-in scenario violates an invariant: shrinks the run and prints the history of the affected key.
     Explain(ExplainArguments),
+    /// Reads the features that swarm runs have exercised, one run on each line, and prints which pairs are missing.
+    Pairs,
     /// Prints a shell completion script.
     Completions { shell: clap_complete::Shell },
     /// Writes manual pages to a folder.
@@ -77,6 +80,9 @@ struct Common {
     nodes: Option<usize>,
     #[command(flatten)]
     ownership: Ownership,
+    /// In a swarm scenario, turn on exactly these features, or `none`. By default each seed draws its own.
+    #[arg(long, value_name = "NAME,NAME")]
+    features: Option<Features>,
     #[command(flatten)]
     output: Output,
 }
@@ -184,6 +190,7 @@ impl Arguments {
                 Target::File(path) => files::sweep(path, &arguments),
             },
             Command::Compare(arguments) => files::compare(&arguments),
+            Command::Pairs => Ok(built_in::pairs()),
             Command::Completions { shell } => Ok(manual::completions(shell)),
             Command::Man { folder } => Ok(manual::man(&folder)),
         };

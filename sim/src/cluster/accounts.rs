@@ -7,7 +7,7 @@ use rumour::{Event, MemberState, NodeId, Status};
 use rumour_crdt::Body;
 
 use super::{Cluster, Running};
-use crate::check::{Checked, Replica, require, require_in};
+use crate::check::{Checked, Replica, is_journal, require, require_in};
 
 const COUNTERS_AGREE: &str = "a node's counters agree with what happened";
 
@@ -27,10 +27,11 @@ impl Cluster {
 
     /// Checks that every node reports a cluster without faults or pending work. Call it on a settled cluster.
     pub(crate) fn check_healthy(&self) {
-        let members = self.running().len();
+        let members = self.all_running().len();
+        let owners = self.owners().min(self.running().len());
         self.with_running(|_, running| {
             let status = running.node.status();
-            running.watch.report(check_healthy(running, &status, members, self.owners().min(members)));
+            running.watch.report(check_healthy(running, &status, members, owners));
             running.watch.report(check_history(running, &status));
         });
     }
@@ -38,8 +39,10 @@ impl Cluster {
 
 fn check_counters(status: &Status, replica: &Replica) -> Checked {
     let (entries, removed) = (replica.entries(), replica.removals());
+    // The pending writes to a source are not keys.
+    let pending = entries.iter().filter(|(key, entry)| is_journal(key) && entry.is_visible()).count();
     for (what, reported, observed) in [
-        ("entries", status.keys + status.tombstones, entries.len() as u64),
+        ("entries", status.keys + status.tombstones, (entries.len() - pending) as u64),
         ("evicted keys", status.memory.evicted, replica.evicted()),
     ] {
         require_in(COUNTERS_AGREE, what, reported, observed..=observed)?;

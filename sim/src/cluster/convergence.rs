@@ -82,9 +82,10 @@ impl Cluster {
     fn unlike(&self) -> Option<String> {
         let mut views = Vec::new();
         self.with_running(|name, running| views.push((name.to_owned(), running.node.members())));
+        let nodes = self.all_running().len();
         for (name, members) in &views {
             let healthy = members.iter().filter(|member| member.state == MemberState::Healthy).count();
-            if healthy != views.len() || members.len() != views.len() {
+            if healthy != nodes || members.len() != nodes {
                 let members = members.iter().map(|member| format!("{} {}", member.node, member.state));
                 return Some(format!("{name} sees {}", members.collect::<Vec<_>>().join(", ")));
             }
@@ -190,11 +191,12 @@ impl Cluster {
         self.with_nodes(group, |_, running| {
             let engine = running.node.engine();
             let memory = engine.memory();
+            let has_policy = memory.max_bytes > 0 && memory.policy != EvictionPolicy::NoEviction;
             holders.push(Holder {
                 watch: running.watch.clone(),
                 engine,
                 actor: running.watch.replica(Replica::actor),
-                may_evict: memory.max_bytes > 0 && memory.policy != EvictionPolicy::NoEviction,
+                may_evict: has_policy || running.watch.protection().has_share,
                 has_evicted: memory.evicted > 0,
                 entries: running.node.export().into_iter().collect(),
             });

@@ -50,7 +50,7 @@ impl Cluster {
             Cut::OneWay => self.world().network().partition_one_way(&from, &to),
         }
         let side = |node: usize| usize::from(right.contains(&node));
-        *self.shared.sides.lock() = Some((0..self.len()).map(side).collect());
+        *self.shared.sides.lock() = Some(self.all_nodes().map(side).collect());
     }
 
     /// Partitions a node from all others, in both directions.
@@ -68,7 +68,7 @@ impl Cluster {
     pub fn heal(&self) {
         self.world().network().heal();
         self.correct_clocks();
-        for node in 0..self.len() {
+        for node in self.all_nodes() {
             self.resume(node);
         }
         *self.shared.sides.lock() = None;

@@ -94,7 +94,12 @@ impl Cluster {
         }
     }
 
-    async fn expect_within(&self, rule: &'static str, bound: Duration, amiss: impl Fn() -> Option<String>) {
+    pub(super) async fn expect_within(
+        &self,
+        rule: &'static str,
+        bound: Duration,
+        amiss: impl Fn() -> Option<String>,
+    ) {
         if self.wait_until(bound, || amiss().is_none()).await.is_none()
             && let Some(amiss) = amiss()
         {

@@ -47,7 +47,7 @@ pub(crate) struct Held {
 impl Cluster {
     /// Checks the invariants that must hold at every moment, under any faults.
     pub fn inspect(&self) {
-        for node in self.running() {
+        for node in self.all_running() {
             if let Some(reason) = self.stopped_by_itself(node) {
                 self.violation("a node stops only on request", format!("{}: {reason}", node_name(node)));
             }
@@ -63,7 +63,11 @@ impl Cluster {
             let memory = &status.memory;
             // A node with nothing left to evict may stay over the limit, and keys that clients are using
             // cannot be evicted until they are released.
-            let is_over = memory.max_bytes > 0 && memory.used_bytes > memory.max_bytes && status.keys > 0;
+            let has_victim = || match memory.policy {
+                EvictionPolicy::VolatileTtl => running.watch.has_evictable_value(),
+                _ => status.keys > 0,
+            };
+            let is_over = memory.max_bytes > 0 && memory.used_bytes > memory.max_bytes && has_victim();
             let mut over = self.shared.over_limit.lock();
             // Tombstones that may not be evicted wait for a member behind a bad link, and slow the writers down.
             let awaits_link = memory.policy == EvictionPolicy::NoEviction
@@ -76,7 +80,7 @@ impl Cluster {
                 self.violation("memory stays within its limit", format!("{name}: {memory:?}"));
             }
             drop(over);
-            let limit = (self.tuning().outbox_keys_limit + HANDED_KEYS_LIMIT) * self.len();
+            let limit = (self.tuning().outbox_keys_limit + HANDED_KEYS_LIMIT) * self.all_nodes().len();
             let queued = status.replication.queued;
             if queued > limit as u64 {
                 let detail = format!("{name}: {queued} keys queued, {limit} allowed");

@@ -12,13 +12,13 @@ use rumour::internals::{Environment, Observer};
 use rumour::placement::Replicas;
 use rumour::snapshot::{RestoreOptions, Restored, SnapshotError};
 use rumour::{EvictionPolicy, NamespaceSettings, Node, NodeError};
-use rumour_crdt::{Entry, Stamp};
+use rumour_crdt::Stamp;
 
 use super::{
-    Cluster, LEASE_LIMIT, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, STRONG_PREFIX, TAGGED_PREFIX,
-    UNLIMITED_PREFIX, node_name,
+    Cluster, LEASE_LIMIT, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, STRONG_PREFIX, TAGGED_NAMESPACE,
+    TAGGED_PREFIX, UNLIMITED_PREFIX, node_name,
 };
-use crate::check::{Replica, Watch};
+use crate::check::{Protection, Replica, Watch};
 use crate::net::node_address;
 use crate::process::SimProcess;
 
@@ -72,7 +72,7 @@ impl Cluster {
             Watch::new(shared.world.clone(), label, clock.clone(), shared.ledger.clone(), skew_ms_max);
         let watch =
             watch.above(floor).expiring(shared.early_ms_max.clone()).injecting(shared.injector.clone());
-        let watch = Arc::new(watch.protecting(self.protection(node)));
+        let watch = Arc::new(watch.protecting(self.protection(node)).of_worker(self.is_worker(node)));
         let tracer = shared.tracer.get().map(|tracer| tracer.clone() as Arc<dyn Observer>);
         let environment = Environment {
             wall: Arc::new(clock),
@@ -96,11 +96,15 @@ impl Cluster {
             )
             .namespace(NamespaceSettings::new("parents", PARENT_PREFIX).cascade())
             .environment(environment);
-        if let Some(zone) = shared.zones.lock()[node] {
+        if self.is_worker(node) {
+            builder = builder.own_nothing();
+        }
+        if let Some(zone) = shared.zones.lock().get(node).copied().flatten() {
             builder = builder.zone(format!("z{zone}"));
         }
         if let Some(bytes) = shared.tagged.lock()[node] {
-            builder = builder.namespace(NamespaceSettings::new("tagged", TAGGED_PREFIX).max_memory(bytes));
+            builder =
+                builder.namespace(NamespaceSettings::new(TAGGED_NAMESPACE, TAGGED_PREFIX).max_memory(bytes));
         }
         if shared.uses_locks.load(Ordering::Relaxed) {
             let strong = NamespaceSettings::new("strong", STRONG_PREFIX).strong().lease_limit(LEASE_LIMIT);
@@ -130,17 +134,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns a predicate for the entries that a node may not evict. If no node has a memory limit, there is
-    /// no need to track them.
-    fn protection(&self, node: usize) -> fn(&Entry) -> bool {
+    fn protection(&self, node: usize) -> Protection {
         let limits = self.shared.memory.lock();
-        if limits.iter().all(|limit| limit.bytes.is_none()) || self.shared.tagged.lock()[node].is_some() {
-            return |_| false;
-        }
-        match limits[node].bytes.map(|_| limits[node].policy) {
-            None | Some(EvictionPolicy::NoEviction) => |_| true,
-            Some(EvictionPolicy::VolatileTtl) => |entry| entry.is_visible() && entry.expiry().at_ms.is_none(),
-            Some(_) => |_| false,
+        let own = limits[node].bytes.map_or(EvictionPolicy::NoEviction, |_| limits[node].policy);
+        let is_any_limited = limits.iter().any(|limit| limit.bytes.is_some());
+        Protection {
+            policy: Some(own).filter(|_| is_any_limited && !self.is_worker(node)),
+            has_share: self.shared.tagged.lock()[node].is_some(),
         }
     }
 
@@ -203,6 +203,10 @@ impl Cluster {
     }
 
     fn lose_memory(&self, watch: &Watch) {
+        if watch.is_worker() {
+            let flushed = watch.replica(Replica::flushed);
+            return self.ledger().lock().end_worker(flushed);
+        }
         watch.replica(|replica| {
             *self.shared.lost_entries.lock() += replica.entries().len() as u64;
             self.ledger().lock().crash(watch.label(), replica.entries(), replica.flushed());
@@ -259,7 +263,9 @@ impl Cluster {
 
     pub(super) fn take(&self, node: usize) -> Option<Running> {
         let running = self.shared.members.lock()[node].running.take()?;
-        *self.shared.past_conflicts.lock() += running.node.status().conflicts;
+        let status = running.node.status();
+        *self.shared.past_conflicts.lock() += status.conflicts;
+        self.note_usage(&status);
         Some(running)
     }
 
@@ -276,7 +282,7 @@ impl Cluster {
 
     /// Crashes all nodes at once.
     pub(super) fn crash_all(&self) {
-        for node in 0..self.len() {
+        for node in self.all_nodes() {
             self.crash(node);
         }
     }

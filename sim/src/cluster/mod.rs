@@ -17,6 +17,8 @@ mod meter;
 mod outcome;
 mod recalls;
 mod service;
+mod usage;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,6 +38,7 @@ pub(crate) use self::fault_points::Injector;
 pub(crate) use self::meter::{Count, Meter, QUIET};
 use crate::check::{Ledger, Tracer, Watch};
 use crate::clock::SimClock;
+use crate::features::Features;
 use crate::net::node_address;
 use crate::process::SimProcess;
 use crate::runner::World;
@@ -44,6 +47,10 @@ use crate::runner::World;
 pub(crate) const LOADED_PREFIX: &str = "loaded:";
 /// Prefix of some workload keys, which all map to one slot.
 pub(crate) const TAGGED_PREFIX: &str = "{tag}-";
+/// The namespace of the keys under `TAGGED_PREFIX`, if they have a memory limit of their own.
+const TAGGED_NAMESPACE: &str = "tagged";
+/// Prefix of the keys that have a source.
+pub(crate) const ROW_PREFIX: &str = "row:";
 /// Prefixes of the keys that clients invalidate while others scan.
 pub(crate) const INVALIDATED_PREFIXES: [&str; 2] = ["page:", "feed:"];
 /// Prefix of the keys whose changes invalidate the values that depend on them.
@@ -79,6 +86,7 @@ pub struct Cluster {
 struct Shared {
     world: World,
     nodes: usize,
+    workers: usize,
     key: ClusterKey,
     tuning: Tuning,
     ledger: Arc<Mutex<Ledger>>,
@@ -92,6 +100,8 @@ struct Shared {
     past_conflicts: Mutex<u64>,
     clients_rest: AtomicBool,
     uses_locks: AtomicBool,
+    routes_calls: AtomicBool,
+    exercised: Mutex<Features>,
     /// The memory limit of each node. The default is unlimited.
     memory: Mutex<Vec<MemoryLimit>>,
     /// Each node's memory limit for the keys under `TAGGED_PREFIX`.
@@ -137,19 +147,32 @@ impl WallClock for SimClock {
 
 impl Cluster {
     /// Creates a cluster of `nodes` nodes, without starting any.
-    pub fn new(world: World, nodes: usize, mut tuning: Tuning, writers: Writers) -> Self {
+    pub fn new(world: World, nodes: usize, tuning: Tuning, writers: Writers) -> Self {
+        Self::with_workers(world, nodes, 0, tuning, writers)
+    }
+
+    /// Creates a cluster of `nodes` servers and some [workers](Self::workers), without starting any.
+    pub(crate) fn with_workers(
+        world: World,
+        nodes: usize,
+        workers: usize,
+        mut tuning: Tuning,
+        writers: Writers,
+    ) -> Self {
+        let all = nodes + workers;
         let mut rng = world.rng("cluster");
         if let Some(rebalance_after) = world.ownership().rebalance_after() {
             tuning.rebalance_after = rebalance_after;
         }
         let clock = || world.clock();
         let member = |_| Member { clock: clock(), starts: 0, process: None, running: None };
-        let members = Mutex::new((0..nodes).map(member).collect());
+        let members = Mutex::new((0..all).map(member).collect());
         let shared = Shared {
             // The key determines the layout of the store's tables, so it must be derived from the seed.
             key: ClusterKey::from_bytes(rng.random()),
             world,
             nodes,
+            workers,
             tuning,
             ledger: Arc::new(Mutex::new(Ledger::new(writers))),
             injector: Arc::default(),
@@ -160,8 +183,10 @@ impl Cluster {
             past_conflicts: Mutex::new(0),
             clients_rest: AtomicBool::new(false),
             uses_locks: AtomicBool::new(false),
-            memory: Mutex::new(vec![MemoryLimit::default(); nodes]),
-            tagged: Mutex::new(vec![None; nodes]),
+            routes_calls: AtomicBool::new(false),
+            exercised: Mutex::default(),
+            memory: Mutex::new(vec![MemoryLimit::default(); all]),
+            tagged: Mutex::new(vec![None; all]),
             over_limit: Mutex::default(),
             zones: Mutex::new(vec![None; nodes]),
             accept_loss_after: Mutex::new(Some(ACCEPT_LOSS_AFTER)),
@@ -294,6 +319,17 @@ impl Cluster {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.cache())
     }
 
+    /// Makes the Rust calls of clients follow the nodes' route, as their Redis commands do.
+    pub(crate) fn route_calls(&self) {
+        self.shared.routes_calls.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the handle through which clients use a running node.
+    pub(crate) fn client(&self, node: usize) -> Option<Cache> {
+        let cache = self.cache(node)?;
+        Some(if self.shared.routes_calls.load(Ordering::Relaxed) { cache.routed() } else { cache })
+    }
+
     /// Returns the process of a node's latest start, which may have ended.
     pub(crate) fn process(&self, node: usize) -> Option<SimProcess> {
         self.shared.members.lock()[node].process.clone()
@@ -312,7 +348,7 @@ impl Cluster {
     /// Returns the running nodes.
     pub fn running(&self) -> Vec<usize> {
         let members = self.shared.members.lock();
-        (0..members.len()).filter(|node| members[*node].running.is_some()).collect()
+        (0..self.len()).filter(|node| members[*node].running.is_some()).collect()
     }
 
     /// Returns the running nodes that are not paused, which are those that a client can call.

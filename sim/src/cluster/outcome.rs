@@ -129,7 +129,7 @@ impl Outcome<'_> {
     fn check_contributions(&self, failures: Failures<'_>) -> Checked {
         let (ledger, engine) = (self.ledger, self.running.node.engine());
         let mut judged =
-            ledger.histories().iter().filter(|(key, history)| engine.holds(key) && !history.is_rolled_back);
+            ledger.histories().iter().filter(|(key, history)| engine.holds(key) && !history.is_unjudged);
         judged.try_for_each(|(key, history)| {
             let is_dropped = ledger.was_evicted(key) || ledger.slot_lost(key).is_some();
             let (entry, failures) = (self.held.get(key).copied(), Failures { is_dropped, ..failures });

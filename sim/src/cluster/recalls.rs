@@ -8,7 +8,7 @@ use rumour::placement::slot_of;
 use rumour_crdt::Entry;
 
 use super::{Cluster, node_name};
-use crate::check::show;
+use crate::check::{is_sourced, show};
 
 /// Number of keys that a node recalls at once.
 const AT_ONCE: usize = 10;
@@ -19,7 +19,8 @@ impl Cluster {
     /// while nothing is written.
     pub async fn check_recalls(&self) {
         let entries = self.snapshots().into_iter().flat_map(|snapshot| snapshot.entries);
-        let held: BTreeMap<Bytes, Entry> = entries.filter(|(_, entry)| entry.is_visible()).collect();
+        let held: BTreeMap<Bytes, Entry> =
+            entries.filter(|(key, entry)| entry.is_visible() && !is_sourced(key)).collect();
         let keys: Vec<&Bytes> = held.keys().collect();
         for node in self.running() {
             for keys in keys.chunks(AT_ONCE) {

@@ -42,7 +42,7 @@ impl Cluster {
         key: impl Fn(usize) -> Vec<u8>,
     ) {
         sleep(within).await;
-        for &at in running {
+        for at in self.all_running() {
             let Some(cache) = self.cache(at) else { continue };
             let mut missing = Vec::new();
             for &node in running {
@@ -61,7 +61,7 @@ impl Cluster {
     /// Checks that a quorum write succeeds on each node, and that a quorum read on the next node returns it.
     /// Call it only on a healthy cluster.
     pub async fn check_quorums(&self) {
-        let running = self.running();
+        let running = self.all_running();
         for (&node, &neighbour) in running.iter().zip(running.iter().cycle().skip(1)) {
             let (Some(writer), Some(reader)) = (self.cache(node), self.cache(neighbour)) else { continue };
             let key = format!("agreed with {}", node_name(node));

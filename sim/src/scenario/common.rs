@@ -44,6 +44,11 @@ pub(super) fn draw_cluster(world: &World, nodes: usize) -> Cluster {
 
 /// Like `draw_cluster`, but takes the parameters that are not drawn from `tuning`.
 pub(super) fn draw_cluster_tuned(world: &World, nodes: usize, tuning: &Tuning) -> Cluster {
+    Cluster::new(world.clone(), nodes, draw_tuning(world, tuning), Writers::Workload)
+}
+
+/// Draws the limits of outboxes and messages, and takes the other parameters from `tuning`.
+pub(super) fn draw_tuning(world: &World, tuning: &Tuning) -> Tuning {
     let mut rng = world.rng("tuning");
     // A third of the runs have outboxes so short that they overflow, so that sync has to repair the rest.
     let outbox_keys_limit = if rng.random_ratio(1, 3) { rng.random_range(1..=20) } else { 100_000 };
@@ -54,7 +59,7 @@ pub(super) fn draw_cluster_tuned(world: &World, nodes: usize, tuning: &Tuning) -
         tuning.whole_entry_bytes = rng.random_range(300..=20_000);
         world.parameter("whole_entry_bytes", tuning.whole_entry_bytes);
     }
-    Cluster::new(world.clone(), nodes, tuning, Writers::Workload)
+    tuning
 }
 
 /// Injects link faults drawn from the seed.
@@ -337,8 +342,15 @@ pub(super) async fn heal(
 
 /// Stops all nodes and returns the measurements.
 pub(super) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
-    let Healed { tally, converged } = healed;
-    let figures = Figures {
+    let figures = measure(cluster, &healed);
+    cluster.end().await;
+    Figures { removed: cluster.removals(), ..figures }
+}
+
+/// Returns the measurements of the running nodes.
+pub(super) fn measure(cluster: &Cluster, healed: &Healed) -> Figures {
+    let Healed { tally, converged } = *healed;
+    Figures {
         acked_writes: tally.acked_writes,
         contributions: tally.contributions,
         collected_again: cluster.collected_again(),
@@ -358,9 +370,7 @@ pub(super) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
         recoveries: cluster.latest_epoch().map_or(0, |latest| latest.generation),
         converged_after_s: converged.map(|took| took.as_secs_f64()),
         ..Figures::default()
-    };
-    cluster.end().await;
-    Figures { removed: cluster.removals(), ..figures }
+    }
 }
 
 /// Reports a violation of `rule` unless it `holds`.

@@ -93,11 +93,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.join_sides();
     pass(&cluster, Duration::from_secs(10)).await;
-    finish(&cluster, workload, settings, async || {}).await
+    let figures = finish(&cluster, workload, settings, async || {}).await;
+    cluster.end().await;
+    figures
 }
 
 /// Heals all faults, and checks that all remaining copies agree and are current, and that sync is then idle.
-/// `check_at_rest` adds the caller's checks of the idle cluster.
+/// `check_at_rest` adds the caller's checks of the idle cluster. The nodes keep running.
 pub(super) async fn finish(
     cluster: &Cluster,
     workload: Workload,
@@ -121,7 +123,7 @@ pub(super) async fn finish(
     cluster.check_outcome();
     let evicted = cluster.evicted();
     cluster.check_recalls().await;
-    let figures = Figures {
+    Figures {
         acked_writes: tally.acked_writes,
         acked_writes_during_cut: tally.acked_writes_by_side.iter().sum(),
         acked_writes_by_side: tally.acked_writes_by_side,
@@ -133,7 +135,5 @@ pub(super) async fn finish(
         evicted_elsewhere: cluster.shown_by_some(),
         converged_after_s: converged.map(|took| took.as_secs_f64()),
         ..Figures::default()
-    };
-    cluster.end().await;
-    figures
+    }
 }

@@ -63,25 +63,30 @@ mod swarm;
 mod traces;
 mod transfer;
 mod units;
+mod variant;
 mod wide_skew;
 
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
 
 use serde::Serialize;
 
 use crate::check::Removals;
 use crate::excerpt::Excerpt;
+use crate::features::Features;
 use crate::report::Report;
-use crate::runner::{RunError, Settings, World, run};
-use crate::trace::Trace;
+use crate::runner::{RunError, Settings, World};
 pub use minority::SideTally;
+pub use variant::Variant;
 
 use crate::workload::{LockTally, QuorumTally};
 
 /// The name of the parameter in which a run reports how often it reached each possible situation, including
 /// zero counts.
 pub(crate) const MET: &str = "met";
+/// The name of the parameter that lists the features of a swarm run.
+pub(crate) const FEATURES: &str = "features";
+/// The name of the parameter that lists those features that the run has exercised.
+pub(crate) const EXERCISED: &str = "exercised";
 
 /// A named script that runs with a given number of nodes.
 pub struct Scenario {
@@ -374,17 +379,7 @@ impl Scenario {
         excerpt: Excerpt,
         keeps_story: bool,
     ) -> Result<Report, RunError> {
-        let (seed, ownership, script) = (settings.seed, settings.ownership, self.script);
-        let (trace, takes_place) = (Arc::new(OnceLock::<Trace>::new()), excerpt.clone());
-        let kept = trace.clone();
-        let outcome = run(settings, move |world| {
-            if keeps_story {
-                kept.get_or_init(|| world.trace().clone()).keep_story();
-            }
-            script(world.with_excerpt(takes_place), nodes)
-        })?;
-        let story = trace.get().map(Trace::story).unwrap_or_default();
-        Ok(Report::new(self.name, nodes, (seed, ownership, excerpt), outcome, story))
+        Variant::from(self).run_excerpt(nodes, settings, excerpt, keeps_story)
     }
 
     /// Like [`run_excerpt`](Self::run_excerpt), but ends the run at its first violation.
@@ -397,16 +392,12 @@ impl Scenario {
         settings: Settings,
         excerpt: Excerpt,
     ) -> Result<Report, RunError> {
-        let (described, script) = ((settings.seed, settings.ownership, excerpt.clone()), self.script);
-        let outcome = run(settings, move |world| async move {
-            // A random order of the branches would change the run.
-            tokio::select! {
-                biased;
-                () = world.violated() => Figures::default(),
-                figures = script(world.clone().with_excerpt(excerpt), nodes) => figures,
-            }
-        })?;
-        Ok(Report::new(self.name, nodes, described, outcome, Vec::new()))
+        Variant::from(self).run_to_violation(nodes, settings, excerpt)
+    }
+
+    /// Returns the scenario with exactly these features, or with those that each seed draws. Only `swarm` has features.
+    pub fn with_features(&self, features: Option<Features>) -> Variant<'_> {
+        Variant { scenario: self, features }
     }
 }
 

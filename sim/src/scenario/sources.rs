@@ -2,25 +2,21 @@
 //! writes late, while nodes are partitioned and crash.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
-use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use rumour::source::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteMode, WriteStamp};
 use rumour::{Consistency, EvictionPolicy, MemoryLimit, NamespaceSettings};
 use tokio::time::{Instant, sleep};
 
 use super::common::{draw_cluster, eventually, skew_clocks, start, start_settled};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
+use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, ROW_PREFIX};
 use crate::runner::World;
+use crate::table::{POISON, TIME_LIMIT, Table};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "sources",
@@ -32,14 +28,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
-const PREFIX: &str = "row:";
 const KEYS: usize = 16;
-const TIME_LIMIT: Duration = Duration::from_secs(2);
 /// Writes that are further apart than this have their stamps in the same order, regardless of clock skew.
 const SKEW: Duration = Duration::from_millis(600);
 const SPREAD_BOUND: Duration = Duration::from_secs(120);
-/// A value that the source always rejects.
-const POISON: &str = "poison";
 
 /// A write that a client attempted.
 struct Tried {
@@ -87,13 +79,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     let (keeps_stamps, replicas) = (is_behind || rng.random(), NonZeroU16::new(3).filter(|_| rng.random()));
     world.parameter("behind_stamps_replicas_trial", (is_behind, keeps_stamps, replicas, trial));
     let cluster = draw_cluster(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes);
-    let rows = Rows { rows: BTreeMap::new(), keeps_stamps, down_for: Vec::new(), rng: world.rng("source") };
-    let table = Table { shared: Arc::new(Mutex::new(rows)), node: 0 };
+    let table = Table::new(world.rng("source"), keeps_stamps);
     let (of_nodes, delay) = (table.clone(), Duration::from_millis(rng.random_range(0..3_000)));
     cluster.add_stores(move |node, builder| {
-        let source = Source::new(Table { node, ..of_nodes.clone() }).time_limit(TIME_LIMIT);
-        let source = if is_behind { source.write_behind(delay) } else { source.write_through() };
-        builder.namespace(NamespaceSettings::new("rows", PREFIX)).source("rows", source)
+        let source = of_nodes.source(node, is_behind.then_some(delay));
+        builder.namespace(NamespaceSettings::new("rows", ROW_PREFIX)).source("rows", source)
     });
     let limit = MemoryLimit { bytes: Some(200_000), policy: EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, limit));
@@ -137,7 +127,7 @@ async fn script(world: World, nodes: usize) -> Figures {
 }
 
 fn name(key: usize) -> String {
-    format!("{PREFIX}{key}")
+    format!("{ROW_PREFIX}{key}")
 }
 
 async fn client(cluster: &Cluster, node: usize, level: Consistency, books: &RefCell<Books>) {
@@ -183,7 +173,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, books: &RefCell<
         // The isolated node's writes reach the source long after the other nodes have deleted those keys.
         "island" => {
             cluster.cut(Cut::BothWays, &[node], &others);
-            table.shared.lock().down_for = vec![node];
+            table.set_down_for(vec![node]);
             sleep(Duration::from_secs(25)).await;
             let Some(cache) = cluster.cache(others[0]) else { return };
             for key in 0..KEYS {
@@ -192,7 +182,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, books: &RefCell<
                 books.borrow_mut().tried.push(Tried::new((key, others[0]), None, began, written.is_ok()));
             }
             sleep(ACCEPT_LOSS_AFTER + Duration::from_secs(30)).await;
-            table.shared.lock().down_for.clear();
+            table.set_down_for(Vec::new());
             sleep(time).await;
             cluster.join_sides();
         }
@@ -202,7 +192,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, books: &RefCell<
             start(cluster, node).await;
         }
         _ => {
-            table.shared.lock().down_for = Vec::from_iter(0..cluster.len());
+            table.set_down_for(Vec::from_iter(0..cluster.len()));
             sleep(time).await;
             let Some(cache) = cluster.cache(node) else { return };
             if trial == "flush" {
@@ -213,7 +203,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, books: &RefCell<
                 let _ = cache.set(format!("filler {filler}"), vec![0; 4_000]).await;
                 sleep(Duration::from_millis(10)).await;
             }
-            table.shared.lock().down_for.clear();
+            table.set_down_for(Vec::new());
         }
     }
 }
@@ -249,102 +239,4 @@ async fn disagreement(cluster: &Cluster, table: &Table) -> Option<String> {
         }
     }
     None
-}
-
-/// One node's connection to the source.
-#[derive(Clone)]
-struct Table {
-    shared: Arc<Mutex<Rows>>,
-    node: usize,
-}
-
-struct Rows {
-    rows: BTreeMap<Bytes, (Option<Bytes>, WriteStamp)>,
-    keeps_stamps: bool,
-    /// The nodes that cannot reach the source.
-    down_for: Vec<usize>,
-    rng: SmallRng,
-}
-
-impl Table {
-    fn row(&self, key: &[u8]) -> Option<Bytes> {
-        self.shared.lock().rows.get(key)?.0.clone()
-    }
-
-    fn remembered_delete(&self) -> Option<String> {
-        self.shared
-            .lock()
-            .rows
-            .iter()
-            .find(|(_, (value, _))| value.is_none())
-            .map(|(key, _)| format!("{key:?}"))
-    }
-
-    /// Simulates one direction of a round trip to the source.
-    async fn travel(&self) -> Result<(), SourceError> {
-        let time = Duration::from_millis(self.shared.lock().rng.random_range(0..300));
-        sleep(time).await;
-        if self.shared.lock().down_for.contains(&self.node) {
-            Err(SourceError::transient("it is down"))
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn write(&self, rows: Vec<(Bytes, Option<Bytes>, WriteStamp)>) -> BatchResult {
-        self.travel().await?;
-        if rows.iter().any(|(_, value, _)| value.as_ref().is_some_and(|value| value == POISON)) {
-            return Err(SourceError::permanent("a constraint is violated"));
-        }
-        if self.shared.lock().rng.random_ratio(1, 8) {
-            return Err(SourceError::conflict("a row that it refers to is not there yet"));
-        }
-        let (table, results) = (self.clone(), vec![Ok(()); rows.len()]);
-        let apply = move || {
-            let mut table = table.shared.lock();
-            for (key, value, stamp) in rows {
-                if !table.keeps_stamps || table.rows.get(&key).is_none_or(|(_, present)| *present < stamp) {
-                    table.rows.insert(key, (value, stamp));
-                }
-            }
-        };
-        if self.shared.lock().rng.random_ratio(1, 10) {
-            tokio::spawn(async move {
-                sleep(TIME_LIMIT / 2).await;
-                apply();
-            });
-            return Err(SourceError::transient("the connection broke, and the statement runs on"));
-        }
-        apply();
-        self.travel().await.map(|()| results)
-    }
-}
-
-#[async_trait]
-impl BackingStore for Table {
-    async fn load(&self, key: &[u8]) -> Result<Option<Bytes>, SourceError> {
-        self.travel().await?;
-        let row = self.row(key);
-        self.travel().await.map(|()| row)
-    }
-
-    async fn store_many(&self, writes: &[Write]) -> BatchResult {
-        self.write(
-            writes.iter().map(|write| (write.key.clone(), Some(write.value.clone()), write.stamp)).collect(),
-        )
-        .await
-    }
-
-    async fn remove_many(&self, deletes: &[Delete]) -> BatchResult {
-        self.write(deletes.iter().map(|delete| (delete.key.clone(), None, delete.stamp)).collect()).await
-    }
-
-    async fn purge(&self, below: WriteStamp) -> Result<(), SourceError> {
-        self.shared.lock().rows.retain(|_, (value, stamp)| value.is_some() || *stamp >= below);
-        Ok(())
-    }
-
-    async fn check(&self, _: WriteMode) -> Result<(), SourceError> {
-        Ok(())
-    }
 }

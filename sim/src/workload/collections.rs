@@ -10,7 +10,7 @@ use rumour::values::Kind;
 use serde::Serialize;
 
 /// The element names that all collections use, so that clients conflict on them.
-const ELEMENTS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+pub(super) const ELEMENTS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 const KINDS: [Kind; 5] = [Kind::String, Kind::Values, Kind::Set, Kind::SortedSet, Kind::Map];
 
 /// The workload settings for counters and collections.

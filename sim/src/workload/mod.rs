@@ -2,12 +2,14 @@
 //! node must hold.
 
 mod collections;
+mod interfaces;
 mod locks;
 mod pressure;
 mod quorum;
 mod redis;
 mod reuse;
 pub(crate) mod routed;
+mod rows;
 mod session;
 mod tags;
 
@@ -30,13 +32,15 @@ use tokio::time::sleep;
 use crate::check::Shown;
 use crate::cluster::{Cluster, TAGGED_PREFIX};
 pub use collections::CollectionSettings;
+pub(crate) use interfaces::{hot_keys, start_interface_clients};
 pub(crate) use locks::LockClients;
 pub use locks::LockTally;
 pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
 pub(crate) use redis::{Reply, encode as encode_command, parse as parse_reply, request_bytes};
-pub(crate) use reuse::{Order, Reuser, start_reusers};
+pub(crate) use reuse::{Order, Reuser, start_reusers, start_routed_reusers};
+pub(crate) use rows::RowClient;
 pub(crate) use session::{Failed, Scope, Session};
 pub(crate) use tags::TagClients;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rumour::CacheError;
-use rumour::internals::SetOptions;
+use rumour::internals::{SetExpiry, SetOptions};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -14,13 +14,20 @@ use crate::cluster::Cluster;
 
 /// Enough keys to overflow the largest limit, and few enough to be compared quickly.
 const KEYS: usize = 150;
+/// A TTL that does not pass during a run.
+const LASTING_MS: u64 = 24 * 3_600_000;
 
 /// The running client.
 pub(crate) struct Pressure(JoinHandle<()>);
 
 impl Pressure {
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        Self(tokio::spawn(write_fillers(cluster.clone())))
+        Self(tokio::spawn(write_fillers(cluster.clone(), None)))
+    }
+
+    /// Starts a client whose keys have an expiry, so that `volatile-ttl` may evict them.
+    pub(crate) fn start_expiring(cluster: &Cluster) -> Self {
+        Self(tokio::spawn(write_fillers(cluster.clone(), Some(LASTING_MS))))
     }
 
     /// Starts a client whose tombstones take a quarter of `limit_bytes` every few seconds.
@@ -35,7 +42,7 @@ impl Pressure {
     }
 }
 
-async fn write_fillers(cluster: Cluster) {
+async fn write_fillers(cluster: Cluster, ttl_ms: Option<u64>) {
     let mut rng = cluster.world().rng("pressure");
     let (pause_ms_max, value_bytes) = (rng.random_range(40..=400), rng.random_range(2_000..=8_000));
     // Tombstones are evicted only when there are many.
@@ -48,8 +55,9 @@ async fn write_fillers(cluster: Cluster) {
         let key = format!("filler-{}", rng.random_range(0..KEYS));
         let value = Bytes::from(format!("{count:.<value_bytes$}"));
         cluster.ledger().lock().issue(key.as_bytes(), &value);
+        let expiry = ttl_ms.map_or(SetExpiry::Clear, |ttl_ms| SetExpiry::At(engine.now_ms() + ttl_ms));
         // A refused filler is harmless, because another one follows.
-        let _ = engine.set(key.as_bytes(), value, SetOptions::default());
+        let _ = engine.set(key.as_bytes(), value, SetOptions { expiry, ..SetOptions::default() });
         for _ in 0..deletes {
             let key = format!("deleted-{}", rng.random_range(0..KEYS));
             let _ = engine.overwrite(key.as_bytes(), |key| {
@@ -64,7 +72,7 @@ async fn write_tombstones(cluster: Cluster, key_bytes: usize) {
     let mut rng = cluster.world().rng("pressure");
     for count in 0_u64.. {
         sleep(Duration::from_millis(rng.random_range(1..=100))).await;
-        let cache = cluster.responsive().choose(&mut rng).and_then(|node| cluster.cache(*node));
+        let cache = cluster.endpoints().choose(&mut rng).and_then(|node| cluster.cache(*node));
         let Some(cache) = cache.filter(|_| !cluster.clients_rest()) else { continue };
         let (key, value) = (format!("{count:.<key_bytes$}"), Bytes::from(format!("deleted {count}")));
         cluster.ledger().lock().issue(key.as_bytes(), &value);

@@ -181,8 +181,8 @@ impl Client {
             if self.cluster.clients_rest() {
                 continue;
             }
-            let Some(&node) = self.cluster.responsive().choose(&mut self.rng) else { continue };
-            let Some(cache) = self.cluster.cache(node) else { continue };
+            let Some(&node) = self.cluster.endpoints().choose(&mut self.rng) else { continue };
+            let Some(cache) = self.cluster.client(node) else { continue };
             let session = &mut Session::draw(&cache, Consistency::Quorum, &mut self.rng);
             let key = self.rng.random_range(0..self.keys);
             match self.rng.random_range(0..6) {

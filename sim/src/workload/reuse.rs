@@ -23,6 +23,8 @@ const SKEW: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(100);
 /// Maximum time for which a client of a storm waits for the removal of a record.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The number of keys that routed clients use in a storm.
+const ROUTED_KEYS: usize = 4;
 
 /// The commands of one type. `K` stands for the key, `E` for a new element and `N` for the number of writes so far.
 struct Type {
@@ -69,6 +71,8 @@ const TYPES: [Type; 9] = {
 pub(crate) enum Order {
     Quorum,
     Routed,
+    /// By the primary of each side of a partition. The replies are ignored, and only the ledger judges the key.
+    RoutedOnEachSide,
     /// Not at all. The replies are ignored, and only the ledger judges the key.
     Concurrent,
 }
@@ -106,6 +110,16 @@ pub(crate) fn start_reusers(cluster: &Cluster, keys: usize, compares: bool) -> J
         (order == Order::Concurrent || !is_second).then(|| reuser.work())
     };
     (0..2 * keys).filter_map(client).collect()
+}
+
+/// Starts clients that route all their commands. If `compares`, their replies must be those of a single server.
+pub(crate) fn start_routed_reusers(cluster: &Cluster, compares: bool) -> JoinSet<()> {
+    let order = if compares { Order::Routed } else { Order::RoutedOnEachSide };
+    let client = |key: usize| {
+        let rng = cluster.world().rng(&format!("routed reuser {key}"));
+        Reuser { is_healthy: false, ..Reuser::new(cluster, format!("+routed-{key}"), order, rng) }.work()
+    };
+    (0..ROUTED_KEYS).map(client).collect()
 }
 
 impl Reuser {
@@ -218,7 +232,7 @@ impl Reuser {
             if !self.is_healthy {
                 sleep(Duration::from_millis(self.rng.random_range(1..200))).await;
             }
-            let node = self.cluster.running().choose(&mut self.rng).copied();
+            let node = self.cluster.all_running().choose(&mut self.rng).copied();
             let Some(node) = node.filter(|_| !self.cluster.clients_rest()) else { continue };
             match self.call(node, &command).await {
                 Err(Failed::Unavailable(_)) if !self.is_healthy => {}
@@ -228,7 +242,7 @@ impl Reuser {
         let (key, ledger) = (self.key.as_bytes(), self.cluster.ledger().lock());
         let is_refused = |error: &Failed| error.to_string().starts_with("WRONGTYPE");
         let reply = match outcome {
-            _ if self.order == Order::Concurrent => return Ok(()),
+            _ if matches!(self.order, Order::Concurrent | Order::RoutedOnEachSide) => return Ok(()),
             Ok(reply) if reply == expected => return Ok(()),
             _ if ledger.was_evicted(key) || ledger.slot_lost(key).is_some() => return Err(Stop::Unknown),
             Err(error) if !self.is_healthy && !is_refused(&error) => return Err(Stop::Unknown),
@@ -245,7 +259,7 @@ impl Reuser {
     async fn call(&self, node: usize, command: &[String]) -> Result<Reply, Failed> {
         let (route, level) = match self.order {
             Order::Quorum => ("LOCAL", Consistency::Quorum),
-            Order::Routed => ("ALL", Consistency::One),
+            Order::Routed | Order::RoutedOnEachSide => ("ALL", Consistency::One),
             Order::Concurrent => ("LOCAL", Consistency::One),
         };
         let mut client = RoutedClient::connect_at(&self.cluster, node, route, level).await?;

@@ -178,6 +178,10 @@ impl Session {
             Scope::Prefix(_) => self.cache.invalidate_prefix(text),
             Scope::Suffix(_) => self.cache.invalidate_pattern(text),
         };
-        Ok(if is_soft { request.soft() } else { request }.await?)
+        if is_soft { request.soft() } else { request }.await.map_err(|error| match error {
+            // Only a worker that reaches no server refuses an invalidation in this way.
+            CacheError::Unanswered => Failed::Unavailable(error.to_string()),
+            _ => error.into(),
+        })
     }
 }

@@ -48,6 +48,7 @@ struct Invalidated {
     ended: Instant,
     /// The incarnation that acknowledged it.
     by: String,
+    is_by_worker: bool,
     is_quorum: bool,
 }
 
@@ -92,7 +93,7 @@ impl TagClients {
     async fn work(self, mut rng: SmallRng, reads_per_write: u32) {
         loop {
             sleep(Duration::from_millis(rng.random_range(1..120))).await;
-            let running = self.cluster.responsive();
+            let running = self.cluster.endpoints();
             let Some(&node) = running.choose(&mut rng).filter(|_| !self.cluster.clients_rest()) else {
                 continue;
             };
@@ -107,7 +108,7 @@ impl TagClients {
 
     /// Returns a session at a running node, and the label of its incarnation.
     fn open(&self, node: usize, level: Consistency, rng: &mut SmallRng) -> Option<(Session, String)> {
-        let session = Session::draw(&self.cluster.cache(node)?, level, rng);
+        let session = Session::draw(&self.cluster.client(node)?, level, rng);
         Some((session, self.cluster.watch(node)?.label().to_owned()))
     }
 
@@ -139,7 +140,9 @@ impl TagClients {
         match session.invalidate(&scope, rng.random_ratio(1, 4)).await {
             Ok(()) if self.is_cut_off_before_joining(node) => {}
             Ok(()) => {
-                let invalidated = Invalidated { scope, began, ended: Instant::now(), by, is_quorum };
+                let is_by_worker = self.cluster.is_worker(node);
+                let invalidated =
+                    Invalidated { scope, began, ended: Instant::now(), by, is_by_worker, is_quorum };
                 self.history.lock().invalidated.push(invalidated);
             }
             Err(Failed::Unconfirmed(_) | Failed::Unavailable(_)) => {}
@@ -172,7 +175,7 @@ impl TagClients {
         let mut rng = self.cluster.world().rng("last tag reads");
         let open = |node| self.open(node, Consistency::One, &mut rng);
         let (sessions, running): (Vec<_>, Vec<_>) =
-            self.cluster.running().into_iter().filter_map(open).unzip();
+            self.cluster.all_running().into_iter().filter_map(open).unzip();
         let groups = 0..INVALIDATED_PREFIXES.len();
         let keys = Vec::from_iter(groups.flat_map(|group| (0..Self::KEYS).map(move |key| name(group, key))));
         for (mut session, reader) in sessions.into_iter().zip(&running) {
@@ -184,11 +187,20 @@ impl TagClients {
                     reader,
                     "an invalidation takes effect on every node",
                     |invalidated| {
-                        running.contains(&invalidated.by) || self.is_held_by_quorum(invalidated, key)
+                        self.is_held_by_server(invalidated, &running)
+                            || self.is_held_by_quorum(invalidated, key)
                     },
                 );
             }
         }
+    }
+
+    /// A worker answers an invalidation only once some server has it, so the worker's own fate does not matter.
+    fn is_held_by_server(&self, invalidated: &Invalidated, running: &[String]) -> bool {
+        if invalidated.is_by_worker {
+            return !self.cluster.ledger().lock().has_crash();
+        }
+        running.contains(&invalidated.by)
     }
 
     fn is_held_by_quorum(&self, invalidated: &Invalidated, key: &str) -> bool {

@@ -1,5 +1,6 @@
 //! Runs one fixed seed of a few scenarios. `.ci/release` runs all scenarios with fixed seeds, and `.ci/soak` with new ones.
 
+use rumour_sim::excerpt::Excerpt;
 use rumour_sim::runner::Settings;
 use rumour_sim::scenario::find;
 
@@ -13,8 +14,13 @@ fn released_names_are_still_accepted() {
 }
 
 fn assert_passes(scenario: &str, nodes: usize) {
+    assert_passes_with(scenario, nodes, "none");
+}
+
+fn assert_passes_with(scenario: &str, nodes: usize, features: &str) {
     let settings = Settings { wall_budget: WALL_BUDGET, ..Settings::new(1006) };
-    let report = find(scenario).unwrap().run(nodes, settings).unwrap();
+    let variant = find(scenario).unwrap().with_features(Some(features.parse().unwrap()));
+    let report = variant.run_excerpt(nodes, settings, Excerpt::default(), false).unwrap();
     assert!(
         report.violations.is_empty(),
         "{:#?}\nto repeat it: cargo run --profile quick -p rumour-sim -- {}",
@@ -25,7 +31,7 @@ fn assert_passes(scenario: &str, nodes: usize) {
 
 #[test]
 fn swarm() {
-    assert_passes("swarm", 3);
+    assert_passes_with("swarm", 3, "partial-ownership,workers,loading");
 }
 
 #[test]
@@ -36,7 +42,7 @@ fn unseen_writes() {
 #[test]
 #[ignore = "takes most of a minute"]
 fn release_only_long_swarm() {
-    assert_passes("swarm", 7);
+    assert_passes_with("swarm", 7, "partial-ownership,routes,lfu,locks,zones");
 }
 
 #[test]

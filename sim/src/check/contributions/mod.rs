@@ -51,9 +51,11 @@ pub(crate) struct History {
     lives: BTreeMap<Stamp, Hlc>,
     /// Whether a node removed a dead record without waiting for every member.
     was_forced: bool,
-    /// Whether a rollback may have taken back a write. The model does not know which writes were answered, so only the
-    /// scenario can judge the key from then on.
-    pub(crate) is_rolled_back: bool,
+    /// Whether a worker has stamped a write, which may be lost although no server has failed.
+    has_worker_write: bool,
+    /// Whether only the scenario can judge the key: it has a source, or a rollback may have taken back a write. The
+    /// model does not know which writes were answered.
+    pub(crate) is_unjudged: bool,
 }
 
 /// A value, a put or an increment.
@@ -99,7 +101,8 @@ impl Default for History {
             expired_ms: None,
             lives: BTreeMap::new(),
             was_forced: false,
-            is_rolled_back: false,
+            has_worker_write: false,
+            is_unjudged: false,
         }
     }
 }
@@ -158,10 +161,13 @@ impl History {
         self.store(site, before.into_iter().chain([incoming]), after, &held)
     }
 
-    /// Records that a node took parts of an entry for removed, because it once had them.
-    pub(crate) fn fence(&mut self, site: Site<'_>, sent: &Entry, kept: &Entry) -> Checked {
+    /// Records that a node took parts of an entry for removed, because it once had them. If that `is_eviction`,
+    /// they need not have been removed.
+    pub(crate) fn fence(&mut self, site: Site<'_>, sent: &Entry, kept: &Entry, is_eviction: bool) -> Checked {
         let (offered, held) = (self.see(sent, site.now_ms)?, self.held(kept)?);
-        self.check_fenced(offered.difference(&held), sent)?;
+        if !is_eviction {
+            self.check_fenced(offered.difference(&held), sent)?;
+        }
         self.bury(site, offered.difference(&held), sent);
         Ok(())
     }
@@ -218,6 +224,14 @@ impl History {
         // The state was checked when it was stored.
         let held = self.held(entry).unwrap_or_default();
         self.update(&held, |one| one.was_in_crash = true);
+    }
+
+    /// Records that a worker has stamped the latest write of this state, and may lose it before it answers.
+    pub(crate) fn await_answer(&mut self, written: &Entry) {
+        self.has_worker_write = true;
+        let worker = written.newest().actor;
+        let held = self.held(written).unwrap_or_default();
+        self.update(held.iter().filter(|dot| dot.actor == worker), |one| one.was_in_crash = true);
     }
 
     pub(crate) fn replacements(&self) -> u64 {

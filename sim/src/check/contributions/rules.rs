@@ -52,6 +52,7 @@ impl History {
         if failures.is_dropped {
             return Ok(());
         }
+        let failures = Failures { has_crash: failures.has_crash || self.has_worker_write, ..failures };
         for (dot, one) in &self.made {
             let state = || entry.map_or_else(|| "nothing".to_owned(), |entry| State(entry).to_string());
             match live.filter(|_| shown.contains(dot)) {

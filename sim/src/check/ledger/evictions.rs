@@ -107,9 +107,10 @@ impl Ledger {
 
     /// Records that a node's foreign copies in the slots that it now holds have become an owner's copies.
     pub(crate) fn adopt(&mut self, node: &str, holds: impl Fn(&[u8]) -> bool) {
-        for (_, copies) in self.evictions.protected.iter_mut().filter(|(key, _)| holds(key)) {
-            let held = copies.iter_mut().filter(|copy| copy.node == node && copy.replaced_at.is_none());
-            held.for_each(|copy| copy.by_owner = true);
+        for (key, copies) in &mut self.evictions.protected {
+            let foreign = copies.iter_mut().filter(|copy| !copy.by_owner && copy.replaced_at.is_none());
+            // Finding the slot of a long key is the expensive part.
+            foreign.filter(|copy| copy.node == node && holds(key)).for_each(|copy| copy.by_owner = true);
         }
     }
 

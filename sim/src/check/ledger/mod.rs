@@ -2,6 +2,7 @@
 
 mod evictions;
 mod lives;
+mod workers;
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
 pub(crate) use self::lives::Origins;
-use super::{Broken, Checked, Face, History, is_collection, is_sequential, require, show};
+use super::{Broken, Checked, Face, History, is_collection, is_sourced, is_unrecorded, require, show};
 use crate::cluster::Writers;
 
 /// All writes of one run. Records are kept even after their node is gone.
@@ -33,6 +34,8 @@ pub(crate) struct Ledger {
     crashed: BTreeMap<Bytes, (Stamp, Stamp)>,
     crashed_flush: Stamp,
     has_crash: bool,
+    /// The writes that workers have stamped, unless a client has reported their answer.
+    unanswered: BTreeMap<Bytes, Vec<Entry>>,
     /// For each key, the rank of the highest dead record that a node has removed.
     removed: BTreeMap<Bytes, (Stamp, Stamp)>,
     removals: Removals,
@@ -88,6 +91,7 @@ impl Ledger {
             crashed: BTreeMap::new(),
             crashed_flush: Stamp::ZERO,
             has_crash: false,
+            unanswered: BTreeMap::new(),
             removed: BTreeMap::new(),
             removals: Removals::default(),
             lost_slots: BTreeMap::new(),
@@ -114,6 +118,11 @@ impl Ledger {
         self.issued.insert(value.clone(), Bytes::copy_from_slice(key));
     }
 
+    /// Returns whether a client has asked to write this value to this key.
+    pub(crate) fn is_issued(&self, key: &[u8], value: &Bytes) -> bool {
+        self.issued.get(value).is_some_and(|meant_for| meant_for == key)
+    }
+
     /// Records and checks a state that a node created for a client's write.
     pub(crate) fn mint(&mut self, key: &[u8], before: Option<&Entry>, after: &Entry) -> Checked {
         let newest = after.newest();
@@ -124,7 +133,7 @@ impl Ledger {
                 || format!("{} of {} is not later than {}", newest, show(key), before.newest()),
             )?;
         }
-        if is_sequential(key) {
+        if is_unrecorded(key) {
             return Ok(());
         }
         if !is_collection(key) {
@@ -158,10 +167,7 @@ impl Ledger {
 
     fn check_issued(&self, key: &[u8], body: &Body) -> Checked {
         let asked_for = match body {
-            Body::Value(value) => {
-                self.writers == Writers::Anyone
-                    || self.issued.get(value).is_some_and(|meant_for| meant_for == key)
-            }
+            Body::Value(value) => self.writers == Writers::Anyone || self.is_issued(key, value),
             Body::Tombstone => true,
             Body::Expired => false,
         };
@@ -195,9 +201,10 @@ impl Ledger {
         self.has_crash
     }
 
-    /// Returns the rank of the highest state of a key that may have been lost in a crash.
+    /// Returns the rank of the highest state of a key that may have been lost in a crash, or by a worker before it
+    /// answered.
     pub(crate) fn crashed_with(&self, key: &[u8]) -> Option<(Stamp, Stamp)> {
-        self.crashed.get(key).copied()
+        self.crashed.get(key).copied().max(self.unanswered_rank(key))
     }
 
     /// Returns whether the highest flush may have been lost in a crash.
@@ -211,7 +218,7 @@ impl Ledger {
         require(!after.is_visible(), "invalidated values are not returned", || {
             format!("{}: {after:?}", show(key))
         })?;
-        if !is_sequential(key) {
+        if !is_unrecorded(key) {
             self.invalidated.insert((Bytes::copy_from_slice(key), after.stamp()), after.clone());
         }
         Ok(())
@@ -263,7 +270,7 @@ impl Ledger {
     /// Checks a register that was sent between nodes. It must equal a recorded write, except that it may have
     /// expired since.
     pub(crate) fn recognise(&self, key: &[u8], entry: &Entry) -> Checked {
-        if is_sequential(key) || is_collection(key) {
+        if is_unrecorded(key) || is_collection(key) {
             return Ok(());
         }
         // No client writes the tombstone of an invalidation, or of a value that a peer knows to be removed.
@@ -298,6 +305,7 @@ impl Ledger {
     pub(crate) fn history_mut(&mut self, key: &[u8]) -> &mut History {
         let history = self.histories.entry(Bytes::copy_from_slice(key)).or_default();
         history.sweep(self.flushed);
+        history.is_unjudged |= is_sourced(key);
         history
     }
 

@@ -151,10 +151,10 @@ fn an_earlier_expiry_wins_only_if_the_record_of_the_later_one_went_without_its_w
 fn only_removed_data_may_be_taken_for_removed() {
     let one = value("one", None, stamp(5, 1, 1));
     let mut history = history(&[&one]);
-    let checked = history.fence(at("other"), &one, &one.invalidated());
+    let checked = history.fence(at("other"), &one, &one.invalidated(), false);
     assert_breaks(checked, "only removed data is taken for removed");
     assert_eq!(history.mint(at("writer"), Some(&one), &Entry::tombstone(stamp(6, 1, 2), Some(&one))), Ok(()));
-    assert_eq!(history.fence(at("other"), &one, &one.invalidated()), Ok(()));
+    assert_eq!(history.fence(at("other"), &one, &one.invalidated(), false), Ok(()));
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub(super) enum Fault {
     Leave,
     Join,
     Clock,
+    /// A worker loses its links to some servers. Only plans with workers have this fault.
+    WorkerLinks,
 }
 
 impl Fault {
@@ -93,6 +95,7 @@ impl Met {
 enum Undo {
     Join,
     Link(usize, usize),
+    WorkerLinks(usize),
     Resume(usize),
     Start(usize),
 }
@@ -206,6 +209,7 @@ impl<'a> Faults<'a> {
         match undo {
             Undo::Join => self.cluster.join_sides(),
             Undo::Link(from, to) => self.cluster.slow_down(from, to, None),
+            Undo::WorkerLinks(worker) => self.cluster.restore_links(worker),
             Undo::Resume(node) => self.cluster.resume(node),
             Undo::Start(node) => start(self.cluster, node).await,
         }
@@ -271,23 +275,26 @@ impl<'a> Faults<'a> {
 
     /// Injects a fault and returns whether it did. Some faults are skipped if too much is already broken.
     async fn try_begin(&mut self, fault: Fault, rng: &mut SmallRng) -> bool {
-        let running = self.cluster.running();
+        let running = self.cluster.all_running();
         let Some(node) = running.choose(rng).copied() else { return false };
         let end = Instant::now() + self.plan.fault.mul_f64(rng.random_range(0.0..1.0));
         let for_good = fault == Fault::Leave;
-        if fault.loses()
+        // Any number of workers may fail at any time.
+        let is_worker = self.cluster.is_worker(node);
+        let loses_keys = fault.loses() && !is_worker;
+        if loses_keys
             && !self.is_dispensable(for_good)
             && !(self.plan.is_reckless && self.leaves_a_cluster(node, for_good))
         {
             return false;
         }
-        self.has_lost_memory |= fault.loses();
+        self.has_lost_memory |= loses_keys;
         let undo = match fault {
             Fault::Cut | Fault::OneWayCut => {
                 if self.is_under_way(|undo| undo == Undo::Join) {
                     return false;
                 }
-                let mut shuffled: Vec<usize> = (0..self.cluster.len()).collect();
+                let mut shuffled: Vec<usize> = self.cluster.all_nodes().collect();
                 shuffled.shuffle(rng);
                 let (left, right) = shuffled.split_at(rng.random_range(1..shuffled.len()));
                 let bridge = usize::from(right.len() > 1 && rng.random_ratio(1, 6));
@@ -311,6 +318,14 @@ impl<'a> Faults<'a> {
                 self.cluster.slow_down(node, to, Some(faults));
                 Undo::Link(node, to)
             }
+            Fault::WorkerLinks => {
+                let worker = rng.random_range(self.cluster.workers());
+                let mut servers = self.cluster.running();
+                servers.shuffle(rng);
+                let reached = rng.random_range(0..=2).min(servers.len());
+                self.cluster.break_links(worker, &servers[reached..]);
+                Undo::WorkerLinks(worker)
+            }
             Fault::Stall => {
                 if self.plan.pauses {
                     self.cluster.pause(node);
@@ -326,6 +341,10 @@ impl<'a> Faults<'a> {
             Fault::Stop => {
                 // Entries that the node fails to hand over may be lost. The ledger allows for that.
                 let _ = self.cluster.stop(node).await;
+                Undo::Start(node)
+            }
+            Fault::Leave if is_worker => {
+                let _ = self.cluster.leave(node).await;
                 Undo::Start(node)
             }
             Fault::Leave => {

@@ -1,40 +1,39 @@
-//! Swarm testing: each seed draws its own cluster, clients and faults, to find combinations of faults that no
+//! Swarm testing: each seed draws its own cluster, [features](crate::features), clients and faults, to find combinations that no
 //! directed scenario covers. It then runs some [`probes`], which check on a second, healthy cluster that
 //! single operations and faults take no more time and work than they should. Some seeds end with [`slow_links`].
 
+mod clients;
 mod faults;
+mod operations;
 mod plan;
 mod probes;
+mod setup;
 
 use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::values::Kind;
-use rumour::{EvictionPolicy, MemoryLimit, Partition, Tuning};
+use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
-use super::common::{
-    CLOCK_MS_MAX, all_count, draw_cluster_tuned, draw_links, draw_settings, end, heal, pass, start,
-    start_each,
-};
+use super::common::{CLOCK_MS_MAX, all_count, draw_links, heal, measure, pass, start, start_each};
 use super::evidence::{FORCED_TOMBSTONE, WRITE};
-use super::{Figures, MET, Scenario, Script, eviction, slow_links};
+use super::{EXERCISED, FEATURES, Figures, MET, Scenario, Script, eviction, slow_links};
 use crate::check::Broken;
-use crate::cluster::{Cluster, Cut};
+use crate::cluster::{Cluster, Cut, SEEDS};
+use crate::features::Feature;
 use crate::net::LinkFaults;
 use crate::runner::World;
-use crate::workload::{
-    LockClients, LockTally, Pressure, QuorumClients, TagClients, Workload, WorkloadSettings, start_reusers,
-};
+use crate::workload::{LockClients, LockTally, Pressure, hot_keys};
+use clients::Clients;
 use faults::Faults;
-use plan::{Crowding, Plan};
+use plan::Plan;
 use probes::Selection;
+use setup::Setup;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swarm",
-    summary: "each seed chooses its own cluster, clients and mix of faults",
+    summary: "each seed chooses its own cluster, features, clients and mix of faults",
     nodes_default: 7,
     nodes_min: 3,
     evidence: &[WRITE, FORCED_TOMBSTONE],
@@ -55,11 +54,6 @@ pub(super) const PROBES: Scenario = Scenario {
     ..SCENARIO
 };
 
-/// Memory for a store's records of past nodes, which it needs however few keys it holds. Without this
-/// allowance no key would fit.
-const HISTORY_BYTES: u64 = 40_000;
-/// Low, so that a short run has several invalidations.
-const TAG_READS_PER_WRITE: u32 = 3;
 /// One in this many seeds ends with [`slow_links`]. It shares no factor with the number of situations there.
 const SLOW_LINKS_PERIOD: u64 = 5;
 
@@ -76,31 +70,69 @@ async fn script(world: World, nodes: usize) -> Figures {
 async fn storm(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("swarm");
     let plan = Plan::draw(&mut rng, &world, nodes);
+    world.report_features(FEATURES, plan.features);
     world.parameter("plan", &plan);
     let world = plan.owners.into_iter().fold(world, World::with_replicas);
-    let (cluster, keys) = draw_cluster(&world, &plan, &mut rng);
-    let founders: Vec<usize> = (0..rng.random_range(plan.nodes / 2 + 1..=plan.nodes)).collect();
-    start_each(&cluster, &founders).await;
+    let setup = Setup::draw(&world, &plan, &mut rng);
+    let cluster = &setup.cluster;
+    let founders = plan.draw_founders(&mut rng);
+    start_each(cluster, &founders).await;
     draw_links(&world);
-    all_count(&cluster, &founders).await;
-    let clients = QuorumClients::start_over(&cluster, plan.quorum, plan.quorum_keys);
-    let settings = draw_workload(&cluster, &plan, keys);
-    let workload = Workload::start_skewed(&cluster, settings, plan.skew);
-    let pressure = match plan.crowding {
-        Some(Crowding::Bytes(bytes)) => Some(Pressure::start_deleting(&cluster, bytes)),
-        _ => (plan.full > 0).then(|| Pressure::start(&cluster)),
+    all_count(cluster, &founders).await;
+    start_workers(cluster, founders.len()).await;
+
+    let mut clients = Clients::start(&setup, &plan);
+    if plan.features.has(Feature::Deployments) {
+        on_good_links(&world, operations::deploy(cluster, &mut world.rng("deployment"))).await;
+    }
+    let faults = strike_and_heal(cluster, &plan, founders, clients.pressure.take(), &mut rng).await;
+    let locks = match clients.locks.take() {
+        Some(lock_clients) => stop_lock_clients(cluster, lock_clients).await,
+        None => LockTally::default(),
     };
-    let mut reusers = start_reusers(&cluster, plan.reused_keys, settings.flush_permille == 0);
-    let lock_clients = plan.uses_locks.then(|| LockClients::start(&cluster, 3));
-    let tags = TagClients::new(&cluster);
-    let mut tag_clients = tags.start(plan.tag_clients, TAG_READS_PER_WRITE);
-    let mut faults = Faults::new(&cluster, &plan, founders.into_iter().collect());
+    if let Some(calm) = plan.calm_after {
+        pass(cluster, calm).await;
+    }
+    let figures = finish(cluster, &plan, clients).await;
+    if plan.features.has(Feature::Snapshots) {
+        operations::restart_from_snapshot(cluster).await;
+    }
+
+    cluster.end().await;
+    let exercised = cluster.exercised().iter().filter(|feature| plan.features.has(*feature));
+    world.report_features(EXERCISED, exercised.collect());
+    Figures { locks, faults, removed: cluster.removals(), ..figures }
+}
+
+/// Starts the workers. Some reach only one server until the faults end, because most faults are too short for a
+/// connection to time out.
+async fn start_workers(cluster: &Cluster, founders: usize) {
+    for worker in cluster.workers() {
+        let mut rng = cluster.world().rng(&format!("links of worker {worker}"));
+        if rng.random() {
+            let seed = rng.random_range(0..founders.min(SEEDS));
+            cluster.break_links(worker, &Vec::from_iter((0..cluster.len()).filter(|server| *server != seed)));
+        }
+        start(cluster, worker).await;
+    }
+}
+
+/// Injects the planned faults and checks that the cluster heals. Returns the number of faults that were drawn.
+async fn strike_and_heal(
+    cluster: &Cluster,
+    plan: &Plan,
+    founders: Vec<usize>,
+    pressure: Option<Pressure>,
+    rng: &mut SmallRng,
+) -> u32 {
+    let world = cluster.world();
+    let mut faults = Faults::new(cluster, plan, founders.into_iter().collect());
     let ambush =
         plan.ambush.then(|| tokio::spawn(lie_in_ambush(cluster.clone(), world.rng("ambush"), plan.fault)));
     if plan.has_point_faults {
         cluster.start_point_faults();
     }
-    let drawn = faults.strike(&mut rng).await;
+    let drawn = faults.strike(rng).await;
     cluster.stop_point_faults();
     if let Some(ambush) = ambush {
         ambush.abort();
@@ -108,6 +140,7 @@ async fn storm(world: World, nodes: usize) -> Figures {
         let _ = ambush.await;
         cluster.join_sides();
     }
+    cluster.workers().for_each(|worker| cluster.restore_links(worker));
     faults.end_most(&mut world.rng("lasting faults")).await;
     if let Some(pressure) = pressure {
         // The filler writes can use more bandwidth than lossy links have, and then no new owner could be
@@ -115,124 +148,64 @@ async fn storm(world: World, nodes: usize) -> Figures {
         pressure.stop().await;
     }
     faults.await_leaving().await;
-    on_good_links(&world, cluster.check_healing()).await;
+    on_good_links(world, cluster.check_healing()).await;
     faults.end_all().await;
     world.parameter(MET, &faults.met.0);
     // Restart these nodes, because a departed node stays listed for a long time.
     let returning = (0..plan.nodes).filter(|node| cluster.has_started(*node));
     for node in returning.filter(|node| !cluster.running().contains(node)) {
-        start(&cluster, node).await;
+        start(cluster, node).await;
     }
-    on_good_links(&world, all_count(&cluster, &cluster.running())).await;
+    on_good_links(world, all_count(cluster, &cluster.running())).await;
     if plan.is_reckless {
-        on_good_links(&world, cluster.check_healing()).await;
+        on_good_links(world, cluster.check_healing()).await;
+    }
+    if plan.workers > 0 {
+        on_good_links(world, cluster.await_workers()).await;
     }
     if !plan.accepts_loss && !faults.has_lost_memory {
         cluster.check_nothing_lost();
     }
-    let mut locks = LockTally::default();
-    if let Some(clients) = lock_clients {
-        on_good_links(&world, clients.check_progress()).await;
-        locks = clients.stop().await;
-    }
-    if let Some(calm) = plan.calm_after {
-        pass(&cluster, calm).await;
-    }
-    let quorum = clients.stop().await;
-    tag_clients.shutdown().await;
-    reusers.shutdown().await;
-    Figures { quorum, locks, faults: drawn, ..finish(&cluster, &plan, workload, settings, &tags).await }
+    drawn
 }
 
-/// Heals all faults, runs the final checks and stops the nodes.
-async fn finish(
-    cluster: &Cluster,
-    plan: &Plan,
-    workload: Workload,
-    settings: WorkloadSettings,
-    tags: &TagClients,
-) -> Figures {
+async fn stop_lock_clients(cluster: &Cluster, clients: LockClients) -> LockTally {
+    on_good_links(cluster.world(), clients.check_progress()).await;
+    let tally = clients.stop().await;
+    if tally.grants > 0 && tally.commits > 0 {
+        cluster.exercise(Feature::Locks);
+    }
+    tally
+}
+
+/// Stops the clients, heals all faults and runs the final checks.
+async fn finish(cluster: &Cluster, plan: &Plan, clients: Clients) -> Figures {
+    let Clients { quorum, settings, workload, tags, rows, tasks, .. } = clients;
+    let quorum = quorum.stop().await;
+    for mut tasks in tasks {
+        tasks.shutdown().await;
+    }
+    if let Some(rows) = &rows {
+        on_good_links(cluster.world(), clients::check_rows(cluster, rows)).await;
+    }
     let check_at_rest = async || {
         if let Err(Broken { rule, detail }) = probes::check_quiet(cluster, true).await {
             cluster.violation(rule, detail);
         }
         tags.check_all().await;
+        if plan.has_interface_clients() {
+            cluster.check_answers(&hot_keys()).await;
+        }
     };
-    if plan.full > 0 {
-        return eviction::finish(cluster, workload, settings, check_at_rest).await;
+    if plan.evicts() {
+        return Figures { quorum, ..eviction::finish(cluster, workload, settings, check_at_rest).await };
     }
-    let healed =
-        heal(cluster, workload, settings, Duration::from_millis(2 * CLOCK_MS_MAX.unsigned_abs())).await;
+    let clock_error_max = Duration::from_millis(2 * CLOCK_MS_MAX.unsigned_abs());
+    let healed = heal(cluster, workload, settings, clock_error_max).await;
     if healed.converged.is_some() {
         check_at_rest().await;
     }
-    end(cluster, healed).await
-}
-
-/// Creates the planned cluster without starting it. Also returns the number of keys that its memory limits
-/// are too small for.
-fn draw_cluster(world: &World, plan: &Plan, rng: &mut SmallRng) -> (Cluster, usize) {
-    let tuning = Tuning {
-        rebalance_after: plan.rebalance_after,
-        sync_interval: plan.sync_interval,
-        tombstones_limit: match plan.crowding {
-            Some(Crowding::Count(limit)) => limit,
-            _ => Tuning::default().tombstones_limit,
-        },
-        ..Tuning::default()
-    };
-    let cluster = draw_cluster_tuned(world, plan.nodes, &tuning);
-    if !plan.accepts_loss {
-        cluster.never_accept_loss();
-    }
-    if plan.uses_locks {
-        cluster.use_locks();
-    }
-    if plan.needs_majority {
-        cluster.configure(|_, builder| builder.partition(Partition::Majority));
-    }
-    let zones: Vec<Option<u8>> = if rng.random_ratio(1, 3) {
-        (0..plan.nodes).map(|_| Some(rng.random_range(0..3))).collect()
-    } else {
-        vec![None; plan.nodes]
-    };
-    cluster.place_in_zones(&zones);
-    let keys = rng.random_range(20..300);
-    let policy =
-        if world.rng("policy").random() { EvictionPolicy::AllKeysLru } else { EvictionPolicy::AllKeysLfu };
-    world.parameter("policy", policy);
-    for node in plan.nodes - plan.full..plan.nodes {
-        let least = eviction::limit_bytes(rng, keys * cluster.owners() / plan.nodes) + HISTORY_BYTES;
-        let bytes = least * [1, 1, 2, 4].choose(rng).unwrap_or(&1);
-        cluster.limit_memory(node, MemoryLimit { bytes: Some(bytes), policy });
-    }
-    if let Some(Crowding::Bytes(bytes)) = plan.crowding {
-        let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::NoEviction };
-        (0..plan.nodes).for_each(|node| cluster.limit_memory(node, limit));
-    }
-    if plan.has_low_limits {
-        cluster.lower_limits();
-    }
-    (cluster, keys)
-}
-
-fn draw_workload(cluster: &Cluster, plan: &Plan, keys: usize) -> WorkloadSettings {
-    draw_settings(cluster, |settings, rng| {
-        settings.keys = keys;
-        if plan.is_brief {
-            // The final checks wait for the longest TTL.
-            settings.ttl_ms_max = settings.ttl_ms_max.min(4_000);
-        }
-        if plan.quorum.clients > 0 {
-            settings.flush_permille = 0;
-        }
-        // Races between updates of one element are common only if most operations use one type.
-        if rng.random_ratio(1, 4) {
-            settings.collections.kind =
-                [Kind::String, Kind::Set, Kind::Map, Kind::SortedSet].choose(rng).copied();
-            settings.collections.permille = rng.random_range(600..=1000);
-        }
-    })
+    Figures { quorum, ..measure(cluster, &healed) }
 }
 
 /// Runs `check` on faultless links. The time for healing is bounded only there: on lossy links it depends on

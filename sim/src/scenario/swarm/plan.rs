@@ -4,20 +4,27 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
+use rand::{Rng, RngCore};
 use serde::Serialize;
 
 use super::faults::Fault;
-use crate::cluster::ACCEPT_LOSS_AFTER;
+use crate::cluster::{ACCEPT_LOSS_AFTER, SEEDS};
+use crate::features::{Feature, Features};
 use crate::runner::World;
 use crate::workload::{QUORUM_KEYS, QuorumSettings};
 
 /// The randomly drawn parameters of one run.
 #[derive(Debug, Serialize)]
 pub(super) struct Plan {
+    /// The report lists them separately, so that the traces of pinned runs stay the same.
+    #[serde(skip)]
+    pub(super) features: Features,
+    /// The number of servers.
     pub(super) nodes: usize,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) workers: usize,
     /// The number of owners of each key. `None` means all nodes.
     pub(super) owners: Option<NonZeroU16>,
     pub(super) rebalance_after: Duration,
@@ -87,6 +94,11 @@ impl Plan {
             plan.weights.entry(Fault::Crash).and_modify(|weight| *weight += 8);
             plan.fault = plan.fault.max(Duration::from_secs(15));
         }
+        if plan.features.has(Feature::Workers) {
+            let mut workers = world.rng("workers");
+            plan.workers = workers.random_range(1..=2);
+            plan.weights.insert(Fault::WorkerLinks, workers.random_range(1..=10));
+        }
         if plan.full > 0 && length.random() {
             plan.quorum_keys = 12;
         }
@@ -101,16 +113,39 @@ impl Plan {
             // The live data must fit.
             plan.quorum.value_bytes_max = 0;
         }
+        // Each policy needs a node.
+        plan.full = plan.full.max(plan.features.policies().count());
         plan
+    }
+
+    /// Draws the servers that start first. The others may join later.
+    pub(super) fn draw_founders(&self, rng: &mut SmallRng) -> Vec<usize> {
+        let count = rng.random_range(self.nodes / 2 + 1..=self.nodes);
+        // With the preset, a new cluster waits for all its seeds.
+        let least = if self.needs_majority && self.features.has(Feature::Routes) { SEEDS } else { 0 };
+        (0..count.max(least)).collect()
+    }
+
+    /// Returns whether nodes evict, because they are full or a namespace is.
+    pub(super) fn evicts(&self) -> bool {
+        self.full > 0 || self.features.has(Feature::Shares)
+    }
+
+    /// Returns whether a feature lies on a path that only the public interfaces take.
+    pub(super) fn has_interface_clients(&self) -> bool {
+        let features = [Feature::Routes, Feature::Workers, Feature::Loading, Feature::NearCopies];
+        features.into_iter().any(|feature| self.features.has(feature))
     }
 
     fn draw_long(rng: &mut SmallRng, world: &World, nodes_max: usize) -> Self {
         let nodes = rng.random_range(3..=nodes_max.max(3));
         let asked_for = world.ownership();
+        let features = features_of(world);
         let drawn = [None, NonZeroU16::new(2), NonZeroU16::new(3), NonZeroU16::new(3), NonZeroU16::new(5)];
-        let owners = asked_for.replicas.or(drawn.choose(rng).copied().flatten());
+        let drawn = drawn.choose(rng).copied().flatten().or(NonZeroU16::new(2));
+        let owners = asked_for.replicas.or(drawn).filter(|_| features.has(Feature::PartialOwnership));
         let rebalance_after = Duration::from_secs(*[2, 5, 15, 60].choose(rng).unwrap_or(&60));
-        let evicts = rng.random_ratio(1, 2);
+        skip_draw(rng);
         // Some kinds of fault are disabled entirely, because they may mask the bugs that others provoke.
         let ambush = rng.random_ratio(1, 4);
         let weight = |fault| {
@@ -119,11 +154,13 @@ impl Plan {
         };
         let weights = Fault::ALL.into_iter().map(weight).collect();
         Self {
+            features,
             nodes,
+            workers: 0,
             owners,
             sync_interval: Duration::from_secs(*[3, 5, 10, 30].choose(rng).unwrap_or(&30)),
             rebalance_after: asked_for.rebalance_after().unwrap_or(rebalance_after),
-            full: if evicts { rng.random_range(1..=nodes) } else { 0 },
+            full: if features.has_policy() { rng.random_range(1..=nodes) } else { 0 },
             crowding: None,
             reused_keys: 0,
             skew: *[1, 1, 3, 8].choose(rng).unwrap_or(&1),
@@ -142,8 +179,8 @@ impl Plan {
             calm_after: rng.random_ratio(1, 4).then(|| Duration::from_secs(rng.random_range(10..=30))),
             is_reckless: world.rng("reckless").random_ratio(1, 3),
             accepts_loss: world.rng("accepts loss").random_ratio(3, 4),
-            uses_locks: world.rng("uses locks").random_ratio(1, 3),
-            needs_majority: owners.is_none() && world.rng("needs majority").random(),
+            uses_locks: features.has(Feature::Locks),
+            needs_majority: features.has(Feature::Majority),
             pauses: world.rng("pauses").random(),
             breaks_links: world.rng("breaks links").random_ratio(1, 4),
             tag_clients: if world.rng("uses tags").random() { 2 } else { 0 },
@@ -173,4 +210,24 @@ impl Plan {
             (self.rest, self.fault) = (Some(rest), 2 * rest);
         }
     }
+}
+
+/// Returns the features of the run. A requested number of owners overrides them.
+fn features_of(world: &World) -> Features {
+    let mut features = world.features();
+    if world.ownership().replicas.is_some() {
+        features.insert(Feature::PartialOwnership);
+        features.remove(Feature::Majority);
+    }
+    features
+}
+
+/// Skips the number that once chose a feature, so that pinned seeds draw the same numbers after it.
+pub(super) fn skip_draw(rng: &mut SmallRng) {
+    rng.next_u64();
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }

@@ -82,7 +82,7 @@ impl Context {
     async fn next_cache(&self, rng: &mut SmallRng, pause_ms_max: u64) -> Cache {
         loop {
             if let Some(cache) =
-                self.cluster.responsive().choose(rng).and_then(|node| self.cluster.cache(*node))
+                self.cluster.endpoints().choose(rng).and_then(|node| self.cluster.cache(*node))
             {
                 sleep(Duration::from_millis(rng.random_range(1..=pause_ms_max))).await;
                 return cache;
@@ -144,7 +144,7 @@ impl LockClients {
     pub(crate) async fn check_progress(&self) {
         let (cluster, deadline) = (&self.context.cluster, Instant::now() + RECOVERY_BOUND + LEASE_LIMIT);
         for (node, cache) in
-            cluster.running().into_iter().filter_map(|node| Some((node, cluster.cache(node)?)))
+            cluster.all_running().into_iter().filter_map(|node| Some((node, cluster.cache(node)?)))
         {
             let attempt = async || {
                 let guard = cache.lock(format!("{PLAIN_PREFIX}0")).wait(RECOVERY_BOUND).await?;

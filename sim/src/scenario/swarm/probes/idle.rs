@@ -38,7 +38,7 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: boo
 /// Returns how many invalidation requests idle nodes may still send. A node that learns the retired invalidations
 /// after it has connected sends them to each peer once, in its first session with that randomly chosen peer.
 fn late_invalidation_requests(cluster: &Cluster) -> u64 {
-    let nodes = cluster.running().len() as u64;
+    let nodes = cluster.all_running().len() as u64;
     nodes * nodes.saturating_sub(1)
 }
 

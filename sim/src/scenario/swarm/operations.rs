@@ -1,0 +1,99 @@
+//! Planned operations on a healthy cluster. Each step must succeed, and the ledger then excuses no loss.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
+use rumour::NodeError;
+use tokio::time::timeout;
+
+use crate::check::{Shown, is_sourced, show, shown_of};
+use crate::cluster::{Cluster, node_name};
+use crate::features::Feature;
+use crate::scenario::common::{all_count, eventually, pass, require, start, start_each};
+
+/// Maximum time until the nodes of a healthy cluster are ready after a start.
+const READY_BOUND: Duration = Duration::from_secs(90);
+/// The time under load is most of a run's cost, so clients rest during the remainder of a longer wait.
+const LOADED_WAIT_MAX: Duration = Duration::from_secs(3);
+const DEPLOYED_NODES_MAX: usize = 4;
+
+/// Restarts or replaces nodes in turn, and waits for readiness in between, as an orchestrator does.
+pub(super) async fn deploy(cluster: &Cluster, rng: &mut SmallRng) {
+    let mut nodes = cluster.all_running();
+    nodes.shuffle(rng);
+    nodes.truncate(DEPLOYED_NODES_MAX);
+    await_ready(cluster).await;
+    cluster.await_workers().await;
+    for node in nodes {
+        pass(cluster, Duration::from_millis(rng.random_range(200..2_500))).await;
+        let exit = if rng.random_ratio(1, 4) { cluster.leave(node).await } else { cluster.stop(node).await };
+        check_exit(cluster, node, &exit);
+        pass(cluster, Duration::from_millis(rng.random_range(0..1_000))).await;
+        start(cluster, node).await;
+        await_ready(cluster).await;
+    }
+    cluster.exercise(Feature::Deployments);
+}
+
+/// Stops all servers of an idle cluster, and checks that they start from their snapshot with the same data.
+pub(super) async fn restart_from_snapshot(cluster: &Cluster) {
+    let servers = cluster.running();
+    let before = lasting_data(cluster);
+    let exits = join_all(servers.iter().map(|node| cluster.stop(*node))).await;
+    for (node, exit) in servers.iter().zip(&exits) {
+        check_exit(cluster, *node, exit);
+    }
+    start_each(cluster, &servers).await;
+    await_ready(cluster).await;
+    cluster.await_workers().await;
+
+    let after = lasting_data(cluster);
+    let was_evicted = |key: &Bytes| cluster.ledger().lock().was_evicted(key);
+    let mut keys = before.keys().chain(after.keys());
+    if let Some(key) = keys.find(|key| before.get(*key) != after.get(*key) && !was_evicted(key)) {
+        let detail = format!("{} was {:?} and is {:?}", show(key), before.get(key), after.get(key));
+        cluster.violation("a restart from a final snapshot changes nothing", detail);
+    }
+    cluster.check_quorums().await;
+    cluster.exercise(Feature::Snapshots);
+}
+
+fn check_exit(cluster: &Cluster, node: usize, exit: &Result<(), NodeError>) {
+    require(cluster, exit.is_ok(), "a graceful exit succeeds", || format!("{}: {exit:?}", node_name(node)));
+}
+
+async fn await_ready(cluster: &Cluster) {
+    let unready = async || {
+        cluster
+            .engines()
+            .find_map(|engine| Some(format!("{}: {}", engine.node(), engine.check_ready().err()?)))
+    };
+    let mut ready = pin!(async {
+        eventually(cluster, "started nodes become ready members", READY_BOUND, unready).await;
+        all_count(cluster, &cluster.running()).await;
+    });
+    if timeout(LOADED_WAIT_MAX, &mut ready).await.is_err() {
+        cluster.rest_clients(true);
+        ready.await;
+        cluster.rest_clients(false);
+    }
+}
+
+/// Returns the contents of the servers' keys that have no expiry and no source.
+fn lasting_data(cluster: &Cluster) -> BTreeMap<Bytes, Shown> {
+    let mut data = BTreeMap::new();
+    for watch in cluster.running().into_iter().filter_map(|node| cluster.watch(node)) {
+        watch.replica(|replica| {
+            let entries = replica.entries().iter().filter(|(key, _)| !is_sourced(key));
+            let lasting = entries.filter(|(_, entry)| entry.is_visible() && entry.expiry().at_ms.is_none());
+            data.extend(lasting.map(|(key, entry)| (key.clone(), shown_of(entry, 0))));
+        });
+    }
+    data
+}

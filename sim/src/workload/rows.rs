@@ -1,0 +1,130 @@
+//! A client of a namespace with a source. The ledger cannot follow such keys, so the client compares them with the source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rumour::Consistency;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::Session;
+use crate::cluster::{Cluster, ROW_PREFIX, node_name};
+use crate::features::Feature;
+use crate::table::{TIME_LIMIT, Table};
+
+const KEYS: usize = 12;
+/// Writes that are further apart than this have their stamps in the same order, regardless of clock skew.
+const SKEW: Duration = Duration::from_secs(1);
+
+/// The client's record of its writes. Cloning shares it.
+#[derive(Clone)]
+pub(crate) struct RowClient {
+    cluster: Cluster,
+    table: Table,
+    writes: Arc<Mutex<BTreeMap<usize, Vec<Write>>>>,
+}
+
+struct Write {
+    /// `None` is a delete.
+    value: Option<Bytes>,
+    began: Instant,
+    answered: Option<Instant>,
+}
+
+fn name(key: usize) -> String {
+    format!("{ROW_PREFIX}{key}")
+}
+
+impl RowClient {
+    pub(crate) fn new(cluster: &Cluster, table: Table) -> Self {
+        Self { cluster: cluster.clone(), table, writes: Arc::default() }
+    }
+
+    /// Starts the client, which runs until its task is aborted.
+    pub(crate) fn start(&self) -> JoinSet<()> {
+        JoinSet::from_iter([self.clone().work()])
+    }
+
+    async fn work(self) {
+        let mut rng = self.cluster.world().rng("row client");
+        for count in 0_u64.. {
+            sleep(Duration::from_millis(rng.random_range(1..300))).await;
+            let cache = self.cluster.endpoints().choose(&mut rng).and_then(|node| self.cluster.client(*node));
+            let Some(cache) = cache.filter(|_| !self.cluster.clients_rest()) else { continue };
+            let session = &mut Session::draw(&cache, Consistency::One, &mut rng);
+            let key = rng.random_range(0..KEYS);
+            match rng.random_range(0..8) {
+                0 => self.write(session, key, None).await,
+                1..4 => self.write(session, key, Some(format!("row write {count}"))).await,
+                // A read loads a missing key, which races with the writes.
+                _ => drop(session.get(&name(key)).await),
+            }
+        }
+    }
+
+    async fn write(&self, session: &mut Session, key: usize, value: Option<String>) {
+        let write = Write { value: value.clone().map(Bytes::from), began: Instant::now(), answered: None };
+        self.writes.lock().entry(key).or_default().push(write);
+        let outcome = match value {
+            Some(value) => session.set(&name(key), &value, &[]).await,
+            None => session.delete(&name(key)).await.map(drop),
+        };
+        if outcome.is_ok() {
+            self.cluster.exercise(Feature::Sources);
+            let mut writes = self.writes.lock();
+            let write = writes.get_mut(&key).and_then(|writes| writes.last_mut());
+            write.into_iter().for_each(|write| write.answered = Some(Instant::now()));
+        }
+    }
+
+    /// Describes a node whose queue for the source is not empty.
+    pub(crate) fn queued(&self) -> Option<String> {
+        self.cluster.engines().find_map(|engine| {
+            let source = engine.status().sources.into_values().find(|source| source.queued > 0)?;
+            Some(format!("{}: {source:?}", engine.node()))
+        })
+    }
+
+    /// Describes a row that is older than an answered write. A queued write is lost with the servers that hold it.
+    pub(crate) fn lost_write(&self) -> Option<String> {
+        self.writes.lock().iter().filter(|(key, _)| !self.may_be_lost(**key)).find_map(|(key, writes)| {
+            let row = self.table.row(key.to_string().as_bytes());
+            let latest = writes.iter().rfind(|write| write.answered.is_some())?;
+            // The source may apply a call that failed until its time limit has passed twice.
+            let may_win =
+                |write: &&Write| write.answered.is_none_or(|at| at + 2 * TIME_LIMIT + SKEW >= latest.began);
+            let is_right = writes.iter().filter(may_win).any(|write| write.value == row);
+            (!is_right).then(|| format!("{} is {row:?} after {:?}", name(*key), latest.value))
+        })
+    }
+
+    /// Describes a key that some node shows differently from the source. The cache does not learn of a write to the
+    /// source by a server that then loses its memory.
+    pub(crate) async fn disagreement(&self) -> Option<String> {
+        for node in self.cluster.all_running() {
+            let cache = self.cluster.cache(node)?;
+            for key in (0..KEYS).filter(|key| !self.may_be_lost(*key)) {
+                let shown = cache.get(name(key)).await;
+                let row = self.table.row(key.to_string().as_bytes());
+                if shown.as_ref() != Ok(&row) {
+                    return Some(format!(
+                        "{} shows {shown:?} at {} and is {row:?}",
+                        name(key),
+                        node_name(node)
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    fn may_be_lost(&self, key: usize) -> bool {
+        let ledger = self.cluster.ledger().lock();
+        ledger.has_crash() || ledger.slot_lost(name(key).as_bytes()).is_some()
+    }
+}
