@@ -11,7 +11,9 @@ mod removals;
 mod removed_increments;
 mod reused_keys;
 mod size_limits;
+mod stored_snapshot;
 mod transactions;
+mod workers;
 
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -83,23 +85,8 @@ fn quorum_client(port: u16) -> Client {
     client
 }
 
-fn is_upgraded(client: &mut Client) -> bool {
-    let this_version = concat!("rumour_version:", env!("CARGO_PKG_VERSION"));
-    String::from_utf8_lossy(&client.say("INFO server").bytes()).contains(this_version)
-}
-
-/// Checks that a node has refused no message, except that 0.4.0 refuses delayed gossip that repeats its own state,
-/// from peers of any version. Only 0.4.0 logs that reason.
 fn assert_accepts_messages(node: &Node) {
-    // A refusal is counted before it is logged.
-    wait_for(&format!("{} has refused only delayed gossip", node.spec.name), PATIENCE, || {
-        let log = node.log();
-        // The log continues across restarts, but the counter does not.
-        let (_, since_start) = log.rsplit_once("serving the admin port").unwrap_or_default();
-        let delayed = since_start.matches("it contains changes to this node's own state").count() as u64;
-        let refused = node.refused("messages");
-        if refused == delayed { Ok(()) } else { Err(format!("{refused} refused, {delayed} delayed")) }
-    });
+    assert_eq!(node.refused("messages"), 0, "{} has refused messages", node.spec.name);
 }
 
 /// Waits until all nodes are members and hold all keys that they own.

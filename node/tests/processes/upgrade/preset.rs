@@ -1,13 +1,24 @@
-//! A cluster with the preset, whose releases choose their primary by different rules.
+//! A cluster with the preset, whose primary moves between the releases.
 
 use std::time::Duration;
 
 use super::{replace_under_load, start_released, start_released_nodes, wait_settled};
-use crate::support::{Client, Reply, Spec, TempDir, free_ports, local};
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, free_ports, local, wait_for};
 
 /// The preset's own Sentinel port would lie among the ports that the system assigns to clients.
 fn one_redis(spec: Spec) -> Spec {
     spec.with("--preset", "one-redis").with("--sentinel", &local(free_ports(1)).to_string())
+}
+
+/// Returns the index of the primary.
+fn wait_primary(nodes: &[Node]) -> usize {
+    wait_for("one node is the primary", PATIENCE, || {
+        let leads = |at: &usize| nodes[*at].status()["routing"]["slots"].as_u64() > Some(0);
+        match Vec::from_iter((0..nodes.len()).filter(leads))[..] {
+            [primary] => Ok(primary),
+            ref leaders => Err(format!("{leaders:?}")),
+        }
+    })
 }
 
 /// Increments the counter, and records its value unless the command was refused.
@@ -47,17 +58,18 @@ fn release_only_preset_counts_exactly_through_an_upgrade_and_a_downgrade() {
 fn release_only_preset_fails_over_between_the_releases() {
     let dir = TempDir::new();
     let (specs, mut nodes) = start_released_nodes(&dir, 3, one_redis);
-    // Each crashed node returns upgraded. The first by name is the primary until the last old node has gone.
-    for (count, crashed) in (1..).zip([0, 0, 1, 0, 2, 0]) {
+    // The primary crashes each time. The second returns with the previous release, so that the role also moves back.
+    let new: fn(&Spec) -> _ = Spec::start;
+    for (count, start) in (1..).zip([new, start_released, new, new, new, new]) {
+        let crashed = wait_primary(&nodes);
         let survivor = (crashed + 1) % nodes.len();
         nodes[survivor].client().wait_reply("INCR count", &Reply::Number(count));
-        // A primary of the previous release cannot execute this command for another node.
         for node in &nodes {
             node.client().wait_reply("RUMOUR.SET page text TAGS 1 layout", &Reply::ok());
         }
         nodes[crashed].kill();
         nodes[survivor].client().wait_reply("GET count", &Reply::bulk(&count.to_string()));
-        nodes[crashed] = specs[crashed].start();
+        nodes[crashed] = start(&specs[crashed]);
         wait_settled(&nodes);
     }
 }

@@ -5,14 +5,14 @@ use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use super::{COLLECTION_LIMIT, is_upgraded, replace_under_load, start_released_cluster, words};
+use super::{COLLECTION_LIMIT, replace_under_load, start_released_cluster, words};
 use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, check_replies, local, wait_for};
 
 const NODES: usize = 3;
 /// The rounds that all clients together complete with each mix of versions.
 const ROUNDS_PER_MIX: usize = 40;
 const ITEMS_PER_ROUND: usize = 5;
-/// Nodes of 0.4.0 get slower with every removed item, so the load must stay moderate.
+/// Keeps the load moderate, because the nodes are unoptimised and share the machine.
 const CHURN_PAUSE: Duration = Duration::from_millis(250);
 const TOP: usize = 100;
 /// The number of keys for each check that uses several nodes.
@@ -21,8 +21,6 @@ const SHARE_BYTES: usize = 1_000_000;
 const SHARED_VALUE_BYTES: usize = 2_000;
 /// What a key may keep for the six incarnations that wrote it.
 const WRITERS_BYTES: i64 = 4_096;
-/// Nodes of 0.4.0 order their stamps only to the millisecond.
-const STAMP_GAP: Duration = Duration::from_millis(2);
 const EXPIRY_MS: i64 = 4_102_444_800_000;
 
 #[track_caller]
@@ -100,17 +98,11 @@ fn check_changes_at_another_node(nodes: &[Node], mix: usize) {
     for (at, node) in nodes.iter().enumerate() {
         let mut writer = node.client();
         let mut changer = nodes[(at + 1) % NODES].client();
-        let is_upgraded = is_upgraded(&mut changer);
         for name in for_keys(&format!("{mix}:{at}:#")) {
             run(
                 &mut writer,
                 [format!("SET deleted:{name} value"), format!("HSET expiring:{name} field value")],
             );
-            if !is_upgraded {
-                // A node of 0.4.0 changes only the keys that have reached it.
-                changer.wait_reply(&format!("EXISTS deleted:{name} expiring:{name}"), &Reply::Number(2));
-            }
-            std::thread::sleep(STAMP_GAP);
             let replies = run(
                 &mut changer,
                 [format!("DEL deleted:{name}"), format!("PEXPIREAT expiring:{name} {EXPIRY_MS}")],
@@ -197,16 +189,10 @@ fn release_only_writes_after_a_flush_survive_during_an_upgrade() {
     let reads = ["STRLEN counter:@", "HLEN hash:@", "SCARD set:@", "ZCARD zset:@", "LLEN list:@"];
     let round = |(): &mut (), port| drop(run(&mut Client::connect(local(port)), for_keys("DEL absent:#")));
     replace_under_load((&specs, &mut nodes), &[Spec::start], (&mut [(); NODES], round), |nodes| {
-        let is_mixed = !nodes.iter().all(|node| is_upgraded(&mut node.client()));
         for (at, node) in nodes.iter().enumerate() {
             let own = format!("{at}:#");
             let mut writer = nodes[(at + 1) % NODES].client();
             assert_eq!(node.say("FLUSHALL"), Reply::ok());
-            if is_mixed {
-                // A node of 0.4.0 erases later collections if the flush arrives after them.
-                wait_replies(nodes, [("DBSIZE".to_owned(), Reply::Number(0))]);
-            }
-            std::thread::sleep(STAMP_GAP);
             for write in writes {
                 run(&mut writer, for_keys(&write.replace('@', &own)));
             }

@@ -1,4 +1,4 @@
-//! What removed increments leave in a key stays while a member runs the previous release, and goes afterwards.
+//! Removed increments free their memory with every mix of versions, and snapshots do not bring it back.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn wait_small(node: &Node, key: &str, rounds: usize) {
 
 #[test]
 #[ignore = "needs the binary of the previous release"]
-fn release_only_removed_increments_go_once_the_last_member_is_upgraded() {
+fn release_only_removed_increments_go_with_every_mix_of_versions() {
     let dir = TempDir::new();
     let (specs, mut nodes) = start_released_cluster(&dir, ("--replicas", "3"));
     keep_top(&nodes[0], "top", 0);
@@ -43,15 +43,19 @@ fn release_only_removed_increments_go_once_the_last_member_is_upgraded() {
         nodes[at] = specs[at].start();
         wait_settled(&nodes);
         keep_top(&nodes[at], "top", at + 1);
+        for node in &nodes {
+            wait_small(node, "top", at + 2);
+        }
     }
-    keep_top(&nodes[0], "connected", 0);
+
+    // The last node of the previous release misses the removals, and drops its shares when it returns.
     nodes[2].signal("STOP");
     std::thread::sleep(Duration::from_secs(20));
     keep_top(&nodes[0], "absent", 0);
-    assert!(bytes(&nodes[0], "connected") > SMALL_BYTES && bytes(&nodes[0], "absent") > SMALL_BYTES);
-
     nodes[2].signal("CONT");
     wait_settled(&nodes);
+    wait_small(&nodes[2], "absent", 1);
+
     stop(&mut nodes[2]);
     nodes[2] = specs[2].start();
     wait_settled(&nodes);
@@ -69,13 +73,12 @@ fn release_only_removed_increments_go_once_the_last_member_is_upgraded() {
 
 #[test]
 #[ignore = "needs the binary of the previous release"]
-fn release_only_removed_increments_of_an_old_snapshot_go() {
+fn release_only_removed_increments_stay_removed_in_the_snapshots_of_both_versions() {
     let dir = TempDir::new();
     let spec = Spec::keyed(&dir, "a").with("--snapshots", "saved");
     let mut nodes = [start_released(&spec)];
     wait_settled(&nodes);
     keep_top(&nodes[0], "top", 0);
-    assert!(bytes(&nodes[0], "top") > SMALL_BYTES);
     for start in [Spec::start, start_released] {
         save(&nodes[0]);
         stop(&mut nodes[0]);
