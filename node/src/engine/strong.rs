@@ -26,6 +26,8 @@ const STRIPES: usize = 1024;
 /// The size of the tombstones at which a scratch engine is replaced.
 const SCRATCH_BYTES_LIMIT: usize = 1 << 20;
 const TOMBSTONE_BYTES: usize = 100;
+/// No stamp leaves a scratch engine. The node's own incarnation would also say whether the node may own keys.
+const SCRATCH_INCARNATION: u64 = 1;
 
 /// What a command, a transaction or a script needs of the strong keys.
 #[derive(Debug, Default)]
@@ -221,8 +223,7 @@ impl Engine {
         let mut namespaces = self.namespace_settings();
         namespaces.retain(|one| one.strong);
         let settings = OfflineSettings { namespaces: &namespaces, ..OfflineSettings::default() };
-        let replica =
-            offline_replica(self.inner.node.clone(), self.inner.incarnation, clock.clone(), settings);
+        let replica = offline_replica(self.inner.node.clone(), SCRATCH_INCARNATION, clock.clone(), settings);
         Scratch { engine: Self::offline(replica), clock, tombstone_bytes: 0 }
     }
 }
