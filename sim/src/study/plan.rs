@@ -33,11 +33,22 @@ pub(super) struct Plan {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) zone: String,
-    /// When the node joins. `None` for the nodes that found the cluster.
+    /// When the node joins. `None` for the nodes that run from the start.
     pub(super) joins_at: Option<Duration>,
     /// The node that a rollout replaces with this one. That rollout starts it, at `joins_at` or later.
     pub(super) replaces: Option<usize>,
     pub(super) settings: Arc<RunArgs>,
+}
+
+impl Node {
+    /// Returns `false` for a node of weight 0, which has only copies of other nodes' keys.
+    pub(super) fn owns_keys(&self) -> bool {
+        self.settings.weight != Some(0)
+    }
+
+    pub(super) fn is_founder(&self) -> bool {
+        self.owns_keys() && self.joins_at.is_none()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

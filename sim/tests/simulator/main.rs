@@ -41,6 +41,7 @@ mod stop;
 mod sweep;
 mod sync;
 mod typed_versions;
+mod worker_scenarios;
 mod worker_strong_keys;
 mod worker_writes;
 

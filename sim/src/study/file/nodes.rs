@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 use rumour::ClusterKey;
 use rumour::settings::args::RunArgs;
 use rumour::settings::node_builder::self_contained;
 use rumour::settings::written::{self, Merged, Written};
+use rumour::snapshot::SnapshotSettings;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use toml::Spanned;
@@ -17,6 +20,8 @@ use toml::de::{DeTable, DeValue};
 use super::error::{FileError, Source, unknown_word};
 use super::limits;
 use super::values::{Count, Label, Names, Parsed};
+use crate::disk::SimDisk;
+use crate::net::node_address;
 use crate::study::plan::Node;
 
 /// The settings that have an effect in a simulation, apart from the namespaces.
@@ -96,8 +101,9 @@ pub(super) fn resolve(
             });
         }
     }
-    if nodes.iter().all(|node| node.joins_at.is_some()) {
-        let problem = "no node runs from the start: add a [[nodes]] table, for example with count = 3";
+    if !nodes.iter().any(Node::is_founder) {
+        let problem =
+            "no node that owns keys runs from the start: add a [[nodes]] table, for example with count = 3";
         return Err(source.at_line((1, problem)));
     }
     Ok((nodes, ignored))
@@ -139,7 +145,13 @@ fn check(args: &RunArgs, written: &Written, zone: &str) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    let node = self_contained(args).name("node").zone(zone).cluster_key(ClusterKey::from_bytes([0; 32]));
+    let mut node = self_contained(args).name("node").zone(zone).cluster_key(ClusterKey::from_bytes([0; 32]));
+    // A run adds the seeds and the snapshot location, so stand-ins take their place here.
+    node = node.seed(node_address(0).to_string());
+    if args.snapshots.is_some() {
+        let disk = SimDisk::new(SmallRng::seed_from_u64(0), 0);
+        node = node.snapshots(SnapshotSettings::in_storage(Arc::new(disk)));
+    }
     node.check().map_err(|error| error.to_string())
 }
 

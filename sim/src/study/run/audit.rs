@@ -25,10 +25,10 @@ pub(super) const READ_RETRIES: usize = 60;
 
 type Entries = BTreeMap<Bytes, Entry>;
 
-/// Merges the entries of all running nodes.
+/// Merges the entries of all running owners. A copy at a node of weight 0 never returns to them.
 fn merged_entries(run: &Run) -> Entries {
     let mut merged = Entries::new();
-    run.fleet.each(|_, node| {
+    run.fleet.each_owner(|_, node| {
         for (key, entry) in node.export() {
             merged.entry(key).and_modify(|known| _ = known.merge(&entry)).or_insert(entry);
         }
@@ -61,9 +61,7 @@ fn unsettled(run: &Run) -> Option<String> {
             run.fleet.each(|number, node| has_it(node).then_some(number)).into_iter().flatten().next();
         found.map(|number| format!("{} {problem}", run.plan.nodes[number].name))
     };
-    let owners =
-        run.fleet.each(|_, node| (!node.status().owns_nothing()).then(|| node.engine().node().clone()));
-    let owners = BTreeSet::from_iter(owners.into_iter().flatten());
+    let owners = BTreeSet::from_iter(run.fleet.each_owner(|_, node| node.engine().node().clone()));
     let has_other_members = |node: &Node| {
         let members =
             node.configuration().map(|known| known.members().iter().map(|one| one.node.clone()).collect());
@@ -73,7 +71,7 @@ fn unsettled(run: &Run) -> Option<String> {
         let healthy = node.members().into_iter().filter(|member| member.state == MemberState::Healthy);
         healthy.map(|member| member.node).collect::<BTreeSet<_>>() != running
     };
-    (running.is_empty().then(|| "no node is running".to_owned()))
+    (owners.is_empty().then(|| "no node that owns keys is running".to_owned()))
         .or_else(|| find("is not ready", &|node| node.engine().check_ready().is_err()))
         .or_else(|| {
             find(
@@ -89,7 +87,7 @@ fn unsettled(run: &Run) -> Option<String> {
 fn still_spreading(run: &Run, mut entries: Entries) -> Entries {
     let may_lack = run.record.lock().has_evicted;
     let (mut outdated, mut lacking, mut present) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    run.fleet.each(|_, node| {
+    run.fleet.each_owner(|_, node| {
         let (engine, mut held) = (node.engine(), Entries::from_iter(node.export()));
         for (key, wanted) in entries.iter().filter(|(_, wanted)| !wanted.is_due(engine.now_ms())) {
             let own = held.get_mut(key);
@@ -114,11 +112,12 @@ fn still_spreading(run: &Run, mut entries: Entries) -> Entries {
 
 /// Looks for the writes that were lost with a node that has just gone down, before clients overwrite them.
 pub(super) async fn after_shutdown(run: Arc<Run>) {
-    let (down_ms, nodes) = (run.now_ms(), 0..run.plan.nodes.len());
+    let down_ms = run.now_ms();
+    let owners = (0..run.plan.nodes.len()).filter(|node| run.plan.nodes[*node].owns_keys());
     sleep(run.plan.flight_time_max()).await;
     // A stopping node still hands its writes over, a paused one may have them in its socket, and a cluster that starts
     // may load a snapshot.
-    let has = |process| nodes.clone().any(|node| run.fleet.process(node) == process);
+    let has = |process| owners.clone().any(|node| run.fleet.process(node) == process);
     while has(Process::Stopping) || run.fleet.has_paused_node() || !has(Process::Ready) {
         sleep(POLL_MAX / 10).await;
     }

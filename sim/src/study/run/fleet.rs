@@ -22,7 +22,7 @@ use crate::disk::SimDisk;
 use crate::net::node_address;
 use crate::process::SimProcess;
 use crate::runner::World;
-use crate::study::plan::{Plan, Shutdown};
+use crate::study::plan::{self, Plan, Shutdown};
 use crate::study::timeline::Process;
 
 /// The longest time that an access to a disk or to the snapshot location takes.
@@ -97,14 +97,15 @@ impl Fleet {
         }
     }
 
-    pub(super) async fn start_founders(&self) {
-        for node in self.founders() {
+    /// Starts the nodes that run from the beginning.
+    pub(super) async fn start_first_nodes(&self) {
+        for node in self.select(|node| node.joins_at.is_none()) {
             self.release(node).await;
         }
     }
 
-    fn founders(&self) -> Vec<usize> {
-        (0..self.machines.len()).filter(|node| self.plan.nodes[*node].joins_at.is_none()).collect()
+    fn select(&self, is_wanted: fn(&plan::Node) -> bool) -> Vec<usize> {
+        (0..self.machines.len()).filter(|node| is_wanted(&self.plan.nodes[*node])).collect()
     }
 
     /// Takes a node down, if it is up, until [`release`](Self::release) is called.
@@ -186,14 +187,14 @@ impl Fleet {
 
     /// Adds a few seeds, from different zones if possible.
     fn with_seeds(&self, mut builder: NodeBuilder, number: usize, starts: u32) -> NodeBuilder {
-        let mut candidates = self.founders();
-        candidates.retain(|node| self.plan.nodes[*node].settings.weight != Some(0));
-        if candidates == [number] && (starts == 0 || self.machines.len() == 1) {
+        let owners = self.select(plan::Node::owns_keys);
+        let mut candidates = self.select(plan::Node::is_founder);
+        if candidates == [number] && (starts == 0 || owners.len() == 1) {
             return builder;
         }
         match NonZeroUsize::new(candidates.len() / 2 + 1).filter(|_| candidates.len() > 1) {
             Some(majority) => builder = builder.bootstrap_expect(majority),
-            None if candidates == [number] => candidates = (0..self.machines.len()).collect(),
+            None if candidates == [number] => candidates = owners,
             None => {}
         }
         let mut zones = BTreeSet::new();
@@ -201,7 +202,7 @@ impl Fleet {
             candidates.into_iter().partition(|node| zones.insert(&self.plan.nodes[*node].zone));
         let mut seeds = Vec::from_iter(first_of_zone.into_iter().chain(rest).take(SEEDS));
         // A deployment may have replaced all founders.
-        let running = self.each(|node, _| node);
+        let running = self.each_owner(|node, _| node);
         if !seeds.iter().any(|seed| running.contains(seed)) {
             seeds.extend(running.into_iter().take(SEEDS));
         }
@@ -253,6 +254,12 @@ impl Fleet {
         machines
             .filter_map(|(number, machine)| Some(look(number, &machine.state.lock().running.as_ref()?.node)))
             .collect()
+    }
+
+    /// Like [`each`](Self::each), without the nodes of weight 0.
+    pub(super) fn each_owner<T>(&self, mut look: impl FnMut(usize, &Node) -> T) -> Vec<T> {
+        let seen = self.each(|number, node| self.plan.nodes[number].owns_keys().then(|| look(number, node)));
+        seen.into_iter().flatten().collect()
     }
 
     /// Returns the conflicts that all incarnations have counted.

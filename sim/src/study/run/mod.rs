@@ -77,7 +77,7 @@ pub(super) async fn run(
     let fleet = Fleet::new(world.clone(), plan.clone(), record.clone());
     let run = Arc::new(Run { world, plan: plan.clone(), fleet, record });
     let injector = Injector::new(&run);
-    run.fleet.start_founders().await;
+    run.fleet.start_first_nodes().await;
     if let Err(obstacle) = audit::converge(&run, Instant::now()).await {
         let detail = format!("{obstacle}: check that the links let the nodes communicate");
         run.world.violation("the cluster forms", detail);

@@ -12,14 +12,14 @@ use crate::study::plan::{Command, Effect};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends a command about `member` to one running node after another, until one accepts it or `until` has come.
+/// Sends a command about `member` to one running owner after another, until one accepts it or `until` has come.
 /// The nodes that are not among the command's `subjects` are asked, if any of them runs.
 pub(super) async fn issue(run: &Run, command: Command, member: usize, subjects: &[usize], until: Instant) {
     let name = &run.plan.nodes[member].name;
     let verb = Effect::Command(command).name();
     let mut attempt = 0;
     loop {
-        let mut nodes = run.fleet.each(|node, _| node);
+        let mut nodes = run.fleet.each_owner(|node, _| node);
         if nodes.iter().any(|node| !subjects.contains(node)) {
             nodes.retain(|node| !subjects.contains(node));
         }
@@ -42,7 +42,7 @@ async fn send(
     member: &str,
     until: Instant,
 ) -> Result<(), String> {
-    let port = asked.and_then(|node| run.fleet.port(node)).ok_or("no node is running")?;
+    let port = asked.and_then(|node| run.fleet.port(node)).ok_or("no node that owns keys is running")?;
     let member = member.parse::<NodeId>().map_err(|error| error.to_string())?;
     let engine = port.cache.engine();
     let execute = async move {

@@ -142,7 +142,10 @@ impl Recorder {
 
     fn dropped(&self, name: &[u8], kind: Option<EventKind>) {
         self.with_key(name, |record, key, now_ms| {
-            record.key(key).dropped(now_ms);
+            // The owners still have a key whose copy a node of weight 0 drops.
+            if record.plan.nodes[self.node].owns_keys() {
+                record.key(key).dropped(now_ms);
+            }
             kind.into_iter().for_each(|kind| record.events.add(key, self.node, now_ms, kind));
         });
     }
