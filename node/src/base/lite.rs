@@ -5,8 +5,8 @@
 //!
 //! The connection of a dead lite node stays open for a while, so requests to all peers wait for it only while it
 //! answers probes, and claims never do. Tombstones can go without it only while it has no link, so an owner
-//! disconnects one that keeps reporting late. Once no member is connected, it follows any lineage, so that the
-//! members can restart together without it.
+//! disconnects one that keeps reporting late. It follows its members when they restart together as a new
+//! cluster.
 
 /// The high bits of a lite node's incarnation. A longer mark would leave too few random bits to keep lite nodes apart.
 const MARK: u64 = 0x11_7e5a << 40;

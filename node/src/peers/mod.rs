@@ -113,6 +113,12 @@ impl Peers {
         !(self.replica.is_lite() && is_lite(peer.info().incarnation))
     }
 
+    /// Returns whether this node may exchange the addresses of other nodes with a peer. Two clusters may merge once their
+    /// members meet, so a lite node must not introduce them to each other.
+    pub(crate) fn shares_addresses_with(&self, node: &NodeId) -> bool {
+        !self.replica.is_lite() || self.is_met(node)
+    }
+
     /// Returns whether a peer has reported that it belongs to this cluster. No data is sent to other peers.
     pub(crate) fn is_met(&self, node: &NodeId) -> bool {
         let cluster = self.replica.cluster.lock();

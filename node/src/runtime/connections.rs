@@ -182,8 +182,9 @@ impl Runtime {
     /// Returns this node's greeting.
     fn greeting(&self, to: &PeerInfo) -> Greeting {
         // The join of an owner waits for every listed node.
-        let members =
+        let mut members =
             if is_lite(to.incarnation) { self.peers.connected() } else { self.peers.connected_owners() };
+        members.retain(|member| self.peers.shares_addresses_with(member.node()));
         let members = members.iter().map(Peer::info).map(|info| (info.node.clone(), info.addr));
         let clock = self.replica.clock.send_time();
         let mut owners = self.replica.progress().publish_table(Instant::now(), clock);

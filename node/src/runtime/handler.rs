@@ -86,7 +86,9 @@ impl Handler for Inbox {
     }
 
     fn gossip(&self, from: PeerInfo, body: Bytes) {
-        if let Some(runtime) = self.runtime() {
+        if let Some(runtime) =
+            self.runtime().filter(|runtime| runtime.peers.shares_addresses_with(&from.node))
+        {
             // A full inbox drops the message, which gossip tolerates like packet loss.
             let _ = runtime.gossip_in.try_send((from.addr, body));
         }

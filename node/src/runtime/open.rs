@@ -166,8 +166,10 @@ impl Runtime {
     ) -> Result<(), NodeError> {
         let runtime = Arc::downgrade(self);
         let send: SendGossip = Arc::new(move |to, message| {
-            let peer = runtime.upgrade().and_then(|runtime| runtime.transport.peer_at(to));
-            if let Some(peer) = peer {
+            if let Some(runtime) = runtime.upgrade()
+                && let Some(peer) = runtime.transport.peer_at(to)
+                && runtime.peers.shares_addresses_with(peer.node())
+            {
                 peer.gossip(message);
             }
         });

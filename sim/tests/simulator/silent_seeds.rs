@@ -1,68 +1,21 @@
 //! Restarts of a majority under the preset, beside a node that is silent or has old data.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use rumour::snapshot::{SnapshotSettings, SnapshotStorage};
+use rumour::snapshot::SnapshotSettings;
 use rumour::{Cache, CacheError, NodeBuilder, Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut, node_name};
 use tokio::time::sleep;
 
+use crate::memory_storage::MemoryStorage;
 use crate::{first_or_all, output_of};
 
 /// Long enough for a failover or a start, and far below `ACCEPT_LOSS_AFTER`.
 const SETTLING: Duration = Duration::from_secs(40);
 const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(200);
-
-#[derive(Default)]
-struct MemoryStorage(Mutex<BTreeMap<String, Bytes>>);
-
-impl fmt::Display for MemoryStorage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("memory")
-    }
-}
-
-#[async_trait]
-impl SnapshotStorage for MemoryStorage {
-    async fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let mut files = self.0.lock();
-        if files.contains_key(name) {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        files.insert(name.to_owned(), bytes);
-        Ok(())
-    }
-
-    async fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
-        let file = self.0.lock().get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
-        let range = range.unwrap_or(0..u64::MAX);
-        let within = |offset: u64| offset.min(file.len() as u64) as usize;
-        Ok(file.slice(within(range.start)..within(range.end)))
-    }
-
-    async fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.0.lock().keys().cloned().collect())
-    }
-
-    async fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.lock().remove(name);
-        Ok(())
-    }
-
-    async fn remove_folder(&self, folder: &str) -> io::Result<()> {
-        self.0.lock().retain(|name, _| name.split('/').next() != Some(folder));
-        Ok(())
-    }
-}
 
 fn preset(node: NodeBuilder) -> NodeBuilder {
     node.route(Route::All).partition(Partition::Majority).accept_loss_after(Some(ACCEPT_LOSS_AFTER))

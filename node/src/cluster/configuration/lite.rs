@@ -1,14 +1,16 @@
 //! Keeps [lite nodes](crate::base::lite) out of every decision about the membership.
 //!
 //! They are not among the peers that found a cluster, are admitted or take over from a stopping node. A lite node only
-//! follows the members' configuration, and no node learns one from it.
+//! follows the members' configuration, and no node learns one from it. It enters another cluster only with its members,
+//! or after them.
 
 use rumour_transport::NodeId;
 
 use super::ended::End;
+use super::standing::Encounter;
 use super::{ClusterConfig, Declared, Peer};
 use crate::base::lite::is_lite;
-use crate::cluster::placement::Share;
+use crate::cluster::placement::{Configuration, Lineage, Share};
 
 impl ClusterConfig {
     pub(crate) fn is_lite(&self) -> bool {
@@ -25,19 +27,42 @@ impl ClusterConfig {
         self.is_lite() && !self.members().iter().any(|member| self.is_met(&member.node))
     }
 
-    pub(super) fn meet_lite(&mut self, share: Share, declared: Declared) {
+    pub(super) fn meet_lite(&mut self, share: Share, theirs: Option<&Configuration>, declared: Declared) {
         // A member may have restarted as a lite node.
         for earlier in self.incarnations_of(&share.node) {
             self.end(earlier, End::Replaced);
+        }
+        // Two lite nodes of different clusters exchange nothing. They keep their connection, because one may be about
+        // to follow the other.
+        let lineages =
+            self.configuration().zip(theirs).map(|(ours, theirs)| (ours.lineage(), theirs.lineage()));
+        if self.is_lite() && lineages.is_some_and(|(ours, theirs)| ours != theirs) {
+            self.lite_peers.remove(&share.node);
+            return;
         }
         let peer = Peer { share, connected: true, may_elect: false, departs: false, declared };
         self.lite_peers.insert(peer.share.node.clone(), peer);
     }
 
-    /// Returns whether this is a lite node that should follow `from` into another cluster, because no member of its
-    /// own is left. It has no data that would be mixed with that cluster's.
-    pub(super) fn has_outlived_members(&self, from: &Share) -> bool {
-        self.is_lite()
-            && !self.live_peers().any(|peer| peer.node != from.node && self.members().contains(peer))
+    /// Decides what a lite node does about `from`, a node of another cluster. As among members, a known name shows that
+    /// the two clusters are meant to be one. Silence shows nothing, because the members may be behind a partition.
+    pub(super) fn encounter_as_lite(&self, ours: Lineage, theirs: &Configuration, from: &Share) -> Encounter {
+        let members = self.members();
+        let has_member_moved = theirs.lineage() < ours && members.contains(from);
+        if has_member_moved || members.iter().all(|member| self.is_gone(&member.node)) {
+            return Encounter::Join;
+        }
+        if !theirs.members().iter().chain([from]).any(|node| self.history.knows(&node.node)) {
+            return Encounter::Reject;
+        }
+        // A member that still runs brings the restarted ones back into its own cluster.
+        let has_live_member = self.live_peers().any(|peer| peer.node != from.node && members.contains(peer));
+        if has_live_member { Encounter::Wait } else { Encounter::Join }
+    }
+
+    /// Returns whether a node has said goodbye or was forgotten, and has not been seen to start again.
+    fn is_gone(&self, node: &NodeId) -> bool {
+        let mut ends = self.incarnations_of(node).into_iter().map(|incarnation| self.ended.get(incarnation));
+        ends.all(|end| matches!(end, Some(End::Stopped | End::Left | End::Forgotten)))
     }
 }

@@ -12,7 +12,7 @@ use super::founding::Campaign;
 use super::lease::Lease;
 use super::{ClusterConfig, ConfigOutcome, ConfigProgress, Declared, Peer, StopStage};
 use crate::base::lite::is_lite;
-use crate::cluster::placement::{Configuration, Quiet, RingEpoch, Share};
+use crate::cluster::placement::{Configuration, Lineage, Quiet, RingEpoch, Share};
 
 /// The cluster state that two nodes exchange when they connect and whenever it changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +47,17 @@ pub(crate) struct Standing {
     pub(crate) quiet: Quiet,
 }
 
+/// What a node does when it meets a node of another cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Encounter {
+    /// It abandons its own cluster for the peer's.
+    Join,
+    /// It expects the peer to join its cluster.
+    Wait,
+    /// The two clusters stay apart.
+    Reject,
+}
+
 impl ClusterConfig {
     /// Returns the standing to send to a peer's incarnation. The caller must set `clock`.
     pub(crate) fn standing(&self, to: &NodeId, incarnation: u64) -> Standing {
@@ -79,7 +90,7 @@ impl ClusterConfig {
         let Standing { caught_up, moved_on, departs, ended, announced, has_drained, declared, quiet, .. } =
             standing;
         if is_lite(share.incarnation) {
-            self.meet_lite(share, declared);
+            self.meet_lite(share, configuration.as_ref(), declared);
             return ConfigOutcome::Nothing;
         }
         if forgot_you && self.is_outdated_by(configuration.as_ref()) {
@@ -160,20 +171,40 @@ impl ClusterConfig {
         let Some(ours) = known.filter(|ours| *ours != theirs) else {
             return self.learn(configuration, now_ms);
         };
-        let goes_over = !ours.alone || knows_me || from.incarnation == ours.founder;
-        if theirs < ours && goes_over || self.has_outlived_members(from) {
-            tracing::warn!(
-                peer = %from.node,
-                "joining a peer's older cluster, and abandoning the one that was founded separately"
-            );
-            self.acceptor.convert(configuration);
-            self.history.clear_names();
-            self.ended.forget_replaced();
-            self.progress.clear();
-            self.lease = Lease::default();
-            return self.adopted(now_ms);
+        let encounter = if self.is_lite() {
+            self.encounter_as_lite(ours, configuration, from)
+        } else {
+            self.encounter(ours, theirs, from, knows_me)
+        };
+        match encounter {
+            Encounter::Join => self.join_other_cluster(configuration, from, now_ms),
+            Encounter::Wait => ConfigOutcome::Nothing,
+            Encounter::Reject => ConfigOutcome::Foreign,
         }
+    }
+
+    fn encounter(&self, ours: Lineage, theirs: Lineage, from: &Share, knows_me: bool) -> Encounter {
+        let goes_over = !ours.alone || knows_me || from.incarnation == ours.founder;
         let they_go_over = !theirs.alone || self.history.knows(&from.node);
-        if ours < theirs && they_go_over { ConfigOutcome::Nothing } else { ConfigOutcome::Foreign }
+        if theirs < ours && goes_over {
+            Encounter::Join
+        } else if ours < theirs && they_go_over {
+            Encounter::Wait
+        } else {
+            Encounter::Reject
+        }
+    }
+
+    fn join_other_cluster(&mut self, theirs: &Configuration, from: &Share, now_ms: u64) -> ConfigOutcome {
+        tracing::warn!(
+            peer = %from.node,
+            "joining a peer's older cluster, and abandoning the one that was founded separately"
+        );
+        self.acceptor.convert(theirs);
+        self.history.clear_names();
+        self.ended.forget_replaced();
+        self.progress.clear();
+        self.lease = Lease::default();
+        self.adopted(now_ms)
     }
 }
