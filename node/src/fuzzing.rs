@@ -87,6 +87,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::clients::ReplicaLookup>(),
     rpc::<crate::services::pubsub::EventSetting>(),
     rpc::<crate::services::pubsub::Received>(),
+    rpc::<crate::services::pubsub::ReceivedQuery>(),
     rpc::<crate::services::routing::AwaitHolders>(),
     rpc::<crate::services::routing::AvailabilityQuery>(),
     rpc::<crate::services::waiting::WaiterReport>(),

@@ -19,6 +19,8 @@ use crate::base::traces::{MessageSpans, SpanKind, TraceParent};
 
 /// The wire version of release 0.5.0, and the oldest that this node speaks.
 pub(crate) const VERSION_5: u16 = 5;
+/// The wire version of release 0.6.0.
+pub(crate) const VERSION_6: u16 = 6;
 /// The kind of a [`Traced`] request.
 const TRACED: u8 = 24;
 /// The refusal code for a request whose body or kind is invalid.

@@ -37,7 +37,7 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 #[cfg(feature = "scripts")]
 use crate::services::long_scripts::Kill;
 use crate::services::progress::{Confirm, LastConfirmation, MergedRequest};
-use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
+use crate::services::pubsub::{Broadcast, Census, EventSetting, Received, ReceivedQuery};
 use crate::services::rate_limits::RateLimitCounts;
 use crate::services::reads::{
     DifferenceRequest, ExportRequest, ListRequest, PositionsRequest, Prompt, PullRequest, ReadRequest,
@@ -160,6 +160,7 @@ impl Runtime {
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
             Received::KIND => request.serve::<Received>(pubsub).await,
+            ReceivedQuery::KIND => request.serve::<ReceivedQuery>(pubsub).await,
             WaiterReport::KIND => request.serve::<WaiterReport>(&self.services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
             AwaitHolders::KIND => request.serve::<AwaitHolders>(self).await,

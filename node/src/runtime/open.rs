@@ -148,6 +148,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().foreign_copies_loop());
         runtime.peers.spawn(Sweeper::new(runtime.replica.clone()).run());
         runtime.peers.spawn(runtime.services.invalidation.clone().run());
+        runtime.peers.spawn(runtime.services.pubsub.clone().watch_unlinked_senders());
         runtime.peers.spawn(runtime.services.rate_limits.clone().run());
         runtime.peers.spawn(runtime.clone().join_task());
         runtime.peers.spawn(runtime.clone().warm_task());

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::Runtime;
 use crate::base::lite::is_lite;
 use crate::cluster::membership::Member;
+use crate::report::status::warnings::broken_link;
 use crate::report::status::{CertificateStatus, LinkStatus, MemberStatus, SeedStatus, Status};
 
 impl Runtime {
@@ -36,6 +37,9 @@ impl Runtime {
             .iter()
             .map(|member| self.member_status(member, clocks.get(&member.node)))
             .collect();
+        if self.peers.view.lock().has_broken_link(Instant::now()) {
+            status.warnings.push(broken_link());
+        }
         status.seeds = self.seeds.iter().map(|seed| self.seed_status(seed)).collect();
         status.silent_seeds = self.awaited_seeds();
         let refused = self.transport.stats().refused.by_reason();

@@ -42,6 +42,7 @@ mod stop;
 mod sweep;
 mod sync;
 mod typed_versions;
+mod unlinked_nodes;
 mod worker_lineage;
 mod worker_scenarios;
 mod worker_strong_keys;

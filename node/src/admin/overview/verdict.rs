@@ -12,6 +12,7 @@ use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::membership::MemberState;
 use crate::engine::MemberPlace;
 use crate::error::NotReady;
+use crate::report::status::warnings::broken_link;
 use crate::report::status::{Coverage, Margins, RoutingStatus, Status, Warning};
 
 /// Thresholds for lag and failure rate. They match those of the alert rules.
@@ -65,6 +66,7 @@ pub struct Verdict {
 pub(super) enum MemberProblem {
     Away,
     Clock,
+    BrokenLink,
     Lag,
     Maintenance,
     Joining,
@@ -87,10 +89,11 @@ pub(super) fn members(
         let state = listed.map_or(MemberState::Down, |member| member.state);
         let is_away = matches!(state, MemberState::Down | MemberState::Suspect);
         let figures = history.of(node).filter(|_| !is_away);
+        let has_broken_link = !is_away && warnings_of(node, status, history).contains(&broken_link());
+        // Nodes of weight 0 come and go, and have no data to lag with.
+        let is_worker = listed.is_some_and(|member| member.weight == Some(0) && !member.clock_fault);
         let (ailment, problem) = match state {
-            _ if listed.is_some_and(|member| member.weight == Some(0) && !member.clock_fault) => {
-                (MemberProblem::None, "")
-            }
+            _ if is_worker && !has_broken_link => (MemberProblem::None, ""),
             _ if is_away && place.is_kept => (MemberProblem::Maintenance, "away for maintenance"),
             _ if listed.is_none() => (MemberProblem::Away, "stopped, or not seen yet"),
             _ if is_away && place.slots == 0 => {
@@ -100,6 +103,7 @@ pub(super) fn members(
             _ if listed.is_some_and(|member| member.clock_fault) => {
                 (MemberProblem::Clock, "refusing writes: its clock is wrong")
             }
+            _ if has_broken_link => (MemberProblem::BrokenLink, "not connected to some running nodes"),
             _ if figures.as_ref().is_some_and(|figures| figures.lag_s > LAG_S) => {
                 (MemberProblem::Lag, "replication is lagging")
             }
@@ -123,6 +127,13 @@ pub(super) fn members(
         (ailment, overview)
     };
     names.into_iter().map(member).collect()
+}
+
+fn warnings_of<'a>(node: &NodeId, status: &'a Status, history: &'a History) -> &'a [Warning] {
+    if *node == status.node {
+        return &status.warnings;
+    }
+    history.latest.get(node).map_or(&[], |(figures, _)| &figures.warnings)
 }
 
 pub(super) fn judge(
@@ -218,6 +229,8 @@ pub(super) fn judge(
     } else if let Some(Warning { cause, action }) = status.routing.as_ref().and_then(RoutingStatus::slowness)
     {
         degraded(cause, &action)
+    } else if let Some(unlinked) = some(MemberProblem::BrokenLink) {
+        degraded(format!("{} not connected to some running nodes", are(&unlinked)), &broken_link().action)
     } else if let Some(sample) = failing {
         let action = "Run `INFO errorstats` on the nodes to see the errors, then check memory, sources or \
                       owners accordingly.";
@@ -313,7 +326,7 @@ mod tests {
     use super::*;
     use crate::engine::Engine;
     use crate::engine::testing::engine_at;
-    use crate::report::status::ConfigurationStatus;
+    use crate::report::status::{ConfigurationStatus, Figures};
 
     #[tokio::test]
     async fn only_a_minority_may_fail_if_routed_commands_need_a_majority() {
@@ -342,6 +355,37 @@ mod tests {
         assert_eq!(minority.health, Health::Unavailable);
         assert!(minority.cause.unwrap().starts_with("x and y are unreachable, so "));
         assert!(minority.action.unwrap().ends_with("`rumour forget x`, `rumour forget y`."));
+    }
+
+    #[tokio::test]
+    async fn broken_link_of_a_worker_degrades_the_verdict_of_a_server() {
+        let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
+        let worker = serde_json::json!({
+            "node": "worker", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_fault": false,
+            "weight": 0,
+        });
+        status.members = vec![serde_json::from_value(worker).unwrap()];
+        status.configuration = Some(ConfigurationStatus {
+            number: 1,
+            generation: 1,
+            founded_ms: 1,
+            replicas: "all".to_owned(),
+            members: vec![status.node.clone()],
+            is_member: true,
+            caught_up: true,
+        });
+        let verdict = |warnings| {
+            let mut history = History::default();
+            history.add(0, [("worker".parse().unwrap(), Figures { warnings, ..Figures::default() })].into());
+            let mut members = members(&status, &history, |_| MemberPlace::default());
+            members.retain(|(_, member)| member.node != status.node);
+            let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min: 1, moving: false };
+            judge(&status, None, None, &members, slots, Margins::default(), None)
+        };
+        assert_eq!(verdict(Vec::new()).health, Health::Healthy);
+        let warned = verdict(vec![broken_link()]);
+        assert_eq!(warned.health, Health::Degraded);
+        assert_eq!(warned.cause.unwrap(), "worker is not connected to some running nodes");
     }
 
     #[tokio::test]

@@ -44,6 +44,16 @@ pub(crate) fn unprotected(door: &str) -> Warning {
     Warning::new(format!("the {door} port accepts remote clients without authentication"), action)
 }
 
+/// Returns the warning of a node that cannot connect to another running node. It names neither of them, so that the
+/// overview can recognise it, and shows it once for all nodes.
+pub(crate) fn broken_link() -> Warning {
+    Warning::new(
+        "there is no connection to some running nodes, so their published messages and rate limit counts are missed",
+        "Let all nodes reach each other's peer port, also those of weight 0. `rumour members` on an affected node \
+         shows the others as suspect.",
+    )
+}
+
 /// Returns the warning for a node without a memory limit. It reads the cgroup only once, because the status
 /// is built often.
 #[must_use]
@@ -80,9 +90,11 @@ impl Status {
         all.map(|(name, certificate)| (name, certificate.expires_ms))
     }
 
+    /// Returns the warnings that the parts of the node have reported, and those that follow from the other fields.
     pub(crate) fn find_warnings(&self, now_ms: u64) -> Vec<Warning> {
+        let mut warnings = self.warnings.clone();
         let open = self.doors.iter().filter(|(_, door)| door.is_unprotected);
-        let mut warnings: Vec<Warning> = open.map(|(name, _)| unprotected(name)).collect();
+        warnings.extend(open.map(|(name, _)| unprotected(name)));
         for (door, expires_ms) in self.certificates() {
             let when = match expires_ms.checked_sub(now_ms) {
                 None => "has expired",

@@ -251,6 +251,14 @@ impl PubSubService {
         }
     }
 
+    /// Handles the progress of another receiver.
+    pub(super) fn compare_progress(&self, theirs: Vec<ReceiveProgress>) {
+        for progress in theirs.into_iter().filter(|it| it.incarnation != self.peers.me.incarnation) {
+            self.senders.lock().compare(progress, Instant::now());
+            self.give_up_on(progress.incarnation);
+        }
+    }
+
     /// Disconnects the subscribers that lack messages of a sender, unless it is connected and can deliver them.
     pub(super) fn give_up_on(&self, incarnation: u64) {
         if self.peers.by_incarnation(incarnation).is_none_or(|peer| !peer.is_open())
@@ -299,10 +307,7 @@ impl Serve<Broadcast> for PubSubService {
 
 impl Serve<Received> for PubSubService {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, Received(theirs): Received) -> Result<(), RequestRefused> {
-        for progress in theirs.into_iter().filter(|it| it.incarnation != self.peers.me.incarnation) {
-            self.senders.lock().compare(progress, Instant::now());
-            self.give_up_on(progress.incarnation);
-        }
+        self.compare_progress(theirs);
         Ok(())
     }
 }

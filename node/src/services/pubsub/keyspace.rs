@@ -54,8 +54,15 @@ impl Rpc for EventSetting {
 }
 
 impl Serve<EventSetting> for PubSubService {
-    async fn serve(self: &Arc<Self>, _: &PeerInfo, setting: EventSetting) -> Result<(), RequestRefused> {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, setting: EventSetting) -> Result<(), RequestRefused> {
+        let is_new = setting.stamp > self.setting.lock().stamp;
         self.adopt(setting);
+        if is_new {
+            // A node that the sender does not reach would otherwise publish no events.
+            let mut others = self.peers.met();
+            others.retain(|peer| *peer.node() != from.node && self.peers.exchanges_data_with(peer));
+            others.into_iter().for_each(|peer| self.offer_setting(peer));
+        }
         Ok(())
     }
 }
@@ -79,7 +86,15 @@ impl PubSubService {
         async move { drop(join_all(service.peers.met().iter().map(|peer| service.send_setting(peer))).await) }
     }
 
-    pub(super) async fn send_setting(&self, peer: &Peer) {
+    /// Sends the setting to a peer in the background, if a client has changed it.
+    pub(super) fn offer_setting(self: &Arc<Self>, peer: Peer) {
+        if self.setting.lock().stamp > Stamp::ZERO {
+            let service = self.clone();
+            self.peers.spawn(async move { service.send_setting(&peer).await });
+        }
+    }
+
+    async fn send_setting(&self, peer: &Peer) {
         let setting = *self.setting.lock();
         if setting.stamp > Stamp::ZERO
             && let Err(error) = setting.send(peer, SPREAD_TIMEOUT).await

@@ -9,6 +9,7 @@ mod log;
 mod reporting;
 mod senders;
 mod subscribers;
+mod unlinked;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -34,6 +35,7 @@ pub(crate) use subscribers::BacklogGauge;
 pub(crate) use subscribers::{
     Audience, Loss, PublishedMessage, Subscriber, SubscriberDelivery, Subscribers, Topic,
 };
+pub(crate) use unlinked::ReceivedQuery;
 
 pub(crate) struct PubSubService {
     peers: Arc<Peers>,
@@ -75,11 +77,7 @@ impl PubSubService {
             self.link_to(peer);
         }
         self.report_progress(vec![peer.clone()], |sender| self.peers.by_incarnation(sender).is_none());
-        if self.setting.lock().stamp > Stamp::ZERO {
-            let service = self.clone();
-            let peer = peer.clone();
-            self.peers.spawn(async move { service.send_setting(&peer).await });
-        }
+        self.offer_setting(peer.clone());
     }
 
     /// Compares with the other members which messages of a disconnected one have arrived.

@@ -1,6 +1,6 @@
 //! How far this node has received the messages of each sender, and how far other nodes have.
 //!
-//! A sender reveals a gap with its next batch. If it has stopped, only the other receivers can.
+//! A sender reveals a gap with its next batch. If it has stopped or its link is broken, only the other receivers can.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const SENDERS_LIMIT: usize = 256;
 
 /// How far one node has received the messages of a sender.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct ReceiveProgress {
+pub(crate) struct ReceiveProgress {
     pub(super) incarnation: u64,
     next: u64,
     /// How long ago the latest message arrived.

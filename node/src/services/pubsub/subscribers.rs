@@ -216,6 +216,10 @@ impl Subscribers {
         count
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.table.read().names.iter().all(BTreeMap::is_empty)
+    }
+
     /// Returns the number of subscribers of a name.
     pub(crate) fn count(&self, topic: Topic, name: &[u8]) -> usize {
         self.table.read().names[topic as usize].get(name).map_or(0, BTreeMap::len)

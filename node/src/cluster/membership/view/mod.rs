@@ -273,6 +273,14 @@ impl MembershipView {
         self.peers.values().filter(wanted).map(|peer| peer.info.addr)
     }
 
+    /// Returns whether gossip shows a peer as alive to which this node has had no connection for a while.
+    pub(crate) fn has_broken_link(&self, now: Instant) -> bool {
+        self.peers.values().any(|peer| {
+            let quiet = peer.quiet_since.map(|since| now.saturating_duration_since(since));
+            peer.alive && !peer.connected && quiet.is_some_and(|quiet| quiet >= BROKEN_LINK_MIN)
+        })
+    }
+
     /// Returns the addresses of connected peers that gossip has not shown yet. If the first gossip message
     /// between two nodes is lost, they do not discover each other on their own.
     pub(crate) fn unseen_in_gossip(&self) -> impl Iterator<Item = SocketAddr> {
@@ -395,6 +403,8 @@ impl Peer {
 
 /// The minimum silence that changes a peer's state.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// The time without a connection after which a link counts as broken. Gossip notices a crash sooner.
+const BROKEN_LINK_MIN: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;
