@@ -12,6 +12,11 @@ use crate::store::Held;
 impl Engine {
     /// Returns the running node if it has snapshots configured.
     pub(crate) fn snapshotter(&self) -> Result<Arc<dyn NodeControl>, SnapshotError> {
+        if self.inner.is_lite() {
+            return Err(SnapshotError::unavailable(
+                "this node has weight 0 and takes no snapshots: send the request to a server",
+            ));
+        }
         let control = self.control().ok_or_else(|| SnapshotError::unavailable(CacheError::Closed))?;
         control.archive()?;
         Ok(control)

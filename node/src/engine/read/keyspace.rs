@@ -90,6 +90,12 @@ impl Engine {
         self.inner.store.sample_key(database, chance, self.now_ms())
     }
 
+    /// Returns whether this node has weight 0, so that its local keys say nothing about the cluster's.
+    #[cfg(feature = "redis")]
+    pub(crate) fn owns_nothing(&self) -> bool {
+        self.inner.is_lite()
+    }
+
     /// Returns, for each database, the number of local keys with a value and how many of them have an expiry.
     #[cfg(feature = "redis")]
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {

@@ -201,6 +201,8 @@ pub(crate) enum CommandError {
          one first"
     )]
     FlushElsewhere,
+    #[error("ERR this node has weight 0 and owns no keys: send {command} to a server")]
+    ForServers { command: &'static str },
     #[error("ERR invalid expire time in '{command}' command")]
     ExpireTime { command: &'static str },
     #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]

@@ -6,6 +6,7 @@ use std::fmt::{Display, Write as _};
 
 use tokio::time::Instant;
 
+use super::require_server;
 use crate::base::process::ProcessorTime;
 use crate::redis::commands::role::{Role, checks_role_by_info, reply_once_decided};
 use crate::redis::commands::sentinel::{address_of, run_id};
@@ -78,7 +79,7 @@ const SECTIONS: [(&str, Section); 14] = [
     ("Errorstats", errors),
     ("Latencystats", latencies),
     ("Cluster", cluster),
-    ("Keyspace", keyspace),
+    (KEYSPACE, keyspace),
     ("Rumour", rumour),
     ("Namespaces", namespaces),
 ];
@@ -88,8 +89,13 @@ const SENTINEL_SECTIONS: [(&str, Section); 2] = [("Server", server), ("Sentinel"
 
 /// This section is long: it is included only if the client asks for it or for everything.
 const COMMANDS: &str = "Commandstats";
+/// A node that owns nothing omits this section, because an empty one stands for empty databases.
+const KEYSPACE: &str = "Keyspace";
 
 pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    if args.from(1).any(|section| section.eq_ignore_ascii_case(KEYSPACE.as_bytes())) {
+        require_server(session, "INFO keyspace")?;
+    }
     if args.len() == 1 && checks_role_by_info(session) {
         reply_once_decided(session, reply, |session, reply| write_sections(session, &[], reply));
     } else {
@@ -110,7 +116,8 @@ fn write_sections(session: &Session, wanted: &[&[u8]], reply: &mut Reply<'_>) {
     let mut text = Text(String::new());
     let sections: &[(&str, Section)] = if facts.session.is_sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
     for &(title, fill) in sections {
-        if asked(title) {
+        let is_omitted = title == KEYSPACE && session.engine.owns_nothing();
+        if asked(title) && !is_omitted {
             text.section(title);
             fill(&facts, &mut text);
         }

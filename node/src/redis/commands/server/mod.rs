@@ -11,3 +11,11 @@ pub(crate) mod namespace;
 pub(crate) mod save;
 pub(crate) mod slowlog;
 pub(crate) mod time;
+
+use crate::redis::protocol::{CommandError, CommandResult};
+use crate::redis::session::Session;
+
+/// Refuses a command that describes a node's own data, if the node has none.
+fn require_server(session: &Session, command: &'static str) -> CommandResult {
+    if session.engine.owns_nothing() { Err(CommandError::ForServers { command }) } else { Ok(()) }
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use super::require_server;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::Shutdown;
 use crate::redis::session::Session;
@@ -48,6 +49,7 @@ pub(crate) fn save_in_background(
 }
 
 pub(crate) fn last_save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    require_server(session, "LASTSAVE")?;
     let latest = session.engine.snapshot_status().and_then(|snapshots| snapshots.latest);
     reply.integer(latest.map_or(0, |latest| (latest.began_ms + latest.took_ms) / 1000) as i64);
     Ok(())
