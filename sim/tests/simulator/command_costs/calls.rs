@@ -86,6 +86,7 @@ macro_rules! call {
         }
     };
 }
+pub(super) use call;
 
 pub(super) fn samples() -> Vec<Sample> {
     [keys(), small_values(), maps(), sets(), sorted_sets(), lists(), hyperloglogs()].concat()

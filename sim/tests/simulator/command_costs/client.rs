@@ -13,12 +13,13 @@ pub(super) struct Client {
 #[derive(Default)]
 pub(super) struct Reply {
     pub(super) text: Bytes,
-    items: Vec<Reply>,
+    pub(super) items: Vec<Reply>,
 }
 
-/// A command or subcommand that takes keys.
-pub(super) struct KeyedCommand {
+/// A subcommand, or a command that has none.
+pub(super) struct TableRow {
     pub(super) name: String,
+    pub(super) has_keys: bool,
     pub(super) runs_in_transactions: bool,
     pub(super) runs_in_scripts: bool,
 }
@@ -28,16 +29,22 @@ impl Client {
         Self { connection: server.connect(), reply_bytes: 0 }
     }
 
-    /// Sends a command. Returns the last reply or push, or the first error.
-    pub(super) async fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Reply, String> {
+    /// Sends a command, and returns the bytes of its replies and pushes.
+    pub(super) async fn exchange(&mut self, words: &[impl AsRef<[u8]>]) -> Bytes {
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
             request.extend_from_slice(format!("${}\r\n", word.as_ref().len()).as_bytes());
             request.extend_from_slice(word.as_ref());
             request.extend_from_slice(b"\r\n");
         }
-        let mut input = Box::pin(self.connection.exchange(&request)).await;
+        let input = Box::pin(self.connection.exchange(&request)).await;
         self.reply_bytes += input.len();
+        input
+    }
+
+    /// Sends a command. Returns the last reply or push, or the first error.
+    pub(super) async fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Reply, String> {
+        let mut input = self.exchange(words).await;
         loop {
             let reply = parse(&mut input)?;
             if input.is_empty() {
@@ -52,27 +59,28 @@ impl Client {
         self.call(&words).await.unwrap_or_else(|error| panic!("{command:.80}: {error}"))
     }
 
-    pub(super) async fn keyed_commands(&mut self) -> Vec<KeyedCommand> {
-        let mut keyed = Vec::new();
-        collect_keyed(&self.require("COMMAND").await, &mut keyed);
-        keyed
+    pub(super) async fn command_table(&mut self) -> Vec<TableRow> {
+        let mut rows = Vec::new();
+        collect_rows(&self.require("COMMAND").await, &mut rows);
+        rows
     }
 }
 
-fn collect_keyed(table: &Reply, keyed: &mut Vec<KeyedCommand>) {
+fn collect_rows(table: &Reply, rows: &mut Vec<TableRow>) {
     for row in &table.items {
         let [name, _arity, flags, first_key, .., subcommands] = &row.items[..] else {
             panic!("a row of COMMAND is too short");
         };
         let has_flag = |wanted: &str| flags.items.iter().any(|flag| flag.text == wanted);
-        if first_key.text != "0" || has_flag("movablekeys") {
-            keyed.push(KeyedCommand {
+        if subcommands.items.is_empty() {
+            rows.push(TableRow {
                 name: String::from_utf8_lossy(&name.text).into_owned(),
+                has_keys: first_key.text != "0" || has_flag("movablekeys"),
                 runs_in_transactions: !has_flag("no_multi"),
                 runs_in_scripts: !has_flag("noscript") && !has_flag("no_multi"),
             });
         }
-        collect_keyed(subcommands, keyed);
+        collect_rows(subcommands, rows);
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) fn basic_samples() -> Vec<Sample> {
     )
 }
 
-fn with_growth(texts: &[&'static str], growth: Growth) -> Vec<Sample> {
+pub(super) fn with_growth(texts: &[&'static str], growth: Growth) -> Vec<Sample> {
     texts.iter().map(|text| Sample { text, call: None, growth }).collect()
 }
 

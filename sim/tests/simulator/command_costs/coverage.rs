@@ -7,7 +7,8 @@ use std::path::Path;
 use rumour::internals::LocalServer;
 use rumour_sim::Simulation;
 
-use super::client::Client;
+use super::client::{Client, TableRow};
+use super::sample::Sample;
 use super::{calls, commands};
 use crate::output_of;
 
@@ -74,23 +75,37 @@ fn collect_methods(path: &Path, methods: &mut BTreeSet<String>) {
     }
 }
 
-#[test]
-fn every_command_with_keys_has_a_sample_or_an_exception() {
+/// Asserts that each of the commands that `is_wanted` selects has a sample or an exception.
+pub(super) fn assert_commands_covered(
+    is_wanted: fn(&TableRow) -> bool,
+    samples: &[Sample],
+    exceptions: &[Exception],
+) {
     let table = output_of(Simulation::new(1).nodes(1).configure(|_, node| node).run(|cluster| async move {
         let server = LocalServer::new(cluster.engine(0).unwrap());
-        Client::connect(&server).keyed_commands().await
+        Client::connect(&server).command_table().await
     }));
-    let samples = [commands::samples(), commands::slow_samples()].concat();
-    let names = table.iter().map(|command| command.name.as_str());
+    let names = table.iter().filter(|row| is_wanted(row)).map(|row| row.name.as_str());
     let sampled = names.clone().filter(|name| samples.iter().any(|sample| sample.is_of(name)));
-    assert_covered(names.map(str::to_owned).collect(), sampled.collect(), commands::EXCEPTIONS);
+    assert_covered(names.map(str::to_owned).collect(), sampled.collect(), exceptions);
+}
+
+/// Asserts that each asynchronous method of a handle has a sample or an exception.
+pub(super) fn assert_methods_covered(samples: &[Sample], exceptions: &[Exception]) {
+    let mut methods = BTreeSet::new();
+    collect_methods(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/cache"), &mut methods);
+    // A space separates a method from its options.
+    let sampled = samples.iter().filter_map(|sample| sample.call?.method.split(' ').next());
+    assert_covered(methods, sampled.collect(), exceptions);
+}
+
+#[test]
+fn every_command_with_keys_has_a_sample_or_an_exception() {
+    let samples = [commands::samples(), commands::slow_samples()].concat();
+    assert_commands_covered(|row| row.has_keys, &samples, commands::EXCEPTIONS);
 }
 
 #[test]
 fn every_method_of_a_handle_has_a_sample_or_an_exception() {
-    let mut methods = BTreeSet::new();
-    collect_methods(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/cache"), &mut methods);
-    // A space separates a method from its options.
-    let sampled = calls::samples().into_iter().filter_map(|sample| sample.call?.method.split(' ').next());
-    assert_covered(methods, sampled.collect(), calls::EXCEPTIONS);
+    assert_methods_covered(&calls::samples(), calls::EXCEPTIONS);
 }

@@ -2,13 +2,16 @@
 //!
 //! `commands` and `calls` list the samples and the exceptions, `coverage` checks that these lists are complete, and
 //! `testbed` measures a sample. All keys of a sample share a hash tag, because keys without a common owner are fetched.
+//! `workers` runs the same samples at a node that owns nothing, and compares its results with a server's.
 
 mod calls;
 mod client;
 mod commands;
 mod coverage;
+mod notation;
 mod sample;
 mod testbed;
+mod workers;
 
 use std::num::NonZeroU16;
 use std::time::Duration;

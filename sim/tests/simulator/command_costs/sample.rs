@@ -66,7 +66,8 @@ impl Sample {
 
     /// Returns whether the request starts with a command, such as `get` or `xinfo|stream`.
     pub(super) fn is_of(self, command: &str) -> bool {
-        command.split('|').zip(self.request().split(' ')).all(|(name, word)| name.eq_ignore_ascii_case(word))
+        let words = self.request().split([' ', ';']);
+        command.split('|').zip(words).all(|(name, word)| name.eq_ignore_ascii_case(word))
     }
 }
 

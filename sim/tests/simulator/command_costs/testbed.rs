@@ -8,8 +8,9 @@ use rumour::internals::LocalServer;
 use rumour_sim::cluster::Cluster;
 use tokio::time::sleep;
 
-use super::client::{Client, KeyedCommand};
-use super::commands::{EXPECTED_ERROR, LIBRARY, SCRIPT};
+use super::client::Client;
+use super::commands::EXPECTED_ERROR;
+use super::notation::{Filling, Notation, key_names};
 use super::sample::{Form, Growth, Sample, Variant};
 
 const NON_OWNER: usize = 0;
@@ -26,8 +27,6 @@ const QUIET_TIME: Duration = Duration::from_millis(12);
 const POLLS_LIMIT: usize = 500;
 /// The number of elements that one command loads.
 const CHUNK: usize = 2_500;
-const ADD_ENTRIES: &str = "for _, id in ipairs(ARGV) do redis.call('XADD', KEYS[1], id, 'f', 'v') end";
-const CALL_ARGUMENTS: &str = "return redis.call(unpack(ARGV))";
 
 /// The numbers of elements to compare.
 #[derive(Clone, Copy)]
@@ -43,9 +42,7 @@ pub(super) struct Testbed {
     tag: String,
     servers: Vec<LocalServer>,
     owner: Client,
-    table: Vec<KeyedCommand>,
-    sha: Bytes,
-    payload: Bytes,
+    notation: Notation,
     loaded: BTreeSet<String>,
     notifies: bool,
     runs: usize,
@@ -85,16 +82,12 @@ impl Testbed {
         tokio::spawn(async move { while subscriber.pushes().await.is_some() {} });
 
         let mut owner = Client::connect(&servers[owner]);
-        let table = owner.keyed_commands().await;
-        owner.call(&["FUNCTION", "LOAD", LIBRARY]).await.unwrap();
-        let sha = owner.call(&["SCRIPT", "LOAD", SCRIPT]).await.unwrap().text;
-        owner.require(&format!("SET {tag} v")).await;
-        let payload = owner.require(&format!("DUMP {tag}")).await.text;
+        let notation = Notation::new(&mut owner).await;
         // The first routed command makes the nodes choose their primaries, whatever its keys are.
         Client::connect(&servers[NON_OWNER]).require(&format!("LPOP {tag}absent")).await;
         sleep(Duration::from_secs(5)).await;
         let loaded = BTreeSet::new();
-        Self { cluster, sizes, tag, servers, owner, table, sha, payload, loaded, notifies: false, runs: 0 }
+        Self { cluster, sizes, tag, servers, owner, notation, loaded, notifies: false, runs: 0 }
     }
 
     /// Fails if the sample gets an error, or costs more with large keys than with small ones.
@@ -176,34 +169,16 @@ impl Testbed {
 
     /// Fills a key at its first use, if it is one of those that have the size under test.
     async fn load(&mut self, name: &str, size: usize) -> Result<(), String> {
-        let (command, element): (&str, fn(usize) -> String) = match name {
-            "@hash" => ("HSET", |at| format!("m{at:05} v")),
-            "@set" => ("SADD", |at| format!("m{at:05}")),
-            "@zset" => ("ZADD", |at| format!("{at} m{at:05}")),
-            "@geo" => ("GEOADD", |at| {
-                format!("{}.{} {}.{} m{at:05}", at / 10 % 100, at % 10, at / 10_000, at / 1_000 % 10)
-            }),
-            "@list" => ("RPUSH", |at| format!("m{at:05}")),
-            "@stream" => ("EVAL ADD_ENTRIES 1", |at| format!("{at}-1")),
-            "@hll" => ("PFADD", |at| format!("m{at:05}")),
-            "@string" => ("APPEND", |at| format!("m{at:05}")),
-            _ => return Ok(()),
-        };
+        let Some(filling) = Filling::of(name) else { return Ok(()) };
         if !self.loaded.insert(self.expand(name, size)) {
             return Ok(());
         }
-        let separator = if name == "@string" { "" } else { " " };
-        for chunk in Vec::from_iter((0..size).map(element)).chunks(CHUNK) {
-            self.owner
-                .call(&self.words(&format!("{command} {name} {}", chunk.join(separator)), size))
-                .await?;
+        for start in (0..size).step_by(CHUNK) {
+            self.owner.call(&self.words(&filling.command(start..size.min(start + CHUNK)), size)).await?;
             self.await_quiet().await;
         }
-        if name == "@stream" {
-            self.owner.call(&self.words("XGROUP CREATE @stream group 0", size)).await?;
-            self.owner
-                .call(&self.words("XREADGROUP GROUP group reader COUNT 60 STREAMS @stream >", size))
-                .await?;
+        for command in filling.final_commands() {
+            self.owner.call(&self.words(command, size)).await?;
         }
         Ok(())
     }
@@ -226,7 +201,7 @@ impl Testbed {
             client.require(&format!("CLIENT TRACKING {tracking}")).await;
         }
         client.reply_bytes = 0;
-        for command in self.in_form(sample, variant.form).split("; ") {
+        for command in self.notation.in_form(sample, variant.form).split("; ") {
             if let Err(error) = client.call(&self.words(command, size)).await
                 && !error.contains(EXPECTED_ERROR)
             {
@@ -236,38 +211,12 @@ impl Testbed {
         Ok(client.reply_bytes)
     }
 
-    /// Returns the request in this form. It stays plain if it has several commands, or if the table forbids the form.
-    fn in_form(&self, sample: Sample, form: Form) -> String {
-        let request = sample.request();
-        if request.contains(';') {
-            return request.to_owned();
-        }
-        let command = self.table.iter().find(|command| sample.is_of(&command.name)).expect(request);
-        match form {
-            Form::Transaction if command.runs_in_transactions => format!("MULTI; {request}; EXEC"),
-            Form::Script if command.runs_in_scripts => {
-                let keys = Vec::from_iter(key_names(request));
-                format!("EVAL CALL_ARGUMENTS {} {} {request}", keys.len(), keys.join(" "))
-            }
-            _ => request.to_owned(),
-        }
-    }
-
     fn expand(&self, text: &str, size: usize) -> String {
         text.replace('@', &format!("{}{size:05}:", self.tag)).replace('#', &self.runs.to_string())
     }
 
-    /// Splits a command, and inserts the arguments that are binary or have spaces.
     fn words(&self, command: &str, size: usize) -> Vec<Bytes> {
-        let argument = |word: &str| match word {
-            "ADD_ENTRIES" => ADD_ENTRIES.into(),
-            "CALL_ARGUMENTS" => CALL_ARGUMENTS.into(),
-            "SCRIPT" => SCRIPT.into(),
-            "SHA" => self.sha.clone(),
-            "PAYLOAD" => self.payload.clone(),
-            _ => Bytes::copy_from_slice(word.as_bytes()),
-        };
-        self.expand(command, size).split(' ').map(argument).collect()
+        self.notation.words(&self.expand(command, size))
     }
 
     /// Waits until the non-owner has dropped its copy from an earlier run, which would hide a fetch.
@@ -302,8 +251,4 @@ impl Testbed {
         let network = cluster.world().network();
         (0..cluster.len()).map(|from| network.link_bytes(cluster.address(from), cluster.address(node))).sum()
     }
-}
-
-fn key_names(text: &str) -> BTreeSet<&str> {
-    text.split([' ', ';']).filter(|word| word.starts_with('@')).collect()
 }
