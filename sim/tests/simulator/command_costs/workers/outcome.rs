@@ -4,7 +4,12 @@ use crate::command_costs::sample::{Form, Sample};
 
 /// These commands fail at a worker, with an error that says so. The manual lists them.
 const FOR_SERVERS: &[&str] = &["DBSIZE", "INFO keyspace", "SAVE", "BGSAVE", "LASTSAVE", "SHUTDOWN SAVE"];
-const ADVICE: &str = "to a server";
+const SERVER_ADVICE: &str = "to a server";
+
+/// A transaction lists other nodes' keys by blocking its thread, so in a runtime with one thread, like the simulator's,
+/// these commands fail at every node that lacks some keys.
+const LISTINGS: &[&str] = &["KEYS", "SCAN", "RANDOMKEY", "CLUSTER COUNTKEYSINSLOT", "CLUSTER GETKEYSINSLOT"];
+const LISTING_ADVICE: &str = "run the command outside the transaction";
 
 /// These commands return random elements or tokens, so only the numbers and lengths of the strings must agree.
 const RANDOM: &[&str] = &["SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "RUMOUR.FETCH"];
@@ -61,13 +66,17 @@ pub(super) fn compare(sample: Sample, form: Form, server: &Outcome, worker: &Out
         return Err(format!("the server replied {:?}", server.reply));
     }
     if is_among(sample, FOR_SERVERS) {
-        if errors(&worker.reply).contains(ADVICE) {
+        if errors(&worker.reply).contains(SERVER_ADVICE) {
             return Ok(());
         }
         // A script runs at a server, and gets its answer.
         if form != Form::Script {
             return Err(format!("the worker replied {:?}", worker.reply));
         }
+    }
+
+    if form == Form::Transaction && is_among(sample, LISTINGS) && worker.reply.contains(LISTING_ADVICE) {
+        return Ok(());
     }
 
     compare_lines("the reply", &reply_part(sample, &server.reply), &reply_part(sample, &worker.reply))?;
