@@ -108,7 +108,8 @@ impl Store {
         {
             shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
                 entry.iter_mut().for_each(|entry| {
-                    _ = self.bury(key, entry, false, None, |_, _, _, _| Some(Hidden::ByTag));
+                    let before = self.observer.is_some().then(|| entry.clone());
+                    _ = self.bury(key, entry, false, before.as_ref(), |_, _, _, _| Some(Hidden::ByTag));
                 });
             });
         }

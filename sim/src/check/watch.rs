@@ -256,14 +256,19 @@ impl Watch {
         }
     }
 
+    /// Returns whether this node uses `volatile-ttl`, and some node has evicted the key. A copy without an expiry may
+    /// then have missed the write that was evicted, so the node may drop it.
+    fn has_evicted_volatile(&self, key: &[u8]) -> bool {
+        self.protection.policy == Some(EvictionPolicy::VolatileTtl) && self.ledger.lock().was_evicted(key)
+    }
+
     /// Records an entry that the node evicted, purged, or discarded on arrival.
     fn dropped(&self, key: &[u8], entry: &Entry) {
         let by_owner = self.is_owner(key);
-        self.report(require(
-            !(by_owner && self.protection.covers(key, entry)),
-            "a node evicts only what its policy allows",
-            || format!("{} was {}", super::show(key), State(entry)),
-        ));
+        let is_protected = by_owner && self.protection.covers(key, entry) && !self.has_evicted_volatile(key);
+        self.report(require(!is_protected, "a node evicts only what its policy allows", || {
+            format!("{} was {}", super::show(key), State(entry))
+        }));
         self.record(key, |history, site| history.see(entry, site.now_ms).map(drop));
         self.ledger.lock().unprotect(&self.label, key, Instant::now());
         if self.is_worker {
@@ -353,20 +358,13 @@ impl Observer for Watch {
     fn fenced(&self, node: &NodeId, key: &[u8], sent: &Entry, kept: &Entry) {
         let change = format_args!("{} becomes {}", State(sent), State(kept));
         self.world.trace().merge_into(node.as_str(), "fence", key, kept.version(), &change);
-        // Under `volatile-ttl`, a copy may have missed the expiry with which this node evicted the key.
-        let is_volatile = self.protection.policy == Some(EvictionPolicy::VolatileTtl);
-        let is_eviction = is_volatile && self.ledger.lock().was_evicted_at(&self.label, key);
+        let is_eviction = self.has_evicted_volatile(key);
         self.record(key, |history, site| history.fence(site, sent, kept, is_eviction));
     }
 
     fn invalidated(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.world.trace().merge_into(node.as_str(), "invalidation", key, after.version(), &State(after));
         self.report(self.ledger.lock().invalidate(key, after));
-        // A node does not report the former state of a cached value that a pending write to its source has replaced.
-        let is_replaced =
-            |held: &&Entry| super::is_sourced(key) && held.invalidated().version() == after.version();
-        let replaced = self.replica(|replica| replica.entries().get(key).filter(is_replaced).cloned());
-        let before = before.or(replaced.as_ref());
         self.record(key, |history, site| history.invalidate(site, before, after));
         if let Some(before) = before {
             self.change("an invalidation", |replica, now_ms| replica.invalidate(key, before, after, now_ms));

@@ -126,7 +126,8 @@ impl Ledger {
     /// Records and checks a state that a node created for a client's write.
     pub(crate) fn mint(&mut self, key: &[u8], before: Option<&Entry>, after: &Entry) -> Checked {
         let newest = after.newest();
-        if let Some(before) = before {
+        // The journal repeats a stamp to mark its write as done.
+        if let Some(before) = before.filter(|_| !is_sourced(key)) {
             require(
                 newest > before.newest(),
                 "a write has a later timestamp than the state it replaces",
