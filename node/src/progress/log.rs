@@ -79,9 +79,9 @@ impl LogProgress {
         self.abandoned_at = clock;
     }
 
-    /// Returns whether the peer may lack abandoned writes, given that all owners have every write up to `floor`.
-    pub(crate) fn may_lack_abandoned(&self, floor: Hlc) -> bool {
-        self.abandoned_at > floor
+    /// Returns the local time at which writes were last abandoned, or zero.
+    pub(crate) fn abandoned_at(&self) -> Hlc {
+        self.abandoned_at
     }
 
     /// Records that a write counts as sent although the peer may never merge it.

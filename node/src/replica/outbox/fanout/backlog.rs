@@ -81,13 +81,14 @@ impl Fanout {
     }
 
     /// Returns, for each peer, the timestamp through which it has acknowledged all writes; see
-    /// [`Outbox::confirmed`](super::Outbox::confirmed). All owners have every write up to `floor`.
-    pub(crate) fn confirmed(&self, queued: Hlc, floor: Hlc) -> Vec<(ActorId, Hlc)> {
+    /// [`Outbox::confirmed`](super::Outbox::confirmed). Omits the peers that may lack writes which this node has
+    /// abandoned after `relayed_until`.
+    pub(crate) fn confirmed(&self, queued: Hlc, relayed_until: Hlc) -> Vec<(ActorId, Hlc)> {
         let mut confirmed = Vec::new();
         for queue in self.queues.read().by_node.values() {
             let mut outbox = queue.outbox.lock();
             if let Some((incarnation, until)) = outbox.confirmed(queued)
-                && !outbox.progress.may_lack_abandoned(floor)
+                && outbox.progress.abandoned_at() <= relayed_until
             {
                 confirmed.push((ActorId::new(incarnation), until));
             }
