@@ -18,13 +18,19 @@ pub(in crate::store) struct QueuedTombstone {
     pub(in crate::store) slot: u8,
 }
 
+impl QueuedTombstone {
+    fn is_dated(&self) -> bool {
+        self.at != Hlc::MAX
+    }
+}
+
 /// The dead records of one shard, oldest first.
 #[derive(Default)]
 pub(in crate::store) struct TombstoneQueue {
     queue: VecDeque<QueuedTombstone>,
     /// The records that were examined and must stay for now. They are older than those in `queue`.
     kept: VecDeque<QueuedTombstone>,
-    /// Number of items at the back that have no timestamp yet.
+    /// Number of items at the back that may have no timestamp yet.
     undated: usize,
     prune_at: usize,
     /// The number of queued records that had been live, since the start. It wraps around.
@@ -40,15 +46,12 @@ impl TombstoneQueue {
         self.undated += 1;
     }
 
-    /// Requeues a tombstone for a later retry, keeping its timestamp.
+    /// Requeues a tombstone for a later retry. It keeps its timestamp, or one that is retried often would never go.
     pub(in crate::store) fn put_back(&mut self, queued: QueuedTombstone) {
         self.queue.push_back(queued);
-        self.undated = 0;
-    }
-
-    /// Requeues a tombstone that cannot be removed yet, clearing its timestamp.
-    pub(in crate::store) fn requeue_unstamped(&mut self, queued: QueuedTombstone) {
-        self.push(queued.slot.into(), queued.hash, queued.version, false);
+        if self.undated > 0 || !queued.is_dated() {
+            self.undated += 1;
+        }
     }
 
     /// Sets a tombstone aside until it is [restored](Self::restore).
@@ -114,7 +117,7 @@ impl TombstoneQueue {
         self.kept.retain(&mut keep);
         self.kept.shrink_to_fit();
         self.queue.retain(&mut keep);
-        self.undated = self.queue.iter().rev().take_while(|queued| queued.at == Hlc::MAX).count();
+        self.undated = self.queue.iter().skip_while(|queued| queued.is_dated()).count();
         self.prune_at = self.queue.len() * 2;
         self.queue.shrink_to(self.prune_at);
     }
@@ -124,7 +127,8 @@ impl TombstoneQueue {
     pub(in crate::store) fn date(&mut self, now: impl FnOnce() -> Hlc) {
         if self.undated > 0 {
             let now = now();
-            self.queue.iter_mut().rev().take(self.undated).for_each(|queued| queued.at = now);
+            let latest = self.queue.iter_mut().rev().take(self.undated);
+            latest.filter(|queued| !queued.is_dated()).for_each(|queued| queued.at = now);
             self.undated = 0;
         }
     }

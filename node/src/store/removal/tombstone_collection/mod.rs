@@ -383,7 +383,7 @@ impl Store {
                         self.remove_record_if(&mut shard, slot, queued.hash, LossCause::Memory(false), is_it);
                 }
             }
-            spared.into_iter().for_each(|queued| shard.tombstone_queue.requeue_unstamped(queued));
+            spared.into_iter().for_each(|queued| shard.tombstone_queue.put_back(queued));
             shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
             has_gone
         })
