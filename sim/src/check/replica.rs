@@ -82,6 +82,10 @@ impl Replica {
     pub(crate) fn mint(&mut self, key: &[u8], before: Option<&Entry>, after: &Entry, now_ms: u64) -> Checked {
         self.check_before(key, before, now_ms)?;
         let newest = after.newest();
+        if is_journal(key) {
+            // A node merges its journal entry with the present one, which may be a later write of another node.
+            return self.store(key, after);
+        }
         let actor = *self.actor.get_or_insert(newest.actor);
         require(newest.actor == actor, "an incarnation writes as one actor", || {
             format!("{newest} after writes of {actor}")

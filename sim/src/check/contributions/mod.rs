@@ -165,7 +165,10 @@ impl History {
     /// they need not have been removed.
     pub(crate) fn fence(&mut self, site: Site<'_>, sent: &Entry, kept: &Entry, is_eviction: bool) -> Checked {
         let (offered, held) = (self.see(sent, site.now_ms)?, self.held(kept)?);
-        if !is_eviction {
+        if is_eviction {
+            // No member has a record of this removal, so it may also end the later increments of a share.
+            self.was_forced = true;
+        } else {
             self.check_fenced(offered.difference(&held), sent)?;
         }
         self.bury(site, offered.difference(&held), sent);

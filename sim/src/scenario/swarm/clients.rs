@@ -22,6 +22,8 @@ use crate::workload::{
 const TAG_READS_PER_WRITE: u32 = 3;
 /// Maximum time until a healthy cluster has written its queues to the source.
 const SOURCE_BOUND: Duration = Duration::from_secs(120);
+/// Maximum time until a healthy cluster has finished or abandoned a snapshot.
+const SNAPSHOT_BOUND: Duration = Duration::from_secs(120);
 
 pub(super) struct Clients {
     pub(super) quorum: QuorumClients,
@@ -77,10 +79,21 @@ async fn take_snapshots(cluster: Cluster) {
         let server = cluster.responsive().choose(&mut rng).copied().filter(|_| !cluster.clients_rest());
         let Some(node) = server else { continue };
         if let Some((engine, process)) = cluster.engine(node).zip(cluster.process(node)) {
-            // A snapshot may fail during a fault.
-            let _ = process.serve(engine.take_cluster_snapshot()).await;
+            // A snapshot may fail during a fault. Its own task lets it end even if this client is stopped.
+            let _ =
+                tokio::spawn(async move { drop(process.serve(engine.take_cluster_snapshot()).await) }).await;
         }
     }
+}
+
+/// Waits for the snapshots that began during the faults, because they hold back the removal of tombstones.
+pub(super) async fn await_snapshots(cluster: &Cluster) {
+    let running = async || {
+        cluster
+            .engines()
+            .find_map(|engine| Some(format!("{}: {:?}", engine.node(), engine.status().snapshots?.progress?)))
+    };
+    eventually(cluster, "every snapshot ends", SNAPSHOT_BOUND, running).await;
 }
 
 /// Checks that the source has every write, and that all nodes agree with it.

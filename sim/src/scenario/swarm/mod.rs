@@ -185,6 +185,9 @@ async fn finish(cluster: &Cluster, plan: &Plan, clients: Clients) -> Figures {
     for mut tasks in tasks {
         tasks.shutdown().await;
     }
+    if plan.features.has(Feature::Snapshots) {
+        on_good_links(cluster.world(), clients::await_snapshots(cluster)).await;
+    }
     if let Some(rows) = &rows {
         on_good_links(cluster.world(), clients::check_rows(cluster, rows)).await;
     }
