@@ -29,7 +29,6 @@ pub(super) async fn deploy(cluster: &Cluster, rng: &mut SmallRng) {
     nodes.shuffle(rng);
     nodes.truncate(DEPLOYED_NODES_MAX);
     await_ready(cluster).await;
-    cluster.await_workers().await;
     for node in nodes {
         pass(cluster, Duration::from_millis(rng.random_range(200..2_500))).await;
         let exit = if rng.random_ratio(1, 4) { cluster.leave(node).await } else { cluster.stop(node).await };
