@@ -2,6 +2,7 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -30,8 +31,11 @@ fn run<F: Future<Output = ()> + 'static>(
     change: impl Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync + 'static,
     script: impl FnOnce(Cluster) -> F + Send + 'static,
 ) {
+    let begin = Arc::new(AtomicBool::new(false));
+    let has_begun = begin.clone();
     let simulation = Simulation::new(1).nodes(OURS.len() + OTHERS.len()).configure(move |node, builder| {
-        let mut builder = change(node, builder).bootstrap_expect(NonZeroUsize::new(SERVERS.len()).unwrap());
+        let builder = if has_begun.load(Relaxed) { change(node, builder) } else { builder };
+        let mut builder = builder.bootstrap_expect(NonZeroUsize::new(SERVERS.len()).unwrap());
         if OURS.contains(&node) {
             builder = with_seeds(builder, &SERVERS);
         }
@@ -43,6 +47,7 @@ fn run<F: Future<Output = ()> + 'static>(
     output_of(simulation.run(|cluster| async move {
         // The simulation has started all nodes with its own seeds.
         (0..cluster.len()).for_each(|node| cluster.crash(node));
+        begin.store(true, Relaxed);
         Box::pin(script(cluster)).await;
     }));
 }
@@ -107,6 +112,36 @@ fn cut_off_worker_stays_out_of_an_older_cluster() {
 }
 
 #[test]
+fn cut_off_worker_stays_out_of_a_cluster_with_the_same_node_names() {
+    let with_our_names =
+        |node, builder: NodeBuilder| match OTHER_SERVERS.iter().position(|other| *other == node) {
+            Some(twin) => builder.name(node_name(twin)),
+            None => builder,
+        };
+    run(with_our_names, |cluster| async move {
+        cluster.cut(Cut::BothWays, &OURS, &OTHERS);
+        start(&cluster, &OURS).await;
+        start(&cluster, &OTHER_SERVERS).await;
+        sleep(SETTLING).await;
+        let worker = cluster.cache(WORKER).unwrap();
+        let ours = worker.engine().configuration();
+
+        cluster.cut(Cut::BothWays, &SERVERS, &[WORKER]);
+        sleep(SETTLING).await;
+        cluster.heal();
+        cluster.cut(Cut::BothWays, &SERVERS, &[WORKER]);
+        sleep(SETTLING).await;
+        assert_eq!(worker.engine().configuration(), ours);
+        assert!(worker.set("key", "value").await.is_err());
+        assert!(worker.engine().status().refused["clusters"] > 0);
+
+        cluster.heal();
+        sleep(2 * SETTLING).await;
+        assert_worker_writes_to(&cluster, SERVERS[0]).await;
+    });
+}
+
+#[test]
 fn worker_waits_for_restarted_servers_that_have_no_cluster_yet() {
     run(
         |_, node| node,
@@ -130,6 +165,7 @@ fn worker_waits_for_restarted_servers_that_have_no_cluster_yet() {
 
 async fn crash_and_restart_servers(cluster: Cluster) {
     start(&cluster, &OURS).await;
+    sleep(SETTLING).await;
     SERVERS.into_iter().for_each(|server| cluster.crash(server));
     start(&cluster, &SERVERS).await;
     sleep(SETTLING).await;

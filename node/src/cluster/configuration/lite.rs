@@ -44,15 +44,22 @@ impl ClusterConfig {
         self.lite_peers.insert(peer.share.node.clone(), peer);
     }
 
-    /// Decides what a lite node does about `from`, a node of another cluster. As among members, a known name shows that
-    /// the two clusters are meant to be one. Silence shows nothing, because the members may be behind a partition.
+    /// Records the progress of sync. `synced_ms` returns a wall clock time at which an incarnation was running.
+    pub(crate) fn note_running_members(&mut self, synced_ms: impl Fn(u64) -> u64) {
+        let earliest = self.members().iter().map(|member| synced_ms(member.incarnation)).min();
+        self.all_running_at_ms = self.all_running_at_ms.max(earliest.unwrap_or(0));
+    }
+
+    /// Decides what a lite node does about `from`, a node of another cluster. A known name shows that members have
+    /// restarted into that cluster, unless it was founded while they all ran. Silence shows nothing, because the members may be behind a partition.
     pub(super) fn encounter_as_lite(&self, ours: Lineage, theirs: &Configuration, from: &Share) -> Encounter {
         let members = self.members();
         let has_member_moved = theirs.lineage() < ours && members.contains(from);
         if has_member_moved || members.iter().all(|member| self.is_gone(&member.node)) {
             return Encounter::Join;
         }
-        if !theirs.members().iter().chain([from]).any(|node| self.history.knows(&node.node)) {
+        let has_known_name = theirs.members().iter().chain([from]).any(|node| self.history.knows(&node.node));
+        if !has_known_name || theirs.lineage().founded_ms < self.all_running_at_ms {
             return Encounter::Reject;
         }
         // A member that still runs brings the restarted ones back into its own cluster.

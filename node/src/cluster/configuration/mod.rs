@@ -144,6 +144,8 @@ pub(crate) struct ClusterConfig {
     peers: BTreeMap<NodeId, Peer>,
     /// The connected [`lite`] nodes, which are not in `peers`.
     lite_peers: BTreeMap<NodeId, Peer>,
+    /// A wall clock time at which all members were still running. Only a [`lite`] node needs it.
+    all_running_at_ms: u64,
     ended: Ended,
     /// When each unreachable member or former member became unreachable.
     away: BTreeMap<u64, Instant>,
@@ -221,6 +223,7 @@ impl ClusterConfig {
             settings,
             peers: BTreeMap::new(),
             lite_peers: BTreeMap::new(),
+            all_running_at_ms: 0,
             ended: Ended::default(),
             away: BTreeMap::new(),
             had_majority: false,

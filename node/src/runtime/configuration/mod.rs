@@ -68,6 +68,7 @@ impl Runtime {
             self.catch_up();
             self.fill();
             self.note_readiness();
+            self.note_running_members();
             self.record_completeness();
             self.renew_lease();
             self.drain_if_missing();
@@ -216,6 +217,16 @@ impl Runtime {
         let age = |node: &PeerInfo| (node.started_ms, node.incarnation);
         let is_oldest = self.peers.met_owners().iter().all(|peer| age(peer.info()) > age(&self.me));
         self.replica.cluster.lock().note_readiness(is_oldest, Instant::now());
+    }
+
+    fn note_running_members(&self) {
+        let given = self.given();
+        // The founder of another cluster may have a slower clock than the member.
+        let skew_ms = 2 * self.replica.clock.max_skew().as_millis() as u64;
+        self.replica
+            .cluster
+            .lock()
+            .note_running_members(|member| given(member).millis().saturating_sub(skew_ms));
     }
 
     /// Asks the members whether they want `replicas = all`, if this node does and the cluster has another value.
