@@ -70,7 +70,8 @@ impl Engine {
     }
 
     /// Returns whether writes at level `One` go to an owner even if they do not depend on their keys. A server logs them
-    /// for the owners instead, and so neither waits for an owner nor fails with one. A lite node must wait anyway.
+    /// for the owners instead, and so neither waits for an owner nor fails with one. A lite node waits for an owner's
+    /// acknowledgement in any case, so it forwards them.
     #[inline]
     pub(crate) fn forwards_blind_writes(&self) -> bool {
         self.awaits_owners_at(Consistency::One)

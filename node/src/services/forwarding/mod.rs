@@ -17,6 +17,7 @@ mod sender;
 mod sites;
 mod turns;
 mod updated_slots;
+mod version_5;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -179,10 +179,6 @@ impl Channel<'_> {
             }
             return Ok((ack, wanted));
         }
-        // A lite node would answer a write that may have missed this node's final snapshot.
-        if is_lite(source.get()) && replica.phase.state() == MemberState::Leaving {
-            return Err(ChannelError::Stalled);
-        }
         replica.store.fault_points().pass(FaultPoint::Batch).await?;
 
         // A malformed batch must not be resumed.
@@ -203,6 +199,11 @@ impl Channel<'_> {
         if let Err(error) = self.renew(&mut batch).await.and_then(|()| check_age(replica, &batch)) {
             arrival.decoded = Some(batch);
             return Err(error);
+        }
+        // A lite node would answer a write that may have missed this node's last relays and its final snapshot.
+        if is_lite(source.get()) && replica.phase.state() == MemberState::Leaving {
+            arrival.decoded = Some(batch);
+            return Err(ChannelError::Stalled);
         }
         let merge = || apply(replica, source, batch, &mut self.progress, || lock.pause_commands());
         Ok(process(bytes, merge)?)
