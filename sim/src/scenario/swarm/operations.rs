@@ -21,6 +21,8 @@ use crate::scenario::common::{all_count, eventually, pass, require, start, start
 const READY_BOUND: Duration = Duration::from_secs(90);
 /// The time under load is most of a run's cost, so clients rest during the remainder of a longer wait.
 const LOADED_WAIT_MAX: Duration = Duration::from_secs(3);
+/// A worker is ready once it reaches one server, and needs up to this long for the others.
+const RECONNECT_BOUND: Duration = Duration::from_secs(5);
 const DEPLOYED_NODES_MAX: usize = 4;
 
 /// Restarts or replaces nodes in turn, and waits for readiness in between, as an orchestrator does.
@@ -51,6 +53,7 @@ pub(super) async fn restart_from_snapshot(cluster: &Cluster) {
     start_each(cluster, &servers).await;
     await_ready(cluster).await;
     cluster.await_workers().await;
+    pass(cluster, RECONNECT_BOUND).await;
 
     let after = lasting_data(cluster);
     let was_evicted = |key: &Bytes| cluster.ledger().lock().was_evicted(key);
