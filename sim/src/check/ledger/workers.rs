@@ -26,11 +26,6 @@ impl Ledger {
         }
     }
 
-    /// Returns whether any worker has stamped a write itself.
-    pub(crate) fn has_worker_writes(&self) -> bool {
-        !self.unanswered.is_empty()
-    }
-
     /// Returns the rank of the highest state of a key that a worker has stamped, and is not known to have answered.
     pub(super) fn unanswered_rank(&self, key: &[u8]) -> Option<(Stamp, Stamp)> {
         self.unanswered.get(key)?.iter().map(|written| Face::of(written).rank()).max()

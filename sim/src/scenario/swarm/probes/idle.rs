@@ -8,9 +8,6 @@ use super::stage::Stage;
 use crate::check::Checked;
 use crate::cluster::{Cluster, Count, QUIET, REMOVAL_BOUND};
 
-/// Maximum time until the watermark of a healed cluster has passed its faults.
-const WATERMARK_BOUND: Duration = Duration::from_secs(90);
-
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
 pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: bool) -> Checked {
     const WORK: [Count; 9] = [
@@ -26,9 +23,7 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: boo
     ];
     // The last writes of the caller's checks must be acknowledged first.
     sleep(Duration::from_secs(1)).await;
-    // A worker that has dropped a write for a server confirms nothing to it until the watermark has passed that write.
-    let awaits_watermark = has_had_faults && cluster.ledger().lock().has_worker_writes();
-    cluster.forget_the_dead(if awaits_watermark { WATERMARK_BOUND } else { REMOVAL_BOUND }).await;
+    cluster.forget_the_dead(REMOVAL_BOUND).await;
     // Owners sweep spent shares at different times, and a sync session in between sends the key.
     cluster.check_shares_are_dropped().await;
     let meter = cluster.meter();
