@@ -122,6 +122,14 @@ impl Watch {
         Self { injector, ..self }
     }
 
+    /// Returns the node's flush watermark, if the node has made that flush itself.
+    pub(crate) fn own_flush(&self) -> Option<Stamp> {
+        let engine = self.engine.get()?;
+        let me = engine.members().into_iter().find(|member| member.node == *engine.node())?;
+        let flushed = self.replica(Replica::flushed);
+        (flushed.actor.get() == me.incarnation).then_some(flushed)
+    }
+
     /// Sets the engine of the watched node.
     pub(crate) fn attach(&self, engine: Engine) {
         // Each start has its own watch, so the engine is set only once.
@@ -256,16 +264,18 @@ impl Watch {
         }
     }
 
-    /// Returns whether this node uses `volatile-ttl`, and some node has evicted the key. A copy without an expiry may
-    /// then have missed the write that was evicted, so the node may drop it.
-    fn has_evicted_volatile(&self, key: &[u8]) -> bool {
-        self.protection.policy == Some(EvictionPolicy::VolatileTtl) && self.ledger.lock().was_evicted(key)
+    /// Returns whether this node uses `volatile-ttl`, and some node has evicted a write that a copy has not replaced. A
+    /// copy without an expiry may have missed that write, so the node may drop it.
+    fn has_evicted_volatile(&self, key: &[u8], copy: &Entry) -> bool {
+        self.protection.policy == Some(EvictionPolicy::VolatileTtl)
+            && self.ledger.lock().was_evicted_since(key, copy.stamp())
     }
 
     /// Records an entry that the node evicted, purged, or discarded on arrival.
     fn dropped(&self, key: &[u8], entry: &Entry) {
         let by_owner = self.is_owner(key);
-        let is_protected = by_owner && self.protection.covers(key, entry) && !self.has_evicted_volatile(key);
+        let is_protected =
+            by_owner && self.protection.covers(key, entry) && !self.has_evicted_volatile(key, entry);
         self.report(require(!is_protected, "a node evicts only what its policy allows", || {
             format!("{} was {}", super::show(key), State(entry))
         }));
@@ -358,7 +368,7 @@ impl Observer for Watch {
     fn fenced(&self, node: &NodeId, key: &[u8], sent: &Entry, kept: &Entry) {
         let change = format_args!("{} becomes {}", State(sent), State(kept));
         self.world.trace().merge_into(node.as_str(), "fence", key, kept.version(), &change);
-        let is_eviction = self.has_evicted_volatile(key);
+        let is_eviction = self.has_evicted_volatile(key, sent);
         self.record(key, |history, site| history.fence(site, sent, kept, is_eviction));
     }
 

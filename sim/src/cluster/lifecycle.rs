@@ -204,7 +204,7 @@ impl Cluster {
 
     fn lose_memory(&self, watch: &Watch) {
         if watch.is_worker() {
-            let flushed = watch.replica(Replica::flushed);
+            let flushed = watch.own_flush().unwrap_or(Stamp::ZERO);
             return self.ledger().lock().end_worker(flushed);
         }
         watch.replica(|replica| {

@@ -31,7 +31,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rumour::internals::{Engine, WallClock};
 use rumour::placement::{Configuration, Lineage, RingEpoch};
-use rumour::{Cache, ClusterKey, MemoryLimit, Node, NodeBuilder, Tuning};
+use rumour::{Cache, ClusterKey, EvictionPolicy, MemoryLimit, Node, NodeBuilder, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::fault_points::Injector;
@@ -240,6 +240,13 @@ impl Cluster {
     /// Limits a node's memory, starting with its next start.
     pub fn limit_memory(&self, node: usize, limit: MemoryLimit) {
         self.shared.memory.lock()[node] = limit;
+    }
+
+    /// Returns whether any node has a limit at which it evicts.
+    pub(crate) fn has_memory_limits(&self) -> bool {
+        let evicts =
+            |limit: &MemoryLimit| limit.bytes.is_some() && limit.policy != EvictionPolicy::NoEviction;
+        self.shared.memory.lock().iter().any(evicts) || self.shared.tagged.lock().iter().any(Option::is_some)
     }
 
     /// Limits a node's memory for the workload keys that have a hash tag, starting with its next start.

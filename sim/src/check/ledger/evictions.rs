@@ -145,6 +145,11 @@ impl Ledger {
         self.evictions.of(key).iter().any(|eviction| eviction.node == node)
     }
 
+    /// Returns whether any node has evicted a state of a key with a write at or after `stamp`.
+    pub(crate) fn was_evicted_since(&self, key: &[u8], stamp: Stamp) -> bool {
+        self.evictions.of(key).iter().any(|eviction| eviction.entry.newest() >= stamp)
+    }
+
     /// Returns when a node last lost part of a key through eviction. Eviction cannot explain a missing write
     /// that began later.
     pub(crate) fn last_loss(&self, key: &[u8]) -> Option<Instant> {

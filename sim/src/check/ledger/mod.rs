@@ -14,7 +14,9 @@ use tokio::time::Instant;
 pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
 pub(crate) use self::lives::Origins;
-use super::{Broken, Checked, Face, History, is_collection, is_sourced, is_unrecorded, require, show};
+use super::{
+    Broken, Checked, Face, History, is_collection, is_journal, is_sourced, is_unrecorded, require, show,
+};
 use crate::cluster::Writers;
 
 /// All writes of one run. Records are kept even after their node is gone.
@@ -127,7 +129,7 @@ impl Ledger {
     pub(crate) fn mint(&mut self, key: &[u8], before: Option<&Entry>, after: &Entry) -> Checked {
         let newest = after.newest();
         // The journal repeats a stamp to mark its write as done.
-        if let Some(before) = before.filter(|_| !is_sourced(key)) {
+        if let Some(before) = before.filter(|_| !is_journal(key)) {
             require(
                 newest > before.newest(),
                 "a write has a later timestamp than the state it replaces",

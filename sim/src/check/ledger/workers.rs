@@ -26,12 +26,17 @@ impl Ledger {
         }
     }
 
+    /// Returns whether any worker has stamped a write itself.
+    pub(crate) fn has_worker_writes(&self) -> bool {
+        !self.unanswered.is_empty()
+    }
+
     /// Returns the rank of the highest state of a key that a worker has stamped, and is not known to have answered.
     pub(super) fn unanswered_rank(&self, key: &[u8]) -> Option<(Stamp, Stamp)> {
         self.unanswered.get(key)?.iter().map(|written| Face::of(written).rank()).max()
     }
 
-    /// Records that a worker has ended with a flush that it may not have answered.
+    /// Records that a worker has ended with a flush of its own, which it may not have answered.
     pub(crate) fn end_worker(&mut self, flushed: Stamp) {
         self.crashed_flush = self.crashed_flush.max(flushed);
     }

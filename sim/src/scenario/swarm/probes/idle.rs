@@ -8,6 +8,19 @@ use super::stage::Stage;
 use crate::check::Checked;
 use crate::cluster::{Cluster, Count, QUIET, REMOVAL_BOUND};
 
+/// The number of sync intervals within which the watermark of a healed cluster passes its faults.
+const WATERMARK_SYNCS: u32 = 8;
+
+/// Where keys may be evicted, a worker that has dropped a write for a server confirms nothing to that server until the
+/// watermark has passed the write.
+fn removal_bound(cluster: &Cluster, has_had_faults: bool) -> Duration {
+    if has_had_faults && cluster.has_memory_limits() && cluster.ledger().lock().has_worker_writes() {
+        6 * REMOVAL_BOUND + WATERMARK_SYNCS * cluster.tuning().sync_interval
+    } else {
+        REMOVAL_BOUND
+    }
+}
+
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
 pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: bool) -> Checked {
     const WORK: [Count; 9] = [
@@ -23,7 +36,7 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: boo
     ];
     // The last writes of the caller's checks must be acknowledged first.
     sleep(Duration::from_secs(1)).await;
-    cluster.forget_the_dead(REMOVAL_BOUND).await;
+    cluster.forget_the_dead(removal_bound(cluster, has_had_faults)).await;
     // Owners sweep spent shares at different times, and a sync session in between sends the key.
     cluster.check_shares_are_dropped().await;
     let meter = cluster.meter();
