@@ -74,7 +74,6 @@ impl Engine {
         };
         if access == Access::Write {
             self.note_remote_writes(keys.iter().copied());
-            self.forget_copies(keys.iter().copied());
         }
         replies.map(Some).ok_or(CacheError::PrimaryLost)
     }
