@@ -57,7 +57,8 @@ impl Runtime {
         }
     }
 
-    fn find_silent_nodes(&self) -> Vec<SilentNode> {
+    /// Returns the seeds, and the members of the latest snapshot, that have not answered.
+    pub(super) fn find_silent_nodes(&self) -> Vec<SilentNode> {
         let mut silent = Vec::new();
         if self.is_snapshot_settled() {
             return silent;

@@ -225,9 +225,8 @@ impl Runtime {
                 loaded
             }
             Next::StartEmpty => {
-                if let Some(file) = snapshots.unfinished() {
-                    let problem = "was not finished, and there is no earlier snapshot: move it away to start without data";
-                    return Err(SnapshotError::Unreadable { file, problem: problem.to_owned() });
+                if let Some(folder) = snapshots.unfinished() {
+                    return Err(self.explain_unfinished(folder));
                 }
                 tracing::info!(
                     location = snapshots.archive.path(""),
@@ -236,6 +235,19 @@ impl Runtime {
                 self.decide(snapshots);
                 Ok(())
             }
+        }
+    }
+
+    /// Returns why the node cannot start from a location whose only snapshot is unfinished. The node waits while a
+    /// seed is silent, because a running cluster may be writing that snapshot.
+    fn explain_unfinished(&self, folder: String) -> SnapshotError {
+        let problem =
+            "was not finished, and there is no earlier snapshot: move it away to start without data";
+        match self.find_silent_nodes().first() {
+            Some(seed) => {
+                SnapshotError::Unavailable(format!("waiting for {}. {folder} {problem}", seed.label))
+            }
+            None => SnapshotError::Unreadable { file: folder, problem: problem.to_owned() },
         }
     }
 
