@@ -109,8 +109,8 @@ impl Plan {
             3..5 if plan.full == 0 => Some(Crowding::Bytes(removal.random_range(1_200_000..=1_600_000))),
             _ => None,
         };
-        if matches!(plan.crowding, Some(Crowding::Bytes(_))) {
-            // The live data must fit.
+        if matches!(plan.crowding, Some(Crowding::Bytes(_))) || plan.features.has(Feature::VolatileTtl) {
+            // The data that may not be evicted must fit.
             plan.quorum.value_bytes_max = 0;
         }
         // Each policy needs a node.
