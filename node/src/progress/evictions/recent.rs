@@ -274,8 +274,12 @@ impl RecentEvictions {
 
     /// Returns whether a write to this key later than `time` may have been evicted. Ignores debts.
     pub(crate) fn may_have_evicted_after(&self, slot: usize, hash: u64, time: Hlc) -> bool {
-        let known = || self.waiting.of(hash).chain(self.settled.of(hash));
-        self.horizon(slot) > time && (self.forgotten > time || known().any(|one| one.write.time > time))
+        self.horizon(slot) > time && (self.forgotten > time || self.has_evicted_after(hash, time))
+    }
+
+    /// Returns whether a write to this key later than `time` is among the remembered evictions.
+    pub(crate) fn has_evicted_after(&self, hash: u64, time: Hlc) -> bool {
+        self.waiting.of(hash).chain(self.settled.of(hash)).any(|one| one.write.time > time)
     }
 }
 

@@ -83,10 +83,13 @@ impl Store {
         }
         let may_evict = self.may_evict(key, || entry.expiry().at_ms.is_some());
         let doubts = || self.doubts(shard, slot, hash);
+        // An entry that may not be evicted is refused only on evidence about its own key.
+        let lacks_known_write =
+            || shard.recent.has_evicted_after(hash, newest) || doubts().iter().any(|doubt| doubt.is_delta);
         let sender = match brought {
             Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_) => return true,
             _ if entry.is_delta() => return false,
-            _ if !may_evict && !doubts().iter().any(|doubt| doubt.is_delta) => return true,
+            _ if !may_evict && !lacks_known_write() => return true,
             Delivery::AsHeld => return false,
             Delivery::BySync(sender) | Delivery::ByReplication(sender) => {
                 // Former owners count only while this node is being filled from them.

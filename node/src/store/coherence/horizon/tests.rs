@@ -55,6 +55,22 @@ fn older_value_is_discarded_and_a_later_one_is_stored() {
 }
 
 #[test]
+fn value_without_an_expiry_is_discarded_only_if_a_later_write_to_its_key_was_evicted() {
+    for (written_ms, stored) in [(100, None), (201, Some("lasting"))] {
+        let store = store_of(ME, EvictionPolicy::VolatileTtl);
+        let stamp = Stamp { time: at(200), actor: WRITER, seq: 200 };
+        send(&store, Entry::value("expiring".into(), Some(60_000), stamp, None), WRITER, 200);
+        store.drop_stale(KEY);
+        // Another key of the slot has been evicted since.
+        store.inherit_horizon(slot_of(KEY), at(500), at(500), SlotContents::Served);
+
+        send(&store, value("lasting", written_ms), OTHER, written_ms);
+
+        assert_eq!(get(&store, KEY, 0), stored.map(Bytes::from), "written at {written_ms} ms");
+    }
+}
+
+#[test]
 fn copy_that_was_read_before_the_confirmation_is_discarded() {
     for review_ms in [None, Some(300), Some(5_000)] {
         let store = after_eviction();
