@@ -54,16 +54,25 @@ impl RowClient {
         let mut rng = self.cluster.world().rng("row client");
         for count in 0_u64.. {
             sleep(Duration::from_millis(rng.random_range(1..300))).await;
-            let cache = self.cluster.endpoints().choose(&mut rng).and_then(|node| self.cluster.client(*node));
-            let Some(cache) = cache.filter(|_| !self.cluster.clients_rest()) else { continue };
+            let Some(&node) = self.cluster.endpoints().choose(&mut rng) else { continue };
+            let Some((cache, process)) = self.cluster.client(node).zip(self.cluster.process(node)) else {
+                continue;
+            };
+            if self.cluster.clients_rest() {
+                continue;
+            }
             let session = &mut Session::draw(&cache, Consistency::One, &mut rng);
             let key = rng.random_range(0..KEYS);
-            match rng.random_range(0..8) {
-                0 => self.write(session, key, None).await,
-                1..4 => self.write(session, key, Some(format!("row write {count}"))).await,
-                // A read loads a missing key, which races with the writes.
-                _ => drop(session.get(&name(key)).await),
-            }
+            let call = async {
+                match rng.random_range(0..8) {
+                    0 => self.write(session, key, None).await,
+                    1..4 => self.write(session, key, Some(format!("row write {count}"))).await,
+                    // A read loads a missing key, which races with the writes.
+                    _ => drop(session.get(&name(key)).await),
+                }
+            };
+            // A Rust call runs in its caller's task, which must not outlive a crash of the node's process.
+            process.serve(call).await;
         }
     }
 

@@ -16,7 +16,9 @@ use crate::cluster::{Count, Cut, Meter, node_name};
 const SERVING_BOUND: Duration = Duration::from_secs(4);
 /// The time in which the members agree on a change that is due, and move the slots.
 const CHANGE_BOUND: Duration = Duration::from_secs(5);
-const SUSPICION_BOUND: Duration = Duration::from_secs(7);
+/// A heartbeat that another node passes on late can restart the failure detector, which then waits for five intervals
+/// of its initial second. Its ticks and the view's minimum silence add two seconds.
+const SUSPICION_BOUND: Duration = Duration::from_secs(9);
 /// The time in which the connections to a silent node fail.
 const DOWN_BOUND: Duration = Duration::from_secs(12);
 /// The transport's default. No connection that nobody probes fails sooner.
