@@ -154,7 +154,10 @@ impl Store {
             }
             if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
                 self.memory.misses_unevictable.store(true, Relaxed);
-                self.complete.remove(slot);
+                // A tombstone, or a state whose successor was evicted, has nothing that must be fetched again.
+                if !entry.is_dead(now_ms) && !shard.recent.has_evicted_after(hash, time) {
+                    self.complete.remove(slot);
+                }
             }
             self.memory.discarded.fetch_add(1, Relaxed);
             if let Some(observer) = &self.observer {
