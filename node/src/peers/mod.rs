@@ -170,6 +170,11 @@ impl Peers {
         let lite = Vec::from_iter(lite.map(actor_of));
         self.replica.progress().track_lite(&lite, self.replica.clock.latest());
         self.replica.track_owners(|actor| peers.iter().any(|peer| actor_of(peer) == actor));
+        let clock = self.replica.clock.latest();
+        for peer in &peers {
+            let both_ran_since_ms = peer.info().started_ms.max(self.me.started_ms);
+            self.replica.progress().handle_connected(actor_of(peer), both_ran_since_ms, clock);
+        }
         peers.retain(|peer| self.is_met(peer.node()));
         peers
     }

@@ -268,7 +268,7 @@ impl Watch {
     /// copy without an expiry may have missed that write, so the node may drop it.
     fn has_evicted_volatile(&self, key: &[u8], copy: &Entry) -> bool {
         self.protection.policy == Some(EvictionPolicy::VolatileTtl)
-            && self.ledger.lock().was_evicted_since(key, copy.stamp())
+            && self.ledger.lock().was_evicted_since(key, copy.stamp().time)
     }
 
     /// Records an entry that the node evicted, purged, or discarded on arrival.

@@ -6,6 +6,9 @@ use super::Confirmations;
 use super::owner::Owner;
 use crate::cluster::slot_set::SlotSet;
 
+/// Nodes that can reach each other meet within this time of their start.
+const MEETING_MS: u64 = 2_000;
+
 impl Confirmations {
     /// Whether a node counted this one among the owners when its clock read `time`. A node behind a partition may not
     /// know the configuration, so only a connection proves that.
@@ -13,6 +16,15 @@ impl Confirmations {
         let connected = self.owners.get(&node).and_then(|owner| owner.first_connected);
         let delay_ms = self.notice_delay.as_millis() as u64;
         node == self.me || connected.is_some_and(|since| since.millis() + delay_ms < time.millis())
+    }
+
+    /// Returns once whether this node first knew an owner so long after `both_ran_since_ms` that the owner may have
+    /// ended its fill by then. Such an owner applies the debts to other nodes only to the copies of that fill.
+    pub(crate) fn poll_met_late(&mut self, owner: ActorId, both_ran_since_ms: u64) -> bool {
+        self.owners.get_mut(&owner).is_some_and(|owner| {
+            !std::mem::replace(&mut owner.is_start_known, true)
+                && both_ran_since_ms.saturating_add(MEETING_MS) < owner.met.millis()
+        })
     }
 
     /// Dates the owners that a starting node met while its clock was still zero. They would otherwise inherit no

@@ -89,6 +89,15 @@ impl Progress {
         recent.review(&mut Review { confirmations, debts, clock, due, writers });
     }
 
+    /// Handles a connected owner. If both nodes had run for a while before this one knew the owner, as behind a
+    /// partition, the owner has missed the writes that this node has evicted meanwhile.
+    pub(crate) fn handle_connected(&self, owner: ActorId, both_ran_since_ms: u64, clock: Hlc) {
+        let OwnerKnowledge { confirmations, debts } = &mut *self.owners.lock();
+        if confirmations.poll_met_late(owner, both_ran_since_ms) {
+            debts.extend_own_debts_to(owner, clock);
+        }
+    }
+
     /// Drops the debts whose writes were confirmed after all.
     pub(crate) fn review_debts(&self, clock: Hlc) {
         let OwnerKnowledge { confirmations, debts } = &mut *self.owners.lock();

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Stamp};
+use rumour_crdt::{Entry, Hlc, Stamp};
 use tokio::time::Instant;
 
 use super::Ledger;
@@ -145,9 +145,9 @@ impl Ledger {
         self.evictions.of(key).iter().any(|eviction| eviction.node == node)
     }
 
-    /// Returns whether any node has evicted a state of a key with a write at or after `stamp`.
-    pub(crate) fn was_evicted_since(&self, key: &[u8], stamp: Stamp) -> bool {
-        self.evictions.of(key).iter().any(|eviction| eviction.entry.newest() >= stamp)
+    /// Returns whether any node has evicted a state of a key with a write at or after `time`.
+    pub(crate) fn was_evicted_since(&self, key: &[u8], time: Hlc) -> bool {
+        self.evictions.of(key).iter().any(|eviction| eviction.entry.newest().time >= time)
     }
 
     /// Returns when a node last lost part of a key through eviction. Eviction cannot explain a missing write

@@ -209,6 +209,20 @@ impl Debts {
         debt.origins.insert(self.me, self.added);
     }
 
+    /// Owes an owner every purge that this node's evictions have caused so far.
+    pub(crate) fn extend_own_debts_to(&mut self, creditor: ActorId, clock: Hlc) {
+        let mut all = None;
+        let known = self.accounts.values().flat_map(|account| account.outstanding().chain(&account.paid));
+        known.filter(|debt| debt.origins.contains_key(&self.me)).for_each(|debt| debt.merge_into(&mut all));
+        let Some(mut all) = all else { return };
+
+        self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
+        Arc::make_mut(&mut all).origins = BTreeMap::from([(self.me, self.added)]);
+        let account = self.accounts.entry(creditor).or_default();
+        account.changed = clock;
+        all.merge_into(&mut account.open);
+    }
+
     /// Cancels debts whose writes have been confirmed meanwhile, and forgets those that the watermark has passed.
     pub(crate) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
         let floor = confirmations.floor();
