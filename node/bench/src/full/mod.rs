@@ -8,8 +8,10 @@ mod failures;
 mod hit_ratio;
 mod load;
 mod pause;
+mod replacement;
 mod servers;
 mod tags;
+mod versus_room;
 mod write_behind;
 
 use crate::support::report::{self, Row};
@@ -21,7 +23,7 @@ use clap::builder::RangedU64ValueParser;
 use servers::Setup;
 
 /// Compares three nodes whose memory is full with valkey-server (or else redis-server) with two replicas.
-/// Needs Linux and takes about seven minutes. Missed goals are shown in the table. The command fails only if
+/// Needs Linux and takes about twelve minutes. Missed goals are shown in the table. The command fails only if
 /// a scenario cannot run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -77,6 +79,16 @@ enum Scenario {
     Collections,
     /// The keys that a restarted node holds when it is ready
     Restart,
+    /// The traffic that repairs a node after a pause
+    Repair,
+    /// Updates of new keys beside a paused node
+    FirstUpdate,
+    /// The CPU time of increments of new keys
+    NewCounters,
+    /// The CPU time of increments in a small cluster that has just started
+    Young,
+    /// The time and CPU that three stops and three starts take
+    Replace,
 }
 
 impl Scenario {
@@ -96,6 +108,11 @@ impl Scenario {
             Self::PauseLarge => pause::large_node(setup),
             Self::Collections => collections::counters_and_hashes(setup),
             Self::Restart => failures::restart(setup),
+            Self::Repair => versus_room::repair(setup),
+            Self::FirstUpdate => versus_room::first_update(setup),
+            Self::NewCounters => versus_room::new_counters(setup),
+            Self::Young => versus_room::young_cluster(setup),
+            Self::Replace => replacement::three_of_five(setup),
         }
     }
 }

@@ -12,6 +12,7 @@ pub(crate) const SCAN_PERIOD: u64 = 30_000;
 const SHIFT_PERIOD: u64 = 100_000;
 /// Each shift replaces `1 / SHIFT_GROUPS` of the keys.
 const SHIFT_GROUPS: u64 = 4;
+const REQUESTS_PER_NEW_KEY: u64 = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Pattern {
@@ -21,6 +22,8 @@ pub(crate) enum Pattern {
     Scan,
     /// New keys regularly take over the popularity of a quarter of the keys.
     Shifting,
+    /// Each key is read about eight times, mostly soon after it appears.
+    Recent,
 }
 
 impl Pattern {
@@ -35,6 +38,7 @@ impl Pattern {
                 scanned
             }
             Self::Zipf | Self::Scan => zipf.sample(&mut rng) as u64,
+            Self::Recent => keys + request / REQUESTS_PER_NEW_KEY - zipf.sample(&mut rng) as u64,
             Self::Shifting => {
                 let rank = zipf.sample(&mut rng) as u64;
                 rank + keys * ((request / SHIFT_PERIOD + rank % SHIFT_GROUPS) / SHIFT_GROUPS)
