@@ -1,9 +1,9 @@
 //! A bounded set of evicted keys: exact while it is small, and a Bloom filter afterwards.
 
-use std::collections::BTreeMap;
-
 use rumour_crdt::Hlc;
 use serde::{Deserialize, Serialize};
+
+use super::write_table::WriteTable;
 
 /// An exact set of this size takes about half the memory of the filter.
 const EXACT_LIMIT: usize = if cfg!(test) { 256 } else { 65_536 };
@@ -25,7 +25,7 @@ pub(crate) struct EvictedWrite {
 /// Keys by their hashes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct KeyHashFilter {
-    exact: BTreeMap<u64, EvictedWrite>,
+    exact: WriteTable,
     /// Empty until the exact set has overflowed.
     bits: Vec<u8>,
     /// The time of the latest write in `bits`.
@@ -49,8 +49,7 @@ impl EvictedWrite {
 impl KeyHashFilter {
     pub(crate) fn insert(&mut self, hash: u64, write: EvictedWrite) {
         if self.bits.is_empty() {
-            let known = self.exact.entry(hash).or_insert(write);
-            *known = known.merged(write);
+            self.exact.merge(hash, write);
             if self.exact.len() > EXACT_LIMIT {
                 self.convert_to_filter();
             }
@@ -63,7 +62,7 @@ impl KeyHashFilter {
     /// The latest write of this key that may be in the set.
     pub(crate) fn get(&self, hash: u64) -> Option<EvictedWrite> {
         if self.bits.is_empty() {
-            return self.exact.get(&hash).copied();
+            return self.exact.get(hash);
         }
         let is_set = probes(hash).all(|(byte, bit)| self.bits[byte] & bit != 0);
         is_set.then_some(EvictedWrite { time: self.until, version: 0 })
@@ -73,7 +72,7 @@ impl KeyHashFilter {
     pub(crate) fn includes(&self, other: &Self) -> bool {
         if other.bits.is_empty() {
             let mut writes = other.exact.iter();
-            return writes.all(|(hash, write)| self.get(*hash).is_some_and(|own| own.merged(*write) == own));
+            return writes.all(|(hash, write)| self.get(hash).is_some_and(|own| own.merged(write) == own));
         }
         !self.bits.is_empty()
             && self.until >= other.until
@@ -86,7 +85,7 @@ impl KeyHashFilter {
             self.until = self.until.max(other.until);
             self.bits.iter_mut().zip(&other.bits).for_each(|(own, other)| *own |= other);
         }
-        other.exact.iter().for_each(|(hash, write)| self.insert(*hash, *write));
+        other.exact.iter().for_each(|(hash, write)| self.insert(hash, write));
     }
 
     pub(crate) fn is_large(&self) -> bool {
@@ -100,7 +99,7 @@ impl KeyHashFilter {
 
     fn convert_to_filter(&mut self) {
         self.bits.resize(FILTER_BYTES, 0);
-        std::mem::take(&mut self.exact).into_iter().for_each(|(hash, write)| self.insert(hash, write));
+        std::mem::take(&mut self.exact).iter().for_each(|(hash, write)| self.insert(hash, write));
     }
 }
 

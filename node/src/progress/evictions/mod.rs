@@ -7,6 +7,7 @@ pub(super) mod debts;
 pub(super) mod doubt;
 pub(super) mod key_filter;
 pub(super) mod recent;
+mod write_table;
 
 use std::sync::Arc;
 
