@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::message::{Detail, Reply, Request, Wanted};
 use super::sample::Sample;
-use super::sketch::{Peeling, SUMS_PER_KEY, Sketch, Sum, shared_sums};
+use super::sketch::{Decoded, Peeling, SUMS_PER_KEY, Sketch, Sum, shared_sums};
 use super::{Malformed, Position, Replica};
 use crate::merkle::{MerkleTree, Scan, choose, group_range, locate, mix, surplus};
 
@@ -30,6 +30,8 @@ pub struct Initiator {
     asked: Option<Asked>,
     work: Option<Work>,
     to_list: Vec<u16>,
+    /// The keys of the latest [`Step::Found`].
+    decoded: Decoded,
 }
 
 /// The result of one step, which tells the caller what to do next.
@@ -39,7 +41,7 @@ pub enum Step {
     Working,
     /// Send this request and pass in the response before the next step. Otherwise the request is repeated.
     Ask(Vec<u8>),
-    /// These keys differ. It is unknown which side has the later version, or has the key at all, so exchange
+    /// These keys differ. It is unknown which side has the later version, so exchange
     /// and merge the entries in both directions, preferably before the next step. A key may be reported again
     /// while it still differs.
     Found(Vec<Position>),
@@ -89,7 +91,15 @@ impl Initiator {
     /// hash collision does not recur in later comparisons.
     pub fn new(slots: Vec<u16>, salt: u64) -> Self {
         let tasks = VecDeque::new();
-        let mut initiator = Self { slots, salt, tasks, asked: None, work: None, to_list: Vec::new() };
+        let mut initiator = Self {
+            slots,
+            salt,
+            tasks,
+            asked: None,
+            work: None,
+            to_list: Vec::new(),
+            decoded: Decoded::default(),
+        };
         initiator.push(Task { slots: initiator.slots.clone(), tries: 0, aim: TaskGoal::Groups });
         initiator
     }
@@ -115,7 +125,9 @@ impl Initiator {
             }
             Some(Work::Peeling { tries, mut peeling }) => {
                 if peeling.step() {
-                    let (found, open) = peeling.end();
+                    let (decoded, open) = peeling.end();
+                    let found = decoded.positions();
+                    self.decoded = decoded;
                     self.push(Task { slots: open, tries: tries + 1, aim: TaskGoal::Amount });
                     return if found.is_empty() { Step::Working } else { Step::Found(found) };
                 }
@@ -152,6 +164,12 @@ impl Initiator {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the peer lacks a key of the latest [`Step::Found`], given the key's local version. Returns
+    /// `false` if that version has changed since the comparison read it.
+    pub fn is_only_local(&self, at: Position, version: u64) -> bool {
+        self.decoded.is_only_local(at, version)
     }
 
     /// Returns the slots, in ascending order, whose keys should be listed and compared in full, because too

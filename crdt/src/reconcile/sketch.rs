@@ -99,10 +99,15 @@ impl Sketch {
     }
 }
 
+/// Returns the weight of a version of the key with this salted hash.
+fn weight(key: u64, version: u64) -> u64 {
+    mix(key ^ version)
+}
+
 impl Summary for Sketch {
     fn add(&mut self, group: usize, at: Position, version: u64) {
         let key = mix(at.hash ^ self.salt);
-        let mass = mix(key ^ version);
+        let mass = weight(key, version);
         let moment = at.number() * i128::from(mass & ((1 << MOMENT_BITS) - 1));
         for place in self.places(group, key) {
             let sum = &mut self.sums[place];
@@ -118,7 +123,25 @@ pub(super) struct Peeling {
     difference: Sketch,
     slots: Located,
     to_try: Vec<usize>,
-    found: Vec<Position>,
+    found: Vec<(Position, u64)>,
+}
+
+/// The keys that were decoded from two sketches, in order. Each has its local weight minus its remote one.
+#[derive(Default)]
+pub(super) struct Decoded {
+    keys: Vec<(Position, u64)>,
+    salt: u64,
+}
+
+impl Decoded {
+    pub(super) fn positions(&self) -> Vec<Position> {
+        self.keys.iter().map(|(at, _)| *at).collect()
+    }
+
+    /// Returns whether the local sketch had this version of a key, and the remote one had none.
+    pub(super) fn is_only_local(&self, at: Position, version: u64) -> bool {
+        self.keys.binary_search(&(at, weight(mix(at.hash ^ self.salt), version))).is_ok()
+    }
 }
 
 impl Peeling {
@@ -141,7 +164,7 @@ impl Peeling {
             if !places.clone().any(|place| place == index) || self.found.len() == self.difference.sums.len() {
                 continue;
             }
-            self.found.push(at);
+            self.found.push((at, sum.mass));
             for place in places {
                 self.difference.sums[place] -= sum;
                 self.to_try.push(place);
@@ -151,14 +174,15 @@ impl Peeling {
     }
 
     /// Returns the differing keys that were decoded, and the slots that may contain more.
-    pub(super) fn end(mut self) -> (Vec<Position>, Vec<u16>) {
+    pub(super) fn end(mut self) -> (Decoded, Vec<u16>) {
         self.found.sort_unstable();
-        self.found.dedup();
+        self.found.dedup_by_key(|(at, _)| *at);
         let is_open: Vec<bool> = self.difference.sums.iter().map(|sum| *sum != Sum::default()).collect();
         let (own, shared) = is_open.split_at(self.difference.groups);
         // A falsely decoded key can empty a group's sum, so that the remainder shows only in the shared sums.
         let anywhere = shared.contains(&true) && !own.contains(&true);
         self.slots.retain(|(_, group)| anywhere || own.get(*group) == Some(&true));
-        (self.found, self.slots.into_iter().map(|(slot, _)| slot).collect())
+        let decoded = Decoded { keys: self.found, salt: self.difference.salt };
+        (decoded, self.slots.into_iter().map(|(slot, _)| slot).collect())
     }
 }

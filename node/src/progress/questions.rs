@@ -129,11 +129,6 @@ impl Progress {
 
 /// Questions about the owners whose progress this node tracks.
 impl Progress {
-    /// Returns the other incarnations that may hold data.
-    pub(crate) fn known_owners(&self) -> Vec<ActorId> {
-        self.watermarks.lock().owners_with([])
-    }
-
     /// Returns the unreachable owners with this name.
     pub(crate) fn lost_incarnations(&self, node: &NodeId) -> Vec<ActorId> {
         self.watermarks.lock().lost(node)

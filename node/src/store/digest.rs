@@ -211,7 +211,8 @@ impl Store {
         let mut shard = self.lock(usize::from(at.slot) / SLOTS_PER_SHARD);
         if self.disk().is_some_and(|disk| !disk.has(at.hash, version)) {
             let mut slot = shard.slot_mut(&self.digest_key, usize::from(at.slot) % SLOTS_PER_SHARD);
-            let lost = slot.unlist_where(|on_disk| (on_disk.hash, on_disk.version) == (at.hash, version));
+            let lost =
+                self.unlist_lost(&mut slot, |on_disk| (on_disk.hash, on_disk.version) == (at.hash, version));
             self.memory.note_unlisted(lost);
         }
     }

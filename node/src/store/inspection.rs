@@ -1,7 +1,6 @@
 //! The store's answers to an operator who compares the owners. None of them counts as a use of a key.
 
 use bytes::Bytes;
-use rumour_crdt::Hlc;
 use rumour_crdt::reconcile::Position;
 
 use super::layout::record::Record;
@@ -27,8 +26,7 @@ impl Store {
 
     /// Returns whether eviction can explain the absence of any key of a slot, except those of the journal.
     pub(crate) fn may_have_evicted_any(&self, slot: u16) -> bool {
-        let slot = usize::from(slot);
-        self.evicts_any() && self.shard(slot).recent.horizon(slot) > Hlc::ZERO
+        self.evicts_any() && self.may_have_evicted_in(slot)
     }
 
     /// Returns whether a slot has entries of the journal, which no policy evicts.

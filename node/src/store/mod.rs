@@ -55,6 +55,7 @@ pub(crate) use apply::{Applied, Dead, Delivery, EntrySender, is_written_only_by}
 pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
 pub(crate) use coherence::purge::{Purged, SlotContents};
+use coherence::recall_filter::RecallFilter;
 use compared_keys::ComparedKeys;
 pub(crate) use cut::{Cut, LogWait, RelayedWrites};
 pub(crate) use digest::{Found, VersionItem};
@@ -110,6 +111,7 @@ pub(crate) struct Store {
     tags: Arc<TagIndex>,
     memory: Memory,
     pins: Pins,
+    recall_filter: RecallFilter,
     pub(crate) compared: ComparedKeys,
     progress: Progress,
     hints: Arc<Hints>,
@@ -184,6 +186,7 @@ impl Store {
             tags,
             memory: Memory::new(limit, newcomers),
             pins: Pins::default(),
+            recall_filter: RecallFilter::default(),
             compared: ComparedKeys::default(),
             hints,
             held: Marked::all(),

@@ -71,11 +71,18 @@ impl Cluster {
         let before = work();
         sleep(time).await;
         let after = work();
-        if after != before {
-            let (sent, evicted, listed) = (after.0 - before.0, after.1 - before.1, after.2 - before.2);
+        let (sent, evicted, listed) = (after.0 - before.0, after.1 - before.1, after.2 - before.2);
+        if sent > 0 || evicted > 0 || listed > self.routinely_listed_slots() {
             let detail = format!("{sent} entries were sent, {evicted} evicted and {listed} slots listed");
             self.violation("an idle cluster exchanges only digests", detail);
         }
+    }
+
+    /// Returns how many slots idle nodes may list within minutes. Owners that have evicted very different keys list
+    /// them in their routine comparison.
+    pub(crate) fn routinely_listed_slots(&self) -> u64 {
+        let servers = self.running().len();
+        if self.has_memory_limits() { (servers * servers.saturating_sub(1) * SLOTS) as u64 } else { 0 }
     }
 
     /// Describes the first reason why the nodes have not converged, if any.

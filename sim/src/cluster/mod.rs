@@ -270,6 +270,12 @@ impl Cluster {
         let _ = self.shared.stores.set(Box::new(add));
     }
 
+    /// Leaves the nodes unwatched, for tests that plant faults or have too many keys for the models. Call it before any
+    /// node starts.
+    pub fn stop_watching(&self) {
+        self.add_stores(|_, builder| builder);
+    }
+
     /// Adds the changes of nodes that are not watched to the trace. Call it before any node starts.
     pub(crate) fn trace_unwatched(&self) -> Arc<Tracer> {
         self.shared.tracer.get_or_init(|| Arc::new(Tracer::new(self.world().trace().clone()))).clone()

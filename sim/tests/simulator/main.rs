@@ -16,6 +16,7 @@ mod determinism;
 mod evicted;
 mod explain;
 mod first_lock;
+mod full_cache;
 mod incumbency;
 mod inspection;
 mod key_stream;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc};
+use tokio::time::Instant;
 
 use crate::base::lite::is_lite;
 use crate::cluster::placement::RingEpoch;
@@ -175,6 +176,11 @@ impl Replica {
             self.store.cancel_move_grace();
         }
         self.store.follow_move(is_moving && !has_outage, &filling.gained, clock);
+
+        let shares_keys =
+            |owner: &&OwnerView| owner.is_connected && !is_lite(owner.actor.get()) && !self.is_lite();
+        let compared = Vec::from_iter(owners.iter().filter(shares_keys).map(|owner| owner.actor));
+        self.store.track_compared_owners(&compared, is_moving, Instant::now());
     }
 
     /// Returns whether a member is down without a graceful stop. A node that started after such a stop knows of
@@ -253,8 +259,6 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
-
     use super::*;
     use crate::cluster::placement::testing::name;
     use crate::engine::testing::engine_within;

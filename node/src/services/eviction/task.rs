@@ -84,7 +84,7 @@ impl EvictionService {
         }
     }
 
-    /// Starts sync sessions to settle debts with owners that have returned and to repair owners that need it.
+    /// Starts the sync sessions that settle debts, repair owners, or renew the recall filter.
     fn start_due_sessions(
         &self,
         host: &impl EvictionHost,
@@ -111,7 +111,9 @@ impl EvictionService {
             }
             let care = if now - watched.kept_up > LAG_TIMEOUT || self.replica.progress().needs_repair(owner) {
                 Thoroughness::Everything
-            } else if self.replica.progress().owes_purge(owner) {
+            } else if self.replica.progress().owes_purge(owner)
+                || self.replica.store.is_comparison_due(owner, now)
+            {
                 Thoroughness::Settled
             } else {
                 continue;

@@ -55,6 +55,8 @@ pub(super) struct Exchange {
     /// Whether the link has proved too slow for a second request in flight.
     is_slow: bool,
     arrived: VecDeque<Arrived>,
+    /// Whether to skip every key that only one side holds, unless this node cannot have evicted it.
+    pub(super) is_routine: bool,
     /// Whether to skip keys that the peer lacks but has confirmed.
     peer_may_lack: bool,
     /// Whether the session ends only after replication has delivered the entries handed to it.
@@ -105,6 +107,7 @@ impl Exchange {
             limit: 1,
             is_slow: false,
             arrived: VecDeque::new(),
+            is_routine: false,
             peer_may_lack: false,
             awaits_handed: false,
             handed: BTreeSet::new(),
@@ -126,17 +129,38 @@ impl Exchange {
         self.mine = mine;
     }
 
-    /// Queues a position that differs, when it is unknown which side holds an entry there.
-    pub(super) fn differs(&mut self, replica: &Replica, at: Position) {
+    /// Queues a position that a comparison has found. `is_only_local` tells from the local version whether the peer
+    /// lacks the key.
+    pub(super) fn differs(
+        &mut self,
+        replica: &Replica,
+        at: Position,
+        is_only_local: impl FnOnce(u64) -> bool,
+    ) {
+        let on_disk = || Some(replica.store.on_disk_at(at, replica.clock.due_ms())?.version);
+        let Some(version) = replica.store.version_at(at).or_else(on_disk) else {
+            return self.handle_absent(replica, at);
+        };
+        if is_only_local(version) && self.may_lack(replica, at) {
+            return;
+        }
         if !self.give(replica, at) {
             self.want(at);
         }
     }
 
-    /// Returns whether a key that this node holds need not be sent, because the peer has evicted the key
-    /// itself.
+    /// Returns whether a key that only this node holds need not be sent, because the peer has evicted it, or fetches
+    /// it in a routine session of its own.
     pub(super) fn may_lack(&self, replica: &Replica, at: Position) -> bool {
-        self.peer_may_lack && replica.store.is_confirmed_for(self.actor, at)
+        self.is_routine || self.peer_may_lack && replica.store.is_confirmed_for(self.actor, at)
+    }
+
+    /// Handles a key that only the peer holds.
+    pub(super) fn handle_absent(&mut self, replica: &Replica, at: Position) {
+        replica.store.note_held_elsewhere(at.hash);
+        if !self.is_routine || !replica.store.may_have_evicted_in(at.slot) {
+            self.want(at);
+        }
     }
 
     /// Queues a request for the peer's entry at this position, which this node may lack.

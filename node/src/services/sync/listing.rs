@@ -80,7 +80,7 @@ impl Listing {
             let first = if slot == from.slot { from.hash } else { 0 };
             for mine in replica.store.versions(slot, first, now_ms).take_while(|item| covered(item.at)) {
                 while let Some(item) = theirs.next_if(|item| item.at < mine.at) {
-                    exchange.want(item.at);
+                    exchange.handle_absent(replica, item.at);
                 }
                 let same = theirs.next_if(|item| item.at == mine.at);
                 if same.is_some_and(|item| item.version == mine.version) {
@@ -95,7 +95,7 @@ impl Listing {
                 }
             }
         }
-        theirs.for_each(|item| exchange.want(item.at));
+        theirs.for_each(|item| exchange.handle_absent(replica, item.at));
         self.rest = next.map(|from| Part { slots, from });
         Ok(())
     }

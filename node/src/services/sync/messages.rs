@@ -108,7 +108,7 @@ pub(crate) struct RepeatedState {
 /// The point in a sync session at which two nodes exchange a settlement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// Before a session that compares little or nothing, or when the sender's capacity has changed.
+    /// Before a routine session, or when the sender's capacity has changed.
     Routine,
     /// Before a repair: all debts are handed over.
     Repair,

@@ -5,9 +5,9 @@
 //! the steps. [`rumour_crdt::reconcile`] finds the differing keys. If it reports too many differences, all
 //! keys are listed instead.
 //!
-//! With eviction, owners hold different keys and their digests never agree. A *routine* session then lists at
-//! most a few slots, and a *repair* lists all. Neither sends a full node the keys that it lacks but has
-//! confirmed, so both prove only what is confirmed.
+//! Owners that evict hold different keys, but mostly the same ones, so they compare in the same way. Only the transfers
+//! differ: a *repair* does not send a full node the keys that it lacks but has confirmed, and a *routine* session leaves
+//! out whatever eviction explains. Both therefore prove only what is confirmed.
 //!
 //! The `large` module compares large keys that both nodes hold, and transfers only their differences.
 //!

@@ -9,7 +9,7 @@ use std::time::Duration;
 use leaky_bucket::RateLimiter;
 use parking_lot::Mutex;
 use rand::RngExt;
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::Hlc;
 use rumour_transport::{NodeId, Peer};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
@@ -52,8 +52,6 @@ pub(crate) enum Thoroughness {
 struct SyncState {
     under_way: BTreeMap<NodeId, UnderWay>,
     last: Option<Instant>,
-    /// For each peer, the number of routine sessions that have listed slots, and the replicated writes until the latest session.
-    routines: BTreeMap<ActorId, (usize, u64)>,
 }
 
 /// A session in progress.
@@ -199,7 +197,7 @@ impl SyncService {
         let owner = actor_of(link);
         let epoch = self.replica.cluster.lock().configuration().map(Configuration::epoch);
         let scope = self.prepare_session(link, care).await?;
-        let is_routine = matches!(scope, Some(SyncScope::Routine(_)));
+        let is_routine = matches!(scope, Some(SyncScope::Routine { .. }));
         // Other sessions can add to the merged writes too, but that matters only while records are kept for lack of them.
         let inherits =
             !is_routine && (care != Thoroughness::Settled || self.replica.store.kept_tombstones() > 0);
@@ -230,7 +228,11 @@ impl SyncService {
             self.replica.fanout.begin_repair(node);
         }
         let began = self.replica.clock.send_time();
+        let round = scope.is_some_and(SyncScope::compares).then(|| self.replica.store.begin_comparison());
         let report = self.drive(&mut session, link, scope, began).await?;
+        if let Some(round) = round {
+            self.replica.store.end_comparison(owner, round, Instant::now());
+        }
         if let Some((changes, (clock, layers))) = merged {
             self.replica.inherit_merged(owner, clock, layers, session.slots(), changes);
         }
@@ -303,29 +305,10 @@ impl SyncService {
             return Ok(None);
         }
         if is_routine {
-            return Ok(Some(SyncScope::Routine(self.next_routine_turn(owner))));
+            return Ok(Some(SyncScope::Routine { compares: store.is_comparison_due(owner, Instant::now()) }));
         }
         self.replica.counters.repairs.add(1);
-        Ok(Some(if store.progress().capacity_of(owner).may_lack {
-            SyncScope::List
-        } else {
-            SyncScope::Compare
-        }))
-    }
-
-    /// Returns the turn that selects which slots a routine session lists, or `None` if nothing was written
-    /// since the last session.
-    fn next_routine_turn(&self, peer: ActorId) -> Option<usize> {
-        let counters = &self.replica.counters;
-        let owners = self.replica.progress().known_owners();
-        let writes = counters.replication_sent.get() + counters.replication_applied.get();
-        let routines = &mut self.syncing.lock().routines;
-        routines.retain(|known, _| owners.contains(known));
-        let (turn, before) = routines.entry(peer).or_insert((self.peers.me.incarnation as u16 as usize, 0));
-        (std::mem::replace(before, writes) != writes).then(|| {
-            *turn += 1;
-            *turn
-        })
+        Ok(Some(SyncScope::Full))
     }
 
     /// Like `note_repaired`, for a session that has not waited for its large entries. They count once they arrive.

@@ -22,9 +22,6 @@ use crate::services::sync::messages::RepeatedState;
 
 /// Listing pauses while this many keys are waiting to be exchanged.
 const LISTED_AHEAD: usize = 2 * WANT_LIMIT;
-/// Number of slots that a routine session lists while clients write, so that undetected differences are
-/// eventually repaired.
-const ROUTINE_SLOTS: usize = 64;
 /// Interval at which a repair requests the keys with parked entries ahead of their turn.
 const PARKED_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a repair requests those keys after its last entry, and again after the purges.
@@ -70,18 +67,22 @@ pub(crate) struct SyncSession {
     next_number: u32,
 }
 
-/// How a session finds the keys that differ.
+/// Which differences a session repairs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SyncScope {
-    /// Compares digests.
-    Compare,
-    /// Lists all keys. Digests cannot distinguish a key that the peer has evicted from one that it holds in
-    /// another version.
-    List,
-    /// Examines no keys, or lists the group of common slots that this turn number selects.
-    Routine(Option<usize>),
+    /// All of them, except keys that a full node has evicted after it had confirmed them.
+    Full,
+    /// None that eviction explains. Most routine sessions only advance the watermarks, and compare nothing.
+    Routine { compares: bool },
     /// Lists slots that this node has given up. Such a session proves nothing about the slots that both hold.
     Former,
+}
+
+impl SyncScope {
+    /// Returns whether the session compares the digests of all common slots.
+    pub(super) fn compares(self) -> bool {
+        matches!(self, Self::Full | Self::Routine { compares: true })
+    }
 }
 
 /// A request type. The type of the latest request is the phase of the session.
@@ -141,7 +142,7 @@ impl SyncSession {
         Self {
             peer,
             salt,
-            scope: SyncScope::Compare,
+            scope: SyncScope::Full,
             settles: false,
             parked_due: None,
             parked_rounds: 0,
@@ -164,7 +165,8 @@ impl SyncSession {
 
     /// Sets the scope of a session in a cluster that evicts.
     pub(crate) fn with_scope(mut self, scope: SyncScope) -> Self {
-        let settles = !matches!(scope, SyncScope::Routine(_));
+        self.exchange.is_routine = matches!(scope, SyncScope::Routine { .. });
+        let settles = !self.exchange.is_routine;
         self.exchange.awaits_handed = settles;
         let parked_rounds = if settles { PARKED_ROUNDS } else { 0 };
         Self { scope, settles, parked_rounds, ..self }
@@ -213,7 +215,9 @@ impl SyncSession {
         }
         if !self.found.is_empty() {
             let count = self.found.len().min(WANT_LIMIT);
-            self.found.drain(..count).for_each(|at| self.exchange.differs(replica, at));
+            for at in self.found.drain(..count) {
+                self.exchange.differs(replica, at, |version| self.comparison.is_only_local(at, version));
+            }
             return Ok(Step::Working);
         }
         if self.exchange.waiting() < LISTED_AHEAD
@@ -251,18 +255,10 @@ impl SyncSession {
             }
             reconcile::Step::Done => {
                 // List the slots that the comparison did not resolve.
-                let to_list = match self.scope {
-                    SyncScope::Compare => self.comparison.to_list().to_vec(),
-                    SyncScope::List => self.slots.iter().collect(),
-                    SyncScope::Routine(None) | SyncScope::Former => Vec::new(),
-                    SyncScope::Routine(Some(turn)) => {
-                        let first = turn % self.slots.len().div_ceil(ROUTINE_SLOTS).max(1) * ROUTINE_SLOTS;
-                        self.slots.iter().skip(first).take(ROUTINE_SLOTS).collect()
-                    }
-                };
+                let to_list = self.comparison.to_list();
                 replica.counters.sync_slots_listed.add(to_list.len() as u64);
                 self.exchange.report.listed = to_list.len() as u64;
-                self.listing = Some(Listing::new(&to_list));
+                self.listing = Some(Listing::new(to_list));
                 Step::Working
             }
         })
@@ -364,13 +360,11 @@ impl SyncSession {
             Some(repeated) => Terms::Full { common, repeated },
             None => Terms::Digest(digest_of(flushed, &common)),
         };
-        self.comparison = Initiator::new(
-            self.slots.iter().filter(|_| self.scope == SyncScope::Compare).collect(),
-            self.salt,
-        );
-        let compared = match self.comparison.step(&replica.store) {
-            reconcile::Step::Ask(compared) => compared.into(),
-            // The nodes have no slot in common, or this session does not compare digests.
+        let compared_slots = if self.scope.compares() { self.slots.iter().collect() } else { Vec::new() };
+        self.comparison = Initiator::new(compared_slots, self.salt);
+        // Unequal roots would prove nothing to the peer, so a routine session compares only in its next request.
+        let compared = match (!self.exchange.is_routine).then(|| self.comparison.step(&replica.store)) {
+            Some(reconcile::Step::Ask(compared)) => compared.into(),
             _ => Bytes::new(),
         };
         SyncRequest::Root { clock: self.given.min(replica.confirmed_for(self.peer)), terms, compared }
@@ -439,10 +433,8 @@ impl SyncSession {
         let gone = std::mem::take(&mut self.exchange.gone);
         let until = match self.scope {
             // The root request of a routine session has already proved all that the session can.
-            SyncScope::Routine(_) | SyncScope::Former => Hlc::ZERO,
-            SyncScope::Compare | SyncScope::List => {
-                self.exchange.mine.until.min(self.given).min(replica.confirmed_for(self.peer))
-            }
+            SyncScope::Routine { .. } | SyncScope::Former => Hlc::ZERO,
+            SyncScope::Full => self.exchange.mine.until.min(self.given).min(replica.confirmed_for(self.peer)),
         };
         SyncRequest::Done { until, owners, common: self.common, gone }
     }
@@ -454,7 +446,7 @@ impl SyncSession {
             return Err(MOVED);
         }
         let Exchange { began, mine, theirs, report, .. } = &mut self.exchange;
-        let is_routine = matches!(self.scope, SyncScope::Routine(_));
+        let is_routine = matches!(self.scope, SyncScope::Routine { .. });
         let proves = self.common.proves() && !(is_routine && replica.progress().needs_repair(self.peer));
         report.shown = !is_routine && mine.asked >= *began;
         if !is_routine && theirs.asked > Hlc::ZERO {

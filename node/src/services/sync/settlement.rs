@@ -221,6 +221,9 @@ impl SyncService {
             counters.purged.add(purged.dropped);
             // Other owners may hold the current values. A node that does not evict them must get them all.
             let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
+            if is_creditor {
+                store.distrust_recall_filter();
+            }
             let capacity = store.capacity();
             if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
             {

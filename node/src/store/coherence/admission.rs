@@ -133,6 +133,7 @@ impl Store {
             if !is_foreign {
                 shard.recent.raise_horizon(slot, time);
             }
+            self.recall_filter.note_lost(hash);
             let is_parked = self.park(Located { slot, hash, key }, &entry, writer, now_ms);
             if time > self.floor_time() {
                 let write = EvictedWrite { time, version };

@@ -5,4 +5,5 @@ pub(super) mod horizon;
 pub(super) mod last_writes;
 pub(super) mod pins;
 pub(super) mod purge;
+pub(super) mod recall_filter;
 mod unproven;

@@ -127,7 +127,10 @@ impl Store {
         let mut stale = Vec::new();
         for record in shard.slot(index).records() {
             let hash = self.digest_key.key_hash(record.key());
-            if is_stale(hash, record.stamp(shard.actors()).time, record.version(shard.actors())) {
+            // Few keys are in the debt, and only their versions are worth computing.
+            if debt.keys.get(hash).is_some()
+                && is_stale(hash, record.stamp(shard.actors()).time, record.version(shard.actors()))
+            {
                 stale.push(hash);
             }
         }
@@ -138,7 +141,8 @@ impl Store {
         }
         if !shard.slot(index).on_disk.all().is_empty() {
             let mut open = shard.slot_mut(&self.digest_key, index);
-            purged.dropped += open.unlist_where(|one| is_stale(one.hash, one.epoch, one.version)) as u64;
+            purged.dropped +=
+                self.unlist_lost(&mut open, |one| is_stale(one.hash, one.epoch, one.version)) as u64;
         }
     }
 
@@ -183,6 +187,7 @@ impl Store {
     /// Prepares for slots that this node is about to hold. `clock` is this node's clock.
     pub(crate) fn gain_slots(&self, slots: &SlotSet, clock: Hlc) {
         self.is_gaining.store(true, SeqCst);
+        self.distrust_recall_filter();
         let mut oldest = Hlc::MAX;
         for slot in slots.iter().map(usize::from) {
             self.forget_evictions(slot);

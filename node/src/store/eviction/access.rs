@@ -10,22 +10,24 @@ use super::memory::EvictionPolicy;
 use super::newcomers::Newcomers;
 use super::shares::ShareIndex;
 
-/// Under LFU, the lowest bits are a small use count, and the record with the lowest count is evicted. The
-/// count rises and falls quickly, so current use soon outweighs past use.
-pub(in crate::store) const USES: u16 = 0b111;
+/// Under LFU, the lowest bits are a small use count. As in CLOCK, it falls whenever a sample passes the record, and
+/// records at zero are evicted.
+const USES: u16 = 0b111;
+/// The lowest count of a settled key that has just been used. Recent use thus counts for more than frequent use.
+const USES_AFTER_USE: u16 = 4;
+/// The count of a key that has returned soon after its eviction.
+const USES_AFTER_RETURN: u16 = 2;
 /// The next bit is set while a record is a [newcomer](Newcomers).
 const NEWCOMER: u16 = 1 << 3;
 /// The remaining bits are the frequency that is reported to clients, on its own scale.
 const FREQUENCY_SHIFT: u32 = 4;
-/// Average number of eviction samples that a record survives before its use count drops by one.
-const USE_DECAY_SAMPLES: u64 = 16;
 /// The frequency that a new key begins with, as in Redis.
 const NEW_KEY_FREQUENCY: u16 = 5;
 /// Controls how slowly the frequency rises. A frequency of n above the initial one rises with a chance of 1
 /// in `LOG_FACTOR * n + 1`.
 const LOG_FACTOR: u64 = 2;
 /// Average number of eviction samples before the frequency drops by one.
-const FREQUENCY_DECAY_SAMPLES: u64 = 96;
+const FREQUENCY_DECAY_SAMPLES: u64 = 48;
 /// Accesses to one shard between two ticks, as a multiple of its records. With 256 shards, the store ticks
 /// once per `records / 128` accesses.
 const USES_PER_TICK: usize = 2;
@@ -125,22 +127,27 @@ impl Usage {
         }
     }
 
-    /// Returns the access bits of a record that was just created, or has returned after an eviction.
+    /// Returns the access bits of a record of `bytes` that was just created, or has returned after an eviction.
     /// `records` is the shard's record count. Creation counts as an access, or all records created since the
     /// last read would look equally old.
-    pub(in crate::store) fn created(&mut self, slot: usize, hash: u64, records: usize, now_ms: u64) -> u16 {
+    pub(in crate::store) fn created(
+        &mut self,
+        slot: usize,
+        hash: u64,
+        bytes: usize,
+        records: usize,
+        now_ms: u64,
+    ) -> u16 {
         match self.policy {
             EvictionPolicy::AllKeysLru => self.used(0, true, records, now_ms),
-            EvictionPolicy::AllKeysLfu => match self.ghosts.take(hash) {
-                Some((uses, victim)) => {
-                    victim.into_iter().for_each(|victim| self.newcomers.note_returned(victim));
-                    NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | USES.min(uses + 1)
+            EvictionPolicy::AllKeysLfu => {
+                let ghost = self.ghosts.take(hash);
+                if ghost.is_some_and(|ghost| self.newcomers.probation().handle_return(ghost)) {
+                    return NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | USES_AFTER_RETURN;
                 }
-                None => {
-                    self.newcomers.push(slot, hash);
-                    NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | NEWCOMER
-                }
-            },
+                self.newcomers.push(slot, hash, bytes);
+                NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | NEWCOMER
+            }
             EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => 0,
         }
     }
@@ -163,7 +170,9 @@ impl Usage {
                 let frequency = access >> FREQUENCY_SHIFT;
                 let above = u64::from(frequency.saturating_sub(NEW_KEY_FREQUENCY));
                 let rises = frequency < u16::MAX >> FREQUENCY_SHIFT && self.chance(above * LOG_FACTOR + 1);
-                access + u16::from(access & USES < USES) + (u16::from(rises) << FREQUENCY_SHIFT)
+                let least = if access & NEWCOMER == 0 { USES_AFTER_USE } else { 1 };
+                let uses = ((access & USES) + 1).clamp(least, USES);
+                (access & !USES | uses) + (u16::from(rises) << FREQUENCY_SHIFT)
             }
             // The time of the last change is known anyway.
             EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl if changed => 0,
@@ -210,18 +219,24 @@ impl Usage {
         }
     }
 
-    /// Remembers the use count of an evicted key. `records` is the shard's record count.
-    pub(in crate::store) fn evicted(&mut self, hash: u64, access: u16, records: usize) {
+    /// Remembers an evicted key. `records` is the shard's record count.
+    pub(in crate::store) fn evicted(&mut self, hash: u64, records: usize) {
         if self.policy == EvictionPolicy::AllKeysLfu {
-            self.ghosts.insert(hash, access & USES, Some(self.newcomers.note_evicted(hash)), records);
+            self.ghosts.insert(hash, self.newcomers.handle_eviction(hash), records);
         }
     }
 
-    /// Remembers the use count that another owner has hinted for an absent key.
-    pub(in crate::store) fn record_hinted_uses(&mut self, hash: u64, uses: u16, records: usize) {
+    /// Remembers that another owner has reported a read of an absent key.
+    pub(in crate::store) fn note_read_elsewhere(&mut self, hash: u64, records: usize) {
         if self.policy == EvictionPolicy::AllKeysLfu {
-            self.ghosts.insert(hash, uses & USES, None, records);
+            self.ghosts.insert(hash, self.newcomers.probation().ghost_in_use(), records);
         }
+    }
+
+    /// Remembers that an absent key has changed at another owner.
+    pub(in crate::store) fn note_changed_elsewhere(&mut self, hash: u64, records: usize) {
+        self.ghosts.insert(hash, self.newcomers.probation().ghost_in_use(), records);
+        self.ghosts.mark_held_elsewhere(hash);
     }
 
     /// Bytes of heap that count towards the limit.
@@ -241,14 +256,18 @@ impl Usage {
         KeyUse::Idle(Duration::from_millis(idle_ms.min(unchanged_ms)))
     }
 
-    /// Returns a record's access bits after it was sampled for eviction.
+    /// Returns a record's access bits after a sample has passed it.
     pub(in crate::store) fn looked_at(&mut self, access: u16) -> u16 {
-        if self.policy != EvictionPolicy::AllKeysLfu {
-            return access;
-        }
-        let forgets = access & USES > 0 && self.chance(USE_DECAY_SAMPLES);
-        let falls = access >> FREQUENCY_SHIFT > 0 && self.chance(FREQUENCY_DECAY_SAMPLES);
-        access - u16::from(forgets) - (u16::from(falls) << FREQUENCY_SHIFT)
+        let falls = self.policy == EvictionPolicy::AllKeysLfu && access & USES > 0;
+        self.with_aged_frequency(access) - u16::from(falls)
+    }
+
+    /// Like [`looked_at`](Self::looked_at), but leaves the use count alone.
+    pub(in crate::store) fn with_aged_frequency(&mut self, access: u16) -> u16 {
+        let falls = self.policy == EvictionPolicy::AllKeysLfu
+            && access >> FREQUENCY_SHIFT > 0
+            && self.chance(FREQUENCY_DECAY_SAMPLES);
+        access - (u16::from(falls) << FREQUENCY_SHIFT)
     }
 
     /// Returns the newcomer queue, which only LFU uses.
@@ -287,10 +306,17 @@ impl Usage {
     }
 }
 
-/// Returns a newcomer's access bits without the newcomer flag, and whether it was used since it arrived.
-/// Returns `None` for other records.
+/// Returns a newcomer's access bits after its probation, and whether it was used since it arrived. Returns `None` for
+/// other records. Several uses count as one, because those of a new key often belong to one request.
 pub(in crate::store) fn settled(access: u16) -> Option<(u16, bool)> {
-    (access & NEWCOMER != 0).then_some((access & !NEWCOMER, access & USES > 0))
+    let was_used = access & USES > 0;
+    let uses = if was_used { USES_AFTER_USE } else { 0 };
+    (access & NEWCOMER != 0).then_some((access & !(NEWCOMER | USES) | uses, was_used))
+}
+
+/// Returns whether a record was used since it arrived, or may have been: only LFU counts uses.
+pub(in crate::store) fn may_have_been_used(policy: EvictionPolicy, access: u16) -> bool {
+    policy != EvictionPolicy::AllKeysLfu || access >> FREQUENCY_SHIFT > NEW_KEY_FREQUENCY
 }
 
 /// Number of distinct read times. Zero is reserved, and means that the record was not read since its last
@@ -327,7 +353,7 @@ mod tests {
         for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileTtl] {
             let mut usage = usage(policy);
             let start_ms = 1_700_000_000_123;
-            let created = usage.created(0, 0, 1, start_ms);
+            let created = usage.created(0, 0, 100, 1, start_ms);
             for later_ms in [0, 1, 2_999, 86_400_000, 30 * 86_400_000] {
                 assert_eq!(idle_ms(&usage, created, start_ms, start_ms + later_ms), later_ms);
             }
@@ -350,7 +376,7 @@ mod tests {
         let policy = EvictionPolicy::AllKeysLru;
         let mut usage = usage(policy);
         let start_ms = 1_700_000_000_000;
-        let created = usage.created(0, 0, 1, start_ms);
+        let created = usage.created(0, 0, 100, 1, start_ms);
         assert_eq!(idle_ms(&usage, created, start_ms, start_ms + 60_000), 0, "nothing else was used");
         let mut latest = created;
         for second in 1..=100 {

@@ -202,6 +202,11 @@ impl Memory {
         self.used.load(Relaxed)
     }
 
+    /// Returns the memory of the keys that have a value.
+    pub(super) fn live_bytes(&self) -> usize {
+        self.used().saturating_sub(self.dead_bytes() + self.version_bytes.load(Relaxed))
+    }
+
     pub(in crate::store) fn exceeded(&self) -> bool {
         self.used.load(Relaxed) > self.bytes_limit()
     }

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
-use super::probation::Victim;
 use crate::store::tests::{get, limited, write};
 use crate::store::{Delivery, EvictionPolicy, Hooks, Store};
 
@@ -52,12 +51,8 @@ fn keys_in_use_survive_when_the_older_newcomers_are_used_or_deleted() {
 }
 
 #[test]
-fn keys_in_use_survive_large_newcomers_within_their_share() {
+fn keys_in_use_survive_a_few_large_newcomers() {
     let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, LIMIT);
-    // Returning keys keep the flood from counting as a scan.
-    for _ in 0..100 {
-        store.memory.newcomers.probation.note_returned(Victim::Newcomer);
-    }
     assert_keys_survive_flood(&store, &mut minter, 100);
 }
 

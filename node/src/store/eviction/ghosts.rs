@@ -1,20 +1,18 @@
-//! Fingerprints of one shard's recently evicted keys. A key that comes back continues with its use count.
+//! Fingerprints of one shard's recently evicted keys. A key that comes back soon skips its probation.
 //!
 //! The table is direct-mapped and lossy. It only guides eviction, so a wrong answer costs a miss at most.
 
-use super::access::USES;
-use super::probation::Victim;
+use super::probation::{GENERATIONS, Ghost, Victim};
 
 /// Number of fingerprints per record in the shard. Each takes two bytes.
 const GHOSTS_PER_RECORD: usize = 2;
 const GHOSTS_MIN: usize = 4;
+/// The lowest bits of an entry are the generation of its eviction.
+const GENERATION: u16 = GENERATIONS as u16 - 1;
+const WAS_NEWCOMER: u16 = GENERATION + 1;
 /// Set if the key has changed at another node since, which therefore holds it.
-const HELD_ELSEWHERE: u16 = 1 << 3;
-/// How the key was evicted. Neither bit is set for a key that this node knows only from peers.
-const WAS_NEWCOMER: u16 = 1 << 4;
-const WAS_SETTLED: u16 = 1 << 5;
-const FLAGS: u16 = HELD_ELSEWHERE | WAS_NEWCOMER | WAS_SETTLED;
-const FINGERPRINT: u16 = !(USES | FLAGS);
+const HELD_ELSEWHERE: u16 = WAS_NEWCOMER << 1;
+const FINGERPRINT: u16 = !(GENERATION | WAS_NEWCOMER | HELD_ELSEWHERE);
 
 #[derive(Default)]
 pub(in crate::store) struct Ghosts {
@@ -25,28 +23,27 @@ pub(in crate::store) struct Ghosts {
 }
 
 impl Ghosts {
-    /// Remembers a key with its use count, in a shard of `records` records.
-    pub(in crate::store) fn insert(&mut self, hash: u64, uses: u16, victim: Option<Victim>, records: usize) {
+    /// Remembers a key in a shard of `records` records.
+    pub(in crate::store) fn insert(&mut self, hash: u64, ghost: Ghost, records: usize) {
         let wanted = (records * GHOSTS_PER_RECORD).max(GHOSTS_MIN);
         if !(wanted / 2..=wanted * 2).contains(&self.table.len()) {
             self.table = vec![0; wanted].into();
         }
-        let kept = self.find(hash).map_or(0, |ghost| *ghost);
+        let mark = self.find(hash).map_or(0, |known| *known & HELD_ELSEWHERE);
+        let kind = if ghost.victim == Victim::Newcomer { WAS_NEWCOMER } else { 0 };
         let place = self.place(hash);
-        let kind =
-            victim.map_or(0, |victim| if victim == Victim::Newcomer { WAS_NEWCOMER } else { WAS_SETTLED });
-        self.table[place] = fingerprint(hash) | kind | kept & FLAGS | (uses & USES).max(kept & USES);
+        self.table[place] = fingerprint(hash) | mark | kind | u16::from(ghost.generation);
     }
 
-    /// Forgets a key and returns its use count, and how it was evicted.
-    pub(in crate::store) fn take(&mut self, hash: u64) -> Option<(u16, Option<Victim>)> {
-        let ghost = std::mem::take(self.find(hash)?);
-        let kinds = [(WAS_NEWCOMER, Victim::Newcomer), (WAS_SETTLED, Victim::Settled)];
-        Some((ghost & USES, kinds.into_iter().find(|(bit, _)| ghost & bit != 0).map(|(_, victim)| victim)))
+    /// Forgets a key, and returns how it was evicted.
+    pub(in crate::store) fn take(&mut self, hash: u64) -> Option<Ghost> {
+        let bits = std::mem::take(self.find(hash)?);
+        let victim = if bits & WAS_NEWCOMER == 0 { Victim::Settled } else { Victim::Newcomer };
+        Some(Ghost { victim, generation: (bits & GENERATION) as u8 })
     }
 
-    pub(in crate::store) fn mark_held_elsewhere(&mut self, hash: u64, records: usize) {
-        self.insert(hash, 0, None, records);
+    /// Marks a key that has just been inserted.
+    pub(in crate::store) fn mark_held_elsewhere(&mut self, hash: u64) {
         self.find(hash).into_iter().for_each(|ghost| *ghost |= HELD_ELSEWHERE);
         self.has_marks = true;
     }
@@ -82,5 +79,5 @@ impl Ghosts {
 }
 
 fn fingerprint(hash: u64) -> u16 {
-    (hash as u16 & FINGERPRINT).max(WAS_SETTLED << 1)
+    (hash as u16 & FINGERPRINT).max(HELD_ELSEWHERE << 1)
 }

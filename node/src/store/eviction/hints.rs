@@ -102,7 +102,10 @@ impl Store {
                 let bytes = shard.counts().bytes;
                 let is_held = shard.apply_hint(&self.digest_key, slot % SLOTS_PER_SHARD, *hint, now_ms);
                 self.memory.grew(bytes, shard.counts().bytes);
-                absent.extend((!is_held && *uses >= USES_TO_FETCH).then_some(*at));
+                if !is_held {
+                    self.recall_filter.note_lost(at.hash);
+                    absent.extend((*uses >= USES_TO_FETCH).then_some(*at));
+                }
             }
         }
         self.keep_within_limit();

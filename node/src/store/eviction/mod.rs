@@ -267,7 +267,7 @@ impl Store {
             }
             let Some(slot) = shard.next_slot_with_versions() else { continue };
             self.memory.version_hand.store(index + 1, Relaxed);
-            let dropped = shard.slot_mut(&self.digest_key, slot).unlist_where(which);
+            let dropped = self.unlist_lost(&mut shard.slot_mut(&self.digest_key, slot), which);
             self.memory.note_unlisted(dropped);
             return dropped > 0;
         }
@@ -312,5 +312,7 @@ impl Store {
 
 #[cfg(test)]
 mod flood_tests;
+#[cfg(test)]
+mod hit_ratio_tests;
 #[cfg(test)]
 mod tests;

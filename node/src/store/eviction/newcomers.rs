@@ -5,11 +5,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
-use super::probation::{Probation, Victim};
+use super::probation::{Ghost, Probation, Victim};
 use super::victims::BATCH_VICTIMS;
 
 /// A shard tracks this many newcomers beyond its share.
 const LEAST: usize = 64;
+/// The unit of a newcomer's size.
+const UNIT_BYTES: usize = 32;
+/// The memory of an entry apart from its key and value.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The location of a newcomer.
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +21,8 @@ pub(in crate::store) struct Newcomer {
     pub(in crate::store) hash: u64,
     /// The number of newcomers that arrived before this one, in all shards.
     number: u32,
+    /// Its size when it arrived.
+    units: u16,
     pub(in crate::store) slot: u8,
 }
 
@@ -25,9 +31,17 @@ pub(in crate::store) struct Newcomer {
 pub(in crate::store) struct NewcomerCounts {
     /// The current number of newcomers.
     pub(in crate::store) present: AtomicUsize,
+    units: AtomicUsize,
     /// The total number of arrivals. It wraps around.
     come: AtomicU32,
     pub(in crate::store) probation: Probation,
+}
+
+impl NewcomerCounts {
+    /// Returns whether the newcomers take more than their share of `bytes`.
+    pub(super) fn exceed_share_of(&self, bytes: usize) -> bool {
+        self.units.load(Relaxed) * UNIT_BYTES > self.probation.share_of(bytes)
+    }
 }
 
 /// The newcomers of one shard, oldest first. The queue may hold removed keys and duplicates.
@@ -43,14 +57,21 @@ impl Newcomers {
         Self { queue: VecDeque::new(), latest: 0, counts }
     }
 
-    pub(in crate::store) fn push(&mut self, slot: usize, hash: u64) {
-        // The slot fits into a `u8`, because a shard has fewer than 256 slots.
+    pub(super) fn probation(&self) -> &Probation {
+        &self.counts.probation
+    }
+
+    /// Adds a key whose name and value take `bytes`.
+    pub(in crate::store) fn push(&mut self, slot: usize, hash: u64, bytes: usize) {
+        let units = u16::try_from((bytes + ENTRY_OVERHEAD_BYTES) / UNIT_BYTES).unwrap_or(u16::MAX);
         let number = self.counts.come.fetch_add(1, Relaxed);
         if self.queue.len() == self.queue.capacity() {
             // Doubling would waste memory that counts towards the limit.
             self.queue.reserve_exact(self.queue.len() / 8 + 2);
         }
-        self.queue.push_back(Newcomer { hash, number, slot: slot as u8 });
+        // The slot fits into a `u8`, because a shard has fewer than 256 slots.
+        self.queue.push_back(Newcomer { hash, number, units, slot: slot as u8 });
+        self.counts.units.fetch_add(units.into(), Relaxed);
         self.counts.present.fetch_add(1, Relaxed);
     }
 
@@ -66,6 +87,7 @@ impl Newcomers {
     pub(in crate::store) fn pop(&mut self, records: usize) -> Option<Newcomer> {
         let oldest = self.queue.pop_front()?;
         self.counts.present.fetch_sub(1, Relaxed);
+        self.counts.units.fetch_sub(oldest.units.into(), Relaxed);
         self.latest = oldest.hash;
         let spare = (records / 16).min(BATCH_VICTIMS);
         if self.queue.len() * 3 / 2 + 4 + spare < self.queue.capacity() {
@@ -81,18 +103,12 @@ impl Newcomers {
 
     /// Returns whether the queue is longer than is worth its memory in a shard of `records` records.
     pub(in crate::store) fn is_oversized(&self, records: usize) -> bool {
-        self.queue.len() > LEAST + self.counts.probation.tracked(records)
+        self.queue.len() > LEAST + records / 16 + self.probation().share_of(records)
     }
 
-    /// Counts the eviction of a key and returns its kind. An unused newcomer is evicted right after it has left the queue.
-    pub(in crate::store) fn note_evicted(&self, hash: u64) -> Victim {
-        let victim = if hash == self.latest { Victim::Newcomer } else { Victim::Settled };
-        self.counts.probation.note_evicted(victim);
-        victim
-    }
-
-    pub(in crate::store) fn note_returned(&self, victim: Victim) {
-        self.counts.probation.note_returned(victim);
+    /// Counts the eviction of a key. An unused newcomer is evicted right after it has left the queue.
+    pub(super) fn handle_eviction(&self, hash: u64) -> Ghost {
+        self.probation().handle_eviction(if hash == self.latest { Victim::Newcomer } else { Victim::Settled })
     }
 
     /// Returns the heap size in bytes.

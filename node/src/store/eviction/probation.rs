@@ -1,22 +1,31 @@
 //! Adapts the share of the cache that the [newcomers](super::newcomers) may take.
 //!
 //! A small share suits workloads with stable popularity, and a large share suits keys that are popular only
-//! briefly. As in ARC, the share adapts to evicted keys that return: it grows while evicted newcomers return
-//! more often than other evicted keys.
+//! briefly. A key that returns just after its eviction would have been a hit if its kind had a little more room. As in
+//! ARC, each such key therefore moves the share in favour of its kind.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Denominator of the share. The share is at least one part.
-const PARTS: usize = 64;
-const PARTS_MAX: usize = 28;
-/// Number of one-part adjustments of the share per full turnover of the cache.
-const STEPS_PER_TURNOVER: usize = 16;
-const EVICTIONS_PER_STEP_MIN: usize = 16;
-/// Each step reduces the event counts by `1 / DECAY`.
-const DECAY: usize = 8;
-/// If at most `1 / SCAN_RETURNS` of the evicted newcomers return, they are treated as a scan and get the
-/// smallest share.
-const SCAN_RETURNS: usize = 256;
+/// The whole cache, in the fixed-point unit of shares.
+const WHOLE: u64 = 1 << 40;
+const SHARE_MIN: u64 = WHOLE / 32;
+const SHARE_INITIAL: u64 = WHOLE / 10;
+const SHARE_MAX: u64 = WHOLE / 4 * 3;
+/// The number of entries by which a returning newcomer raises the share.
+const STEP_ENTRIES: u64 = 14;
+/// Longer steps would make the share of a small cache follow chance.
+const STEP_MAX: u64 = WHOLE / 64;
+/// The share falls by one entry for this many evicted newcomers, so that a long scan ends with the smallest share.
+const EVICTIONS_PER_LOST_ENTRY: u64 = 64;
+
+/// The evictions of one kind that make a generation, as a share of the cache.
+const GENERATION: u64 = WHOLE / 8;
+/// The number of generations that are told apart.
+pub(super) const GENERATIONS: u8 = 32;
+/// A key that returns within this many generations moves the share.
+const RECENT_GENERATIONS: u8 = 2;
+/// A key that returns later is a newcomer again. Otherwise a loop over too many keys would displace those in use.
+const REMEMBERED_GENERATIONS: u8 = 10;
 
 /// Whether an evicted key was still a newcomer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,72 +34,76 @@ pub(in crate::store) enum Victim {
     Settled,
 }
 
-/// Recent evictions and returns for each kind of [`Victim`]. Updates lost in a race are harmless.
+/// How and when a key was evicted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) struct Ghost {
+    pub(super) victim: Victim,
+    pub(super) generation: u8,
+}
+
+/// The share, and the evictions of each kind of [`Victim`]. Updates lost in a race are harmless.
 #[derive(Debug)]
 pub(in crate::store) struct Probation {
-    parts: AtomicUsize,
-    evicted: [AtomicUsize; 2],
-    returned: [AtomicUsize; 2],
-    since_step: AtomicUsize,
+    share: AtomicU64,
+    /// The share that one entry takes.
+    entry: AtomicU64,
+    /// The sum of the shares of all victims. It wraps around.
+    evicted: [AtomicU64; 2],
 }
 
 impl Default for Probation {
-    /// The share starts at its largest, because a cache that has just filled knows little about popularity.
     fn default() -> Self {
-        Self {
-            parts: AtomicUsize::new(PARTS_MAX),
-            evicted: Default::default(),
-            returned: Default::default(),
-            since_step: Default::default(),
-        }
+        Self { share: AtomicU64::new(SHARE_INITIAL), entry: AtomicU64::new(0), evicted: Default::default() }
     }
 }
 
 impl Probation {
-    pub(in crate::store) fn note_evicted(&self, victim: Victim) {
-        self.evicted[victim as usize].fetch_add(1, Relaxed);
+    /// Sets the number of keys in the full cache.
+    pub(super) fn set_entries(&self, entries: usize) {
+        self.entry.store(WHOLE / entries.max(1) as u64, Relaxed);
     }
 
-    pub(in crate::store) fn note_returned(&self, victim: Victim) {
-        self.returned[victim as usize].fetch_add(1, Relaxed);
+    /// Returns the newcomers' share of an amount.
+    pub(super) fn share_of(&self, amount: usize) -> usize {
+        (amount as u128 * u128::from(self.share.load(Relaxed)) / u128::from(WHOLE)) as usize
     }
 
-    /// Returns how many newcomers are worth tracking in a cache with `records` records.
-    pub(in crate::store) fn tracked(&self, records: usize) -> usize {
-        records * (self.parts.load(Relaxed) + 4) / PARTS
-    }
-
-    /// Returns the maximum number of newcomers in a cache with `records` records. Each call counts as one eviction.
-    pub(in crate::store) fn next_limit(&self, records: usize) -> usize {
-        if self.since_step.fetch_add(1, Relaxed) >= (records / STEPS_PER_TURNOVER).max(EVICTIONS_PER_STEP_MIN)
-        {
-            self.since_step.store(0, Relaxed);
-            self.step();
+    pub(super) fn handle_eviction(&self, victim: Victim) -> Ghost {
+        let entry = self.entry.load(Relaxed);
+        let evicted = &self.evicted[victim as usize];
+        evicted.store(evicted.load(Relaxed).wrapping_add(entry), Relaxed);
+        if victim == Victim::Newcomer {
+            self.shrink(entry / EVICTIONS_PER_LOST_ENTRY);
         }
-        let [evicted, returned] =
-            [&self.evicted, &self.returned].map(|counts| counts[Victim::Newcomer as usize].load(Relaxed));
-        let is_scan = returned * SCAN_RETURNS <= evicted;
-        records * if is_scan { 1 } else { self.parts.load(Relaxed) } / PARTS
+        Ghost { victim, generation: self.generation(victim) }
     }
 
-    /// Counts the evictions that followed one call of [`next_limit`](Self::next_limit), beyond the first.
-    pub(in crate::store) fn count_further(&self, evictions: usize) {
-        self.since_step.fetch_add(evictions, Relaxed);
+    /// Returns the ghost of a key that is in use at another owner. Its return says nothing about the share.
+    pub(super) fn ghost_in_use(&self) -> Ghost {
+        let generation = self.generation(Victim::Settled).wrapping_sub(RECENT_GENERATIONS) % GENERATIONS;
+        Ghost { victim: Victim::Settled, generation }
     }
 
-    fn step(&self) {
-        let decay = |count: &AtomicUsize| {
-            let before = count.load(Relaxed);
-            count.store(before - before.div_ceil(DECAY), Relaxed);
-            before as u128
-        };
-        let [new_evicted, settled_evicted] = self.evicted.each_ref().map(decay);
-        let [new_returned, settled_returned] = self.returned.each_ref().map(decay);
-        // Newcomers must return 25% more often, because a retained settled key is likely to be read more than
-        // once.
-        let grows = 4 * new_returned * settled_evicted >= 5 * settled_returned * new_evicted;
-        let parts = self.parts.load(Relaxed);
-        self.parts.store(if grows { parts + 1 } else { parts - 1 }.clamp(1, PARTS_MAX), Relaxed);
+    /// Adapts the share to a key that has returned. Returns whether that was soon enough to skip the probation.
+    pub(super) fn handle_return(&self, ghost: Ghost) -> bool {
+        let age = self.generation(ghost.victim).wrapping_sub(ghost.generation) % GENERATIONS;
+        if age < RECENT_GENERATIONS {
+            let step = STEP_MAX.min(STEP_ENTRIES * self.entry.load(Relaxed));
+            match ghost.victim {
+                Victim::Newcomer => self.share.store(SHARE_MAX.min(self.share.load(Relaxed) + step), Relaxed),
+                // A settled key that stays is likely to be read more than once.
+                Victim::Settled => self.shrink(step + step / 2),
+            }
+        }
+        age < REMEMBERED_GENERATIONS
+    }
+
+    fn shrink(&self, step: u64) {
+        self.share.store(SHARE_MIN.max(self.share.load(Relaxed).saturating_sub(step)), Relaxed);
+    }
+
+    fn generation(&self, victim: Victim) -> u8 {
+        (self.evicted[victim as usize].load(Relaxed) / GENERATION) as u8 % GENERATIONS
     }
 }
 
@@ -98,35 +111,53 @@ impl Probation {
 mod tests {
     use super::*;
 
-    const RECORDS: usize = 6_400;
+    const ENTRIES: usize = 6_400;
 
-    /// Evicts both kinds alternately for four turnovers. One in `newcomers` evicted newcomers returns, and
-    /// one in `settled` settled keys.
-    fn limit_after(probation: &Probation, newcomers: usize, settled: usize) -> usize {
-        let mut limit = 0;
-        for number in 1..=2 * RECORDS {
+    fn full_cache() -> Probation {
+        let probation = Probation::default();
+        probation.set_entries(ENTRIES);
+        probation
+    }
+
+    /// Evicts both kinds alternately for four turnovers, and returns the share in entries. One in `newcomers` evicted
+    /// newcomers returns at once, and one in `settled` settled keys.
+    fn share_after(probation: &Probation, newcomers: usize, settled: usize) -> usize {
+        for number in 1..=2 * ENTRIES {
             for (victim, returns_every) in [(Victim::Newcomer, newcomers), (Victim::Settled, settled)] {
-                limit = probation.next_limit(RECORDS);
-                probation.note_evicted(victim);
+                let ghost = probation.handle_eviction(victim);
                 if number % returns_every == 0 {
-                    probation.note_returned(victim);
+                    assert!(probation.handle_return(ghost));
                 }
             }
         }
-        limit
+        probation.share_of(ENTRIES)
     }
 
     #[test]
-    fn the_share_follows_the_kind_of_key_that_returns_more_often() {
-        let probation = Probation::default();
-        assert_eq!(limit_after(&probation, 10, 5), RECORDS / PARTS);
-        assert_eq!(limit_after(&probation, 5, 10), RECORDS * PARTS_MAX / PARTS);
+    fn share_follows_the_kind_of_key_that_returns_more_often() {
+        let probation = full_cache();
+        assert_eq!(share_after(&probation, 10, 5), ENTRIES / 32);
+        assert!(share_after(&probation, 5, 10) > ENTRIES / 100 * 70);
     }
 
     #[test]
-    fn a_scan_gets_the_smallest_share_from_the_start() {
-        let probation = Probation::default();
-        assert_eq!(probation.next_limit(RECORDS), RECORDS / PARTS);
-        assert_eq!(limit_after(&probation, usize::MAX, usize::MAX), RECORDS / PARTS);
+    fn scan_ends_with_the_smallest_share() {
+        let probation = full_cache();
+        (0..5 * ENTRIES).for_each(|_| _ = probation.handle_eviction(Victim::Newcomer));
+        assert_eq!(probation.share_of(ENTRIES), ENTRIES / 32);
+    }
+
+    #[test]
+    fn late_return_leaves_the_share_alone_and_a_very_late_one_is_a_newcomer() {
+        for (evictions, is_remembered) in [(ENTRIES / 2, true), (2 * ENTRIES, false)] {
+            let probation = full_cache();
+            let ghost = probation.handle_eviction(Victim::Settled);
+            (0..evictions).for_each(|_| _ = probation.handle_eviction(Victim::Settled));
+            let share = probation.share_of(ENTRIES);
+
+            assert_eq!(probation.handle_return(ghost), is_remembered);
+            assert!(probation.handle_return(probation.ghost_in_use()));
+            assert_eq!(probation.share_of(ENTRIES), share);
+        }
     }
 }

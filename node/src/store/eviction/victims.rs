@@ -2,11 +2,12 @@
 //!
 //! A sample is a run of consecutive records, starting where the last sample ended, and those with the lowest rank
 //! are evicted. Keys are hashed, so consecutive records are a random sample. Every record is sampled equally often.
-//! Under LFU, newcomers are evicted first if they exceed their share and were not used since they arrived. They
-//! are also evicted instead of a single victim that is used repeatedly.
+//! Under LFU, newcomers are evicted first if they exceed their share and were not used since they arrived. A sample
+//! lowers the use counts that it passes, and ends once it has found enough records at zero.
 //!
 //! A large store evicts a batch at a time. The victims then share a lock, and their cache misses overlap.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
@@ -15,7 +16,7 @@ use super::memory::EvictionPolicy;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::prefetch::prefetch_ghost;
 use crate::store::layout::record::Record;
-use crate::store::layout::shard::{Candidate, Shard};
+use crate::store::layout::shard::{Candidate, SeeRecord, Shard};
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 /// Maximum number of victims in a batch.
@@ -24,8 +25,6 @@ pub(super) const BATCH_VICTIMS: usize = 16;
 const BATCH_SHARE: usize = 512;
 /// Maximum number of samples taken while all candidates have changes that peers lack.
 const SAMPLES_LIMIT: usize = 4;
-/// Under LFU, a key with this use count is worth more than an unused newcomer.
-const REPEATED_USES: u64 = 2;
 
 /// The shape of a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,14 +32,12 @@ struct Sampling {
     records: usize,
     /// The number of those records that come from a shard of average size.
     per_shard: usize,
-    /// How often each record ages. Use counts decay by the same amount per victim in every kind of sample.
-    ageing: usize,
 }
 
 /// The sample for one victim.
-const SINGLE: Sampling = Sampling { records: 16, per_shard: 6, ageing: 1 };
+const SINGLE: Sampling = Sampling { records: 16, per_shard: 6 };
 /// The lowest ranks of a large sample vary less than the lowest of a small one, so a victim needs half the records.
-const BATCH: Sampling = Sampling { records: 8 * BATCH_VICTIMS, per_shard: 48, ageing: 2 };
+const BATCH: Sampling = Sampling { records: 8 * BATCH_VICTIMS, per_shard: 48 };
 
 /// The best eviction candidates in a sample for one victim.
 #[derive(Default)]
@@ -60,10 +57,32 @@ struct Quota {
 
 type Candidates = SmallVec<[Candidate; BATCH_VICTIMS]>;
 
-/// Removes the last of the candidates with the highest rank.
-fn remove_highest(candidates: &mut Candidates) {
-    if let Some(highest) = (0..candidates.len()).max_by_key(|at| candidates[*at].rank) {
-        candidates.remove(highest);
+/// The candidates with the lowest ranks for one batch. They stay in the order of the sample, which groups them by shard.
+#[derive(Default)]
+struct Batch {
+    candidates: Candidates,
+    highest_rank: u64,
+}
+
+impl Batch {
+    fn has_room_for(&self, rank: u64) -> bool {
+        self.candidates.len() < BATCH_VICTIMS || rank < self.highest_rank
+    }
+
+    fn push(&mut self, candidate: Candidate) {
+        if self.candidates.len() == BATCH_VICTIMS {
+            self.remove_highest();
+        }
+        self.candidates.push(candidate);
+        self.highest_rank = self.highest_rank.max(candidate.rank);
+    }
+
+    /// Removes the last of the candidates with the highest rank.
+    fn remove_highest(&mut self) {
+        if let Some(highest) = self.candidates.iter().rposition(|one| one.rank == self.highest_rank) {
+            self.candidates.remove(highest);
+        }
+        self.highest_rank = self.candidates.iter().map(|one| one.rank).max().unwrap_or(0);
     }
 }
 
@@ -86,41 +105,44 @@ impl Store {
             bytes_left: self.memory.used().saturating_sub(bytes_limit) + bytes_limit / BATCH_SHARE,
             victims: 0,
         };
-        let probation = &self.memory.newcomers.probation;
-        let has_evicted = self.evict_newcomers_beyond(probation.next_limit(live), &mut quota)
+        self.memory.newcomers.probation.set_entries(live);
+        let has_evicted = self.evict_excess_newcomers(&mut quota)
             || quota.victims_limit > 1 && self.evict_batch(&mut quota)
-            || self.evict_one(&mut quota)
+            || self.evict_one()
             || self.evict_newcomers(0, &mut Quota { victims_limit: 1, ..quota });
-        if quota.victims > 1 {
-            probation.count_further(quota.victims - 1);
-        }
         if has_evicted {
             self.memory.note_overshoot();
         }
         has_evicted
     }
 
-    /// Evicts a candidate unless some peer may lack it, and counts the memory that this frees.
-    fn evict_within(&self, shard: &mut Shard, candidate: Candidate, quota: &mut Quota) -> bool {
+    /// Evicts a candidate, and counts the memory that this frees. A key that must be spared goes only if `is_forced`.
+    fn evict_within(
+        &self,
+        shard: &mut Shard,
+        candidate: Candidate,
+        is_forced: bool,
+        quota: &mut Quota,
+    ) -> bool {
         let before = shard.counts().bytes;
-        let is_evicted = self.evict_from(shard, candidate, false);
+        let is_evicted = self.evict_from(shard, candidate, is_forced);
         quota.bytes_left = quota.bytes_left.saturating_sub(before.saturating_sub(shard.counts().bytes));
         is_evicted
     }
 
-    /// Looks for unused newcomers to evict while more than `limit` are queued. Returns whether it found any.
+    /// Looks for unused newcomers to evict while they exceed their share. Returns whether it found any.
     ///
-    /// The older half of the queue may hold only used and deleted keys. Samples skip newcomers, so giving up then
+    /// The oldest part of the queue may hold only used and deleted keys. Samples skip newcomers, so giving up then
     /// could leave the used keys as the only candidates.
-    fn evict_newcomers_beyond(&self, limit: usize, quota: &mut Quota) -> bool {
+    fn evict_excess_newcomers(&self, quota: &mut Quota) -> bool {
         let mut before = usize::MAX;
         loop {
             let newcomers = self.memory.newcomers.present.load(Relaxed);
-            if newcomers <= limit || newcomers >= before {
+            if newcomers >= before || !self.memory.newcomers.exceed_share_of(self.memory.live_bytes()) {
                 return false;
             }
-            // Keep the most recent newcomers, because a request may be about to use them.
-            let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
+            // Each shard has its own queue, so only the oldest quarter of all newcomers may go.
+            let later = u32::try_from(newcomers * 3 / 4).unwrap_or(u32::MAX).max(1);
             if self.evict_newcomers(later, quota) {
                 return true;
             }
@@ -148,45 +170,43 @@ impl Store {
                 && let Some(candidate) = shard.settle_newcomer(&self.digest_key, later)
             {
                 let slot = index * SLOTS_PER_SHARD + candidate.slot;
-                self.evict_within(&mut shard, Candidate { slot, ..candidate }, quota);
+                self.evict_within(&mut shard, Candidate { slot, ..candidate }, false, quota);
                 quota.victims += 1;
             }
             quota.victims > 0
         })
     }
 
-    /// Evicts the lowest ranks of one large sample, except keys that must be spared. Returns whether it evicted any.
+    /// Evicts the lowest ranks of one large sample. Keys that must be spared go only if the sample has no others, because
+    /// the memory limit takes priority. Returns whether it evicted any.
     fn evict_batch(&self, quota: &mut Quota) -> bool {
-        // The candidates stay in the order of the sample, which groups them by shard.
-        let mut lowest = Candidates::new();
-        let mut highest_rank = 0;
-        let looked = self.visit_sample(BATCH, &mut |rank, slot, record, actors| {
-            let is_full = lowest.len() == BATCH_VICTIMS;
-            if is_full && rank >= highest_rank {
-                return;
+        let mut unspared = Batch::default();
+        let mut spared = Batch::default();
+        let looked = self.visit_sample(BATCH, BATCH_VICTIMS, &mut |rank, slot, record, actors| {
+            if unspared.has_room_for(rank) {
+                let candidate = Candidate { rank, slot, hash: self.digest_key.key_hash(record.key()) };
+                let batch = if self.is_spared(slot, record, actors) { &mut spared } else { &mut unspared };
+                if batch.has_room_for(rank) && !self.is_unevictable(record.key(), candidate.hash) {
+                    batch.push(candidate);
+                }
             }
-            let key = record.key();
-            let hash = self.digest_key.key_hash(record.key());
-            if self.is_unevictable(key, hash) || self.is_spared(slot, record, actors) {
-                return;
-            }
-            if is_full {
-                remove_highest(&mut lowest);
-            }
-            lowest.push(Candidate { rank, slot, hash });
-            highest_rank = lowest.iter().map(|candidate| candidate.rank).max().unwrap_or(rank);
+            if unspared.has_room_for(0) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        // The sample is short if few keys may be evicted.
-        while lowest.len() > (looked * BATCH_VICTIMS).div_ceil(BATCH.records) {
-            remove_highest(&mut lowest);
+        let is_forced = unspared.candidates.is_empty();
+        let mut batch = if is_forced { spared } else { unspared };
+        // The sample is short if few keys may be evicted. Under LFU, the use counts must have time to fall.
+        let is_lfu = self.memory.limit.policy == EvictionPolicy::AllKeysLfu;
+        let records_per_victim = if is_lfu { SINGLE.records } else { BATCH.records / BATCH_VICTIMS };
+        while batch.highest_rank > 0 && batch.candidates.len() > looked.div_ceil(records_per_victim) {
+            batch.remove_highest();
         }
         for candidates in
-            lowest.chunk_by(|one, next| one.slot / SLOTS_PER_SHARD == next.slot / SLOTS_PER_SHARD)
+            batch.candidates.chunk_by(|one, next| one.slot / SLOTS_PER_SHARD == next.slot / SLOTS_PER_SHARD)
         {
             let mut shard = self.lock(candidates[0].slot / SLOTS_PER_SHARD);
             candidates.iter().for_each(|candidate| prefetch_ghost(&shard, candidate.hash));
             for candidate in candidates {
-                if quota.is_open() && self.evict_within(&mut shard, *candidate, quota) {
+                if quota.is_open() && self.evict_within(&mut shard, *candidate, is_forced, quota) {
                     quota.victims += 1;
                 }
             }
@@ -196,15 +216,13 @@ impl Store {
 
     /// Evicts the best candidate of a small sample. Returns whether there was one: if another thread evicted it
     /// first, memory was freed all the same.
-    fn evict_one(&self, quota: &mut Quota) -> bool {
+    fn evict_one(&self) -> bool {
         let mut spared = None;
-        for _ in 0..SAMPLES_LIMIT {
-            let sample = self.sample();
+        for attempt in 0..SAMPLES_LIMIT {
+            // The records age once for each victim.
+            let sample = self.sample(usize::from(attempt == 0));
             if let Some(best) = sample.best {
-                // The newcomers' share counts keys, so large ones can take all memory without exceeding it.
-                if best.rank < REPEATED_USES || !self.evict_newcomers_beyond(0, quota) {
-                    self.evict(best, false);
-                }
+                self.evict(best, false);
                 return true;
             }
             spared = [spared, sample.spared].into_iter().flatten().min();
@@ -219,22 +237,22 @@ impl Store {
             || self.is_protected(record, actors)
     }
 
-    fn sample(&self) -> Sample {
+    fn sample(&self, unused_wanted: usize) -> Sample {
         let mut sample = Sample::default();
         let mut in_transit = Candidates::new();
-        self.visit_sample(SINGLE, &mut |rank, slot, record, actors| {
+        self.visit_sample(SINGLE, unused_wanted, &mut |rank, slot, record, actors| {
             let beats = |other: Option<Candidate>| other.is_none_or(|other| rank < other.rank);
             if !beats(sample.best) {
-                return;
+                return ControlFlow::Continue(());
             }
             let key = record.key();
             let candidate = Candidate { rank, slot, hash: self.digest_key.key_hash(key) };
             if self.is_unevictable(key, candidate.hash) {
-                return;
+                return ControlFlow::Continue(());
             }
             if !self.is_spared(slot, record, actors) {
                 sample.best = Some(candidate);
-                return;
+                return if rank == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
             }
             if beats(sample.spared) {
                 sample.spared = Some(candidate);
@@ -242,6 +260,7 @@ impl Store {
             if !self.is_protected(record, actors) {
                 in_transit.push(candidate);
             }
+            ControlFlow::Continue(())
         });
         // A burst of writes can fill a store of few keys. The keys in use are then the only ones that all peers have.
         in_transit.retain(|candidate| sample.best.is_some_and(|best| candidate.rank < best.rank));
@@ -251,8 +270,8 @@ impl Store {
         sample
     }
 
-    /// Passes the records of the next sample to `see`, with their rank and slot. Returns their number.
-    fn visit_sample(&self, sampling: Sampling, see: &mut dyn FnMut(u64, usize, &Record, &Actors)) -> usize {
+    /// Passes the records of the next sample to `see`, and returns their number. See [`Shard::look`].
+    fn visit_sample(&self, sampling: Sampling, mut unused_wanted: usize, see: &mut SeeRecord<'_>) -> usize {
         let mut looked = 0;
         for _ in 0..SHARDS {
             let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
@@ -262,9 +281,13 @@ impl Store {
                 continue;
             }
             let looks = self.shard_sample_size(sampling, evictable).min(sampling.records - looked);
-            looked += shard.look(looks, sampling.ageing, &mut |rank, slot, record, actors| {
-                see(rank, index * SLOTS_PER_SHARD + slot, record, actors);
+            let seen = shard.look(looks, &mut unused_wanted, &mut |rank, slot, record, actors| {
+                see(rank, index * SLOTS_PER_SHARD + slot, record, actors)
             });
+            match seen {
+                ControlFlow::Break(seen) => return looked + seen,
+                ControlFlow::Continue(seen) => looked += seen,
+            }
             if looked >= sampling.records {
                 break;
             }

@@ -84,7 +84,7 @@ impl SlotMut<'_> {
         self.keep_original(hash);
         let digest_key = self.digest_key;
         let records = self.counts.live + self.counts.dead;
-        record.set_access(self.usage.created(self.index, hash, records, now_ms));
+        record.set_access(self.usage.created(self.index, hash, record.heap_bytes(), records, now_ms));
         self.slot.cell.insert(digest_key, hash, version);
         if !record.is_live() {
             self.tombstone_queue.push(self.index, hash, version, false);

@@ -235,13 +235,13 @@ impl SlotMut<'_> {
         Some(record)
     }
 
-    /// Remembers how often an evicted key was used.
-    pub(in crate::store) fn record_ghost(&mut self, hash: u64, record: &Record) {
-        self.usage.evicted(hash, record.access(), self.counts.live);
+    /// Remembers that a key was evicted.
+    pub(in crate::store) fn record_ghost(&mut self, hash: u64) {
+        self.usage.evicted(hash, self.counts.live);
     }
 
     pub(in crate::store) fn mark_held_elsewhere(&mut self, hash: u64) {
-        self.usage.ghosts.mark_held_elsewhere(hash, self.counts.live);
+        self.usage.note_changed_elsewhere(hash, self.counts.live);
     }
 
     /// Adds an entry to the disk index.
@@ -373,13 +373,13 @@ impl Drop for Open<'_> {
             self.writes.note(writer, &entry, floor);
         }
         let records = self.counts.live + self.counts.dead;
-        let access = match self.before {
-            Some(_) => self.usage.used(self.access, has_changed, records, self.now_ms),
-            None => self.usage.created(self.slot, self.hash, records, self.now_ms),
-        };
         let writes = std::mem::take(&mut self.writes);
         let written = entry.newest().time.max(entry.stamp().time);
-        let mut record = Record::new(self.key, entry, writes, access, self.actors, self.spare.take());
+        let mut record = Record::new(self.key, entry, writes, self.access, self.actors, self.spare.take());
+        record.set_access(match self.before {
+            Some(_) => self.usage.used(self.access, has_changed, records, self.now_ms),
+            None => self.usage.created(self.slot, self.hash, record.heap_bytes(), records, self.now_ms),
+        });
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
         let weight = self.usage.shares.weight(&record);

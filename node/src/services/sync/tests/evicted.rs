@@ -1,7 +1,6 @@
 //! Tests of anti-entropy between nodes that evict.
 
 use super::*;
-use crate::cluster::slot::SLOTS;
 use crate::progress::evidence::{DirectAccess, OwnerView};
 use crate::progress::{Capacity, Confirmed};
 
@@ -39,36 +38,55 @@ fn repair_sends_a_full_node_only_unconfirmed_writes() {
         let (full, large) = full_and_large();
         set(&large, "unconfirmed", "value");
         let (from, to) = if begun_by_large { (&large, &full) } else { (&full, &large) };
-        run_scoped(from, to, SyncScope::List);
+        run_scoped(from, to, SyncScope::Full);
         assert_eq!(large.counters.sync_entries_sent.get(), 1, "begun by {}", from.node);
         assert_eq!(full.engine().get(b"unconfirmed"), Some("value".into()));
     }
 }
 
 #[test]
-fn routine_session_of_idle_nodes_lists_nothing() {
+fn routine_session_that_is_not_due_compares_nothing() {
     let (full, large) = full_and_large();
-    let report = run_scoped(&large, &full, SyncScope::Routine(None));
+    let report = run_scoped(&large, &full, SyncScope::Routine { compares: false });
     assert!(report.round_trips <= 2 && !report.shown, "{report:?}");
-    assert_eq!((report.listed, report.sent, report.received), (0, 0, 0));
-    assert_eq!(run_scoped(&large, &full, SyncScope::Routine(Some(3))).listed, 64);
+    assert_eq!((report.found, report.listed, report.sent, report.received), (0, 0, 0, 0));
+}
+
+/// Returns two nodes with 1,000 equal keys. Each has evicted 20 others, and the first has an old version of `changed`.
+fn nearly_equal() -> [Arc<Replica>; 2] {
+    let nodes = [1, 2].map(|number| engine_within(number, WRITTEN_MS, 10_000_000));
+    (0..1_040).for_each(|key| set(&nodes[1], &format!("k{key}"), "value"));
+    set(&nodes[1], "changed", "old");
+    copy_all(&nodes[1], &nodes[0]);
+    set(&nodes[1], "changed", "new");
+    (0..40).for_each(|key| nodes[key % 2].store.drop_stale(format!("k{key}").as_bytes()));
+    nodes
 }
 
 #[test]
-fn routine_sessions_list_the_groups_of_slots_in_turn() {
-    let own_turn = usize::from(slot_of(b"k")) / 64;
-    for (turn, sent) in [(own_turn, 1), (own_turn + 1, 0), (own_turn + SLOTS / 64, 1)] {
-        let [a, b] = engines();
-        set(&a, "k", "v");
-        assert_eq!(run_scoped(&a, &b, SyncScope::Routine(Some(turn))).sent, sent, "turn {turn}");
+fn routine_comparison_transfers_only_the_keys_that_both_nodes_hold() {
+    for first in [0, 1] {
+        let nodes = nearly_equal();
+
+        let report = run_scoped(&nodes[first], &nodes[1 - first], SyncScope::Routine { compares: true });
+
+        assert_eq!((report.found, report.listed, report.sent), (41, 0, 1));
+        assert_eq!(nodes[0].engine().get(b"changed"), Some("new".into()));
+        assert_eq!(nodes.each_ref().map(|node| node.store.len()), [1_021; 2]);
     }
 }
 
 #[test]
+fn routine_comparison_fetches_the_keys_that_a_node_cannot_have_evicted() {
+    let [unlimited, other] = engines();
+    set(&other, "k", "v");
+    run_scoped(&unlimited, &other, SyncScope::Routine { compares: true });
+    assert_eq!(unlimited.engine().get(b"k"), Some("v".into()));
+}
+
+#[test]
 fn routine_session_neither_fills_a_node_nor_shows_its_data() {
-    for (scope, is_whole) in
-        [(SyncScope::Compare, true), (SyncScope::List, true), (SyncScope::Routine(Some(0)), false)]
-    {
+    for (scope, is_whole) in [(SyncScope::Full, true), (SyncScope::Routine { compares: true }, false)] {
         let [a, b] = engines();
         introduce(&a, &b);
         let is_shown = run_scoped(&a, &b, scope).shown;

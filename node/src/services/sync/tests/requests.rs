@@ -52,7 +52,7 @@ fn request_sends_only_the_keys_that_were_loaded() {
     let positions = keys.map(|key| a.store.position(key.as_bytes()));
     assert!(!exchange.give(&a, positions[0]));
     keys.into_iter().for_each(|key| set(&a, key, "v"));
-    positions.into_iter().for_each(|at| exchange.differs(&a, at));
+    positions.into_iter().for_each(|at| exchange.differs(&a, at, |_| false));
     assert_eq!(exchange.positions_to_send(), positions);
     exchange.give_limit = 1;
     exchange.request(&a, 0, Instant::now());
@@ -64,7 +64,7 @@ fn large_winner_is_handed_over_without_requesting_the_loser() {
     let [a, b] = [1, 2].map(small_messages);
     let mut exchange = exchange_of(&a, &b);
     set(&a, "k", &"x".repeat(100_000));
-    exchange.differs(&a, a.store.position(b"k"));
+    exchange.differs(&a, a.store.position(b"k"), |_| false);
     assert_eq!(exchange.waiting(), 0);
     let differing = exchange.large.pop().expect("it is compared first");
     exchange.resume(&differing, Remainder::Mine);

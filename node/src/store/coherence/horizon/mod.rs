@@ -13,7 +13,7 @@ use crate::base::database::{JOURNAL, database_of};
 use crate::progress::{Doubt, EvictedWrite, Loss, OwnerCopy, RecallAnswers, RecallVerdict};
 use crate::store::apply::Located;
 use crate::store::disk_index::OnDisk;
-use crate::store::eviction::access::USES;
+use crate::store::eviction::access::may_have_been_used;
 use crate::store::layout::record::Record;
 use crate::store::layout::shard::Shard;
 use crate::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
@@ -78,7 +78,9 @@ impl Store {
         let may_be_elsewhere = || {
             !is_served
                 || here.on_disk(hash).is_some()
-                || !self.memory.is_alone.load(Relaxed) && self.has_horizon(shard, slot, key)
+                || !self.memory.is_alone.load(Relaxed)
+                    && self.has_horizon(shard, slot, key)
+                    && self.may_have_lost(shard, slot, hash)
         };
         (self.has_evicted_keys() || !is_served) && here.find(hash, key).is_none() && may_be_elsewhere()
     }
@@ -99,6 +101,12 @@ impl Store {
         };
         let has_share = || self.memory.hooks.get().is_some_and(|hooks| (hooks.has_share)(key));
         database_of(key) != JOURNAL && (by_policy() || self.memory.has_shares.load(Relaxed) && has_share())
+    }
+
+    /// Returns whether this node may have lost any entry of a slot.
+    pub(crate) fn may_have_evicted_in(&self, slot: u16) -> bool {
+        let slot = usize::from(slot);
+        self.is_eviction_enabled() && self.shard(slot).recent.horizon(slot) > Hlc::ZERO
     }
 
     /// Whether a key is absent here, and an entry of this epoch or a later one may have been evicted.
@@ -273,13 +281,11 @@ impl Store {
             self.disk().filter(|_| cause != LossCause::Stale && record.is_live() && self.held.contains(slot));
         if let Some(disk) = disk {
             let entry = record.to_entry(open.actors);
-            // Other policies count no uses.
-            let was_used =
-                self.memory.limit.policy != EvictionPolicy::AllKeysLfu || record.access() & USES > 0;
+            let was_used = may_have_been_used(self.memory.limit.policy, record.access());
             disk.offer(record.key(), hash, &entry, was_used, &self.invalidations);
             open.list(OnDisk::new(hash, &entry, database_of(record.key())));
         }
-        open.record_ghost(hash, &record);
+        open.record_ghost(hash);
         drop(open);
         self.note_lost(shard, slot, hash, &record, cause);
         self.note_lost_replacement(shard, slot, hash, &record);
@@ -323,6 +329,7 @@ impl Store {
         self.note_evictions();
         // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
         shard.recent.raise_horizon(slot, newest.time);
+        self.recall_filter.note_lost(hash);
         // Without other owners there is no confirmation to wait for.
         let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
         let at = Located { slot, hash, key: record.key() };

@@ -25,6 +25,8 @@ use crate::store::eviction::access::Usage;
 use crate::store::removal::tombstone_queue::TombstoneQueue;
 use crate::store::tag_index::ShardTags;
 
+pub(in crate::store) use sampling::SeeRecord;
+
 /// Maximum number of reserved keys. A reservation lasts microseconds, so this only has to cover the threads
 /// that work in one shard at the same time.
 const RESERVED_LIMIT: usize = 4;

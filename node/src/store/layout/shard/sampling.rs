@@ -1,5 +1,7 @@
 //! A shard's part in eviction: it samples its records, ages their use counts, and exchanges access hints.
 
+use std::ops::ControlFlow;
+
 use rumour_crdt::DigestKey;
 use rumour_crdt::reconcile::Position;
 
@@ -11,6 +13,9 @@ use crate::store::eviction::shares::ShareIndex;
 use crate::store::layout::actors::Actors;
 use crate::store::layout::prefetch::{RUN_BUCKETS, prefetch_run};
 use crate::store::layout::record::Record;
+
+/// Receives a sampled record with its rank and slot, and decides whether the sample goes on.
+pub(in crate::store) type SeeRecord<'a> = dyn FnMut(u64, usize, &Record, &Actors) -> ControlFlow<()> + 'a;
 
 impl Shard {
     /// Moves this shard's access hints into `hints`. `first` is the number of the shard's first slot.
@@ -39,20 +44,22 @@ impl Shard {
             return true;
         }
         let before = self.usage.bytes();
-        self.usage.record_hinted_uses(hash, uses, self.counts.live);
+        self.usage.note_read_elsewhere(hash, self.counts.live);
         self.counts.bytes = self.counts.bytes + self.usage.bytes() - before;
         self.slots[slot].on_disk(hash).is_some()
     }
 
-    /// Passes up to `looks` evictable records to `see` with their rank and slot, resuming where the previous call
-    /// stopped. Each record ages as if it was sampled `ageing` times. Returns the number of records, which is below
-    /// `looks` if the shard has no more.
+    /// Passes up to `looks` evictable records to `see`, resuming where the previous call stopped. Returns their number,
+    /// as a break if `see` has ended the sample.
+    ///
+    /// The records age until `unused_wanted` of them had the rank zero. Ageing beyond that would make keys in use look
+    /// unused while the unused ones must be spared.
     pub(in crate::store) fn look(
         &mut self,
         looks: usize,
-        ageing: usize,
-        see: &mut dyn FnMut(u64, usize, &Record, &Actors),
-    ) -> usize {
+        unused_wanted: &mut usize,
+        see: &mut SeeRecord<'_>,
+    ) -> ControlFlow<usize, usize> {
         let mut seen = 0;
         let mut prefetched = 0;
         let start = self.hand;
@@ -83,22 +90,25 @@ impl Shard {
                     && record.is_live()
                 {
                     seen += 1;
-                    let aged = (0..ageing).fold(access, |access, _| self.usage.looked_at(access));
-                    if aged != access {
-                        record.set_access(aged);
+                    if *unused_wanted > 0 {
+                        *unused_wanted -= usize::from(rank == 0);
+                        let aged = self.usage.looked_at(access);
+                        if aged != access {
+                            record.set_access(aged);
+                        }
                     }
-                    see(rank, index, record, &self.actors);
+                    see(rank, index, record, &self.actors).map_break(|()| seen)?;
                 }
             }
         }
-        seen
+        ControlFlow::Continue(seen)
     }
 
-    /// Ages the usage counts of a key, as [`look`](Self::look) does.
+    /// Ages the frequency of a key, as [`look`](Self::look) does.
     pub(in crate::store) fn age(&mut self, digest_key: &DigestKey, slot: usize, hash: u64) {
         let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
         if let Some(record) = self.slots[slot].records.find_mut(hash, same) {
-            record.set_access(self.usage.looked_at(record.access()));
+            record.set_access(self.usage.with_aged_frequency(record.access()));
         }
     }
 

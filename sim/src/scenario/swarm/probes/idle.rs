@@ -23,9 +23,8 @@ fn removal_bound(cluster: &Cluster, has_had_faults: bool) -> Duration {
 
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
 pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: bool) -> Checked {
-    const WORK: [Count; 9] = [
+    const WORK: [Count; 8] = [
         Count::SyncSent,
-        Count::ListedSlots,
         Count::Replicated,
         Count::FailedSessions,
         Count::Refusals,
@@ -45,6 +44,7 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: boo
     let work = meter.read();
     let late = if has_had_faults { late_invalidation_requests(cluster) } else { 0 };
     work.require(QUIET, Count::INVALIDATION_REQUESTS, 0..=late)?;
+    work.require(QUIET, Count::ListedSlots, 0..=cluster.routinely_listed_slots())?;
     work.require_none(QUIET, &WORK)
 }
 
