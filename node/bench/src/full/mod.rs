@@ -23,7 +23,7 @@ use clap::builder::RangedU64ValueParser;
 use servers::Setup;
 
 /// Compares three nodes whose memory is full with valkey-server (or else redis-server) with two replicas.
-/// Needs Linux and takes about twelve minutes. Missed goals are shown in the table. The command fails only if
+/// Needs Linux and takes about fifteen minutes. Missed goals are shown in the table. The command fails only if
 /// a scenario cannot run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -89,6 +89,8 @@ enum Scenario {
     Young,
     /// The time and CPU that three stops and three starts take
     Replace,
+    /// The same just after the cluster was flooded with new keys
+    ReplaceFlooded,
 }
 
 impl Scenario {
@@ -112,7 +114,8 @@ impl Scenario {
             Self::FirstUpdate => versus_room::first_update(setup),
             Self::NewCounters => versus_room::new_counters(setup),
             Self::Young => versus_room::young_cluster(setup),
-            Self::Replace => replacement::three_of_five(setup),
+            Self::Replace => replacement::after_rest(setup),
+            Self::ReplaceFlooded => replacement::after_flood(setup),
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::support::threads::alongside;
 use crate::support::{Client, interrupt, process};
 
 const NODES: usize = 5;
+const COPIES: usize = 3;
 const REPLACED: usize = 3;
 const ROUNDS: usize = 2;
 const LIMIT_BYTES: u64 = 8_000_000;
@@ -23,6 +24,8 @@ const KEYS: u64 = 80_000;
 const COUNTERS: u64 = 300;
 /// The client sends 600 commands a second: in each tick, this many new values and as many increments.
 const WRITES_PER_TICK: u64 = 15;
+/// The time in which the watermark passes a write, so that its eviction causes no debt.
+const WATERMARK_DELAY: Duration = Duration::from_secs(45);
 const TICK: Duration = Duration::from_millis(50);
 
 /// The cost of all rounds.
@@ -33,9 +36,17 @@ struct Cost {
     failed_stops: u64,
 }
 
-pub(crate) fn three_of_five(setup: &Setup) -> Result<Vec<Row>> {
-    let room = replace(setup, None)?;
-    let full = replace(setup, Some(LIMIT_BYTES))?;
+pub(crate) fn after_rest(setup: &Setup) -> Result<Vec<Row>> {
+    compare(setup, WATERMARK_DELAY)
+}
+
+pub(crate) fn after_flood(setup: &Setup) -> Result<Vec<Row>> {
+    compare(setup, Duration::ZERO)
+}
+
+fn compare(setup: &Setup, rest: Duration) -> Result<Vec<Row>> {
+    let room = replace(setup, None, Duration::ZERO)?;
+    let full = replace(setup, Some(LIMIT_BYTES), rest)?;
     let rows = |label: &str, of: fn(&Cost) -> Duration| {
         let [room, full] = [&room, &full].map(|cost| of(cost).as_secs_f64());
         [
@@ -52,13 +63,16 @@ pub(crate) fn three_of_five(setup: &Setup) -> Result<Vec<Row>> {
     Ok(all)
 }
 
-fn replace(setup: &Setup, limit: Option<u64>) -> Result<Cost> {
+/// The first round begins `rest` after the cluster was filled.
+fn replace(setup: &Setup, limit: Option<u64>, rest: Duration) -> Result<Cost> {
     let limit_arg = limit.map(|bytes| format!("--max-memory={bytes}"));
-    let args = [&["--replicas=3"], limit_arg.as_deref().as_slice()].concat();
+    let replicas_arg = format!("--replicas={COPIES}");
+    let args = [&[replicas_arg.as_str()], limit_arg.as_deref().as_slice()].concat();
     let mut cluster = Cluster::start_binary(&setup.rumour, NODES, &args)?;
     let addr = cluster.addrs()[0];
-    load::write(addr, 0, 0..if limit.is_some() { 2 * KEYS } else { KEYS })?;
+    load::write(addr, COPIES - 1, 0..if limit.is_some() { 2 * KEYS } else { KEYS })?;
     cluster.drain()?;
+    interrupt::sleep(rest)?;
     let rounds = || {
         let mut cost = Cost::default();
         (0..ROUNDS).try_for_each(|_| replace_once(&mut cluster, &args, &mut cost))?;
@@ -86,7 +100,7 @@ fn replace_once(cluster: &mut Cluster, args: &[&str], cost: &mut Cost) -> Result
     cluster.wait_settled()?;
 
     let after: Duration = cluster.members.iter().map(time_of).sum::<Result<_>>()?;
-    cost.processor_time += (after + old_times.iter().sum()).saturating_sub(before);
+    cost.processor_time += (after + old_times.iter().sum::<Duration>()).saturating_sub(before);
     cost.longest_stop = cost.longest_stop.max(stop);
     cost.failed_stops += old.iter_mut().map(|node| u64::from(!node.wait_end(TICK).success())).sum::<u64>();
     Ok(())
