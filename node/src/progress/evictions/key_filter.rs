@@ -1,7 +1,8 @@
 //! A bounded set of evicted keys: exact while it is small, and a Bloom filter afterwards.
 
+use bytes::Bytes;
 use rumour_crdt::Hlc;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::write_table::WriteTable;
 
@@ -27,6 +28,7 @@ pub(crate) struct EvictedWrite {
 pub(crate) struct KeyHashFilter {
     exact: WriteTable,
     /// Empty until the exact set has overflowed.
+    #[serde(serialize_with = "serialize_bits", deserialize_with = "deserialize_bits")]
     bits: Vec<u8>,
     /// The time of the latest write in `bits`.
     until: Hlc,
@@ -76,7 +78,8 @@ impl KeyHashFilter {
         }
         !self.bits.is_empty()
             && self.until >= other.until
-            && self.bits.iter().zip(&other.bits).all(|(own, other)| other & !own == 0)
+            // A loop without an early exit is vectorised.
+            && self.bits.iter().zip(&other.bits).fold(0, |missing, (own, other)| missing | other & !own) == 0
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
@@ -103,6 +106,15 @@ impl KeyHashFilter {
     }
 }
 
+/// Writes the same bytes as the derived code, which would handle them one by one.
+fn serialize_bits<S: Serializer>(bits: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bits)
+}
+
+fn deserialize_bits<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    Bytes::deserialize(deserializer).map(Vec::from)
+}
+
 /// The byte and the bit of each probe. Key hashes are keyed and uniform, so their halves serve as two hash functions.
 fn probes(hash: u64) -> impl Iterator<Item = (usize, u8)> {
     (0..PROBES).map(move |probe| {
@@ -113,6 +125,7 @@ fn probes(hash: u64) -> impl Iterator<Item = (usize, u8)> {
 
 #[cfg(test)]
 mod tests {
+    use rumour_transport::codec;
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
@@ -138,6 +151,15 @@ mod tests {
             let wrong = (other..other + 10_000).filter(|key| filter.get(hash(*key)).is_some()).count();
             assert!(wrong < 5 && filter.is_well_formed(), "{wrong} false positives among {other} keys");
         }
+    }
+
+    #[test]
+    fn filter_is_encoded_as_in_wire_version_5() {
+        let filter = filter_of(0..300);
+        let exact = std::collections::BTreeMap::<u64, EvictedWrite>::new();
+        let encoded = codec::encode(&filter).unwrap();
+        assert!(encoded == codec::encode(&(exact, &filter.bits, filter.until)).unwrap());
+        assert!(codec::decode::<KeyHashFilter>(&encoded).unwrap() == filter);
     }
 
     #[test]
