@@ -171,7 +171,7 @@ impl Peers {
         self.replica.progress().track_lite(&lite, self.replica.clock.latest());
         self.replica.track_owners(|actor| peers.iter().any(|peer| actor_of(peer) == actor));
         let clock = self.replica.clock.latest();
-        for peer in &peers {
+        for peer in peers.iter().filter(|peer| !is_lite(peer.info().incarnation)) {
             let both_ran_since_ms = peer.info().started_ms.max(self.me.started_ms);
             self.replica.progress().handle_connected(actor_of(peer), both_ran_since_ms, clock);
         }

@@ -61,6 +61,9 @@ impl Handler for Inbox {
 
     fn connected(&self, peer: Peer) {
         if let Some(runtime) = self.runtime() {
+            if !is_lite(peer.info().incarnation) {
+                runtime.replica.store.distrust_recall_filter();
+            }
             runtime.peer_connected(&peer);
         }
     }

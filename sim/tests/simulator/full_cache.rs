@@ -90,11 +90,6 @@ fn repair_after_a_pause_costs_what_differs() {
         sleep(15 * SECOND).await;
 
         let bytes = traffic_bytes(&cluster) - bytes_before;
-        eprintln!(
-            "DEBUG {bytes} bytes for {differing} keys of {}, repairs {}",
-            cluster.engine(0).unwrap().len(),
-            total(&cluster, |status| status.repairs)
-        );
         assert!(
             bytes < BACKGROUND_BYTES + BYTES_PER_DIFFERENCE * differing,
             "{bytes} bytes for {differing} keys"
@@ -123,7 +118,6 @@ fn assert_routine_sync_repairs_an_old_version(keys: u64) {
         assert_eq!(engines[0].get(name.as_bytes()), Some("later".into()));
         assert_eq!(total(&cluster, |status| status.repairs), repairs_before);
         let bytes_per_minute = (traffic_bytes(&cluster) - bytes_before) / 10;
-        eprintln!("DEBUG {bytes_per_minute} bytes a minute, {} keys", engines[0].len());
         assert!(
             bytes_per_minute < BACKGROUND_BYTES_PER_MINUTE + keys * ENTRY_BYTES / 100,
             "{bytes_per_minute}"
@@ -172,7 +166,6 @@ fn first_update_of_a_new_key_is_local_also_after_a_rolling_restart() {
 
         let after = percent_recalled(&cluster, "after", 3_000).await;
 
-        eprintln!("DEBUG {before} % and {after} %");
         assert!(before < 5 && after < 5, "{before} % and {after} % were recalled");
     });
 }

@@ -61,6 +61,8 @@ pub(crate) struct Confirmations {
     floor_adopted: Hlc,
     /// The local time at which the owners or their slots last changed.
     assigned: Hlc,
+    /// The latest local time at which a member was unreachable without a graceful stop.
+    outage_at: Hlc,
     /// Whether this node is still joining. It cannot tell when the other owners gained their slots, and has not
     /// connected to all of them yet.
     is_joining: bool,
@@ -99,6 +101,7 @@ impl Confirmations {
             updated: Default::default(),
             floor_adopted: Default::default(),
             assigned: Default::default(),
+            outage_at: Default::default(),
             is_joining,
             has_adopted,
             writers: Default::default(),

@@ -18,12 +18,17 @@ impl Confirmations {
         node == self.me || connected.is_some_and(|since| since.millis() + delay_ms < time.millis())
     }
 
-    /// Returns once whether this node first knew an owner so long after `both_ran_since_ms` that the owner may have
-    /// ended its fill by then. Such an owner applies the debts to other nodes only to the copies of that fill.
+    /// Records that a member is unreachable without a graceful stop.
+    pub(crate) fn note_outage(&mut self, clock: Hlc) {
+        self.outage_at = clock;
+    }
+
+    /// Returns once whether an outage has hidden an owner for so long after `both_ran_since_ms` that the owner may have
+    /// ended its fill. Such an owner applies the debts to other nodes only to the copies of that fill.
     pub(crate) fn poll_met_late(&mut self, owner: ActorId, both_ran_since_ms: u64) -> bool {
         self.owners.get_mut(&owner).is_some_and(|owner| {
             !std::mem::replace(&mut owner.is_start_known, true)
-                && both_ran_since_ms.saturating_add(MEETING_MS) < owner.met.millis()
+                && both_ran_since_ms.saturating_add(MEETING_MS) < owner.met.min(self.outage_at).millis()
         })
     }
 

@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::key_filter::EvictedWrite;
 
-/// A hash table. Key hashes are keyed and uniform, so they are not hashed again. It is encoded like a map.
+/// A hash table. Key hashes are keyed and uniform, so they are not hashed again. It is encoded like a map, in
+/// an order that depends only on its insertions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WriteTable {
     writes: HashTable<(u64, EvictedWrite)>,

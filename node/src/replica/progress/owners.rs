@@ -142,6 +142,9 @@ impl Replica {
         let may_evict = self.store.is_eviction_enabled();
         let confirmations = &mut self.progress().owners().confirmations;
         confirmations.track(&owners, clock);
+        if has_outage {
+            confirmations.note_outage(clock);
+        }
         if may_evict {
             confirmations.date_first_owners(clock);
         }

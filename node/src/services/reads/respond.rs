@@ -15,6 +15,7 @@ use super::{
     ReplierKeyState, RequestedKey, Wanted,
 };
 use crate::base::fault_points::Limit;
+use crate::base::lite::is_lite;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::membership::MemberState;
 use crate::peers::{Serve, unavailable};
@@ -187,7 +188,12 @@ impl ReadService {
         self.invalidation.send_before_reply(from).await?;
         let keys = request.keys.iter().map(|asked| &asked.key[..]);
         replica.subscriptions.lock().track(from.incarnation, keys);
-        answer(self, from, &request, add_positions).await.map_err(unavailable)
+        let reply = answer(self, from, &request, add_positions).await.map_err(unavailable)?;
+        if !is_lite(from.incarnation) {
+            let absent = reply.evicted.keys().filter_map(|index| request.keys.get(*index as usize));
+            absent.for_each(|asked| store.note_asked_for(&asked.key));
+        }
+        Ok(reply)
     }
 }
 

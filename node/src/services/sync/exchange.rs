@@ -55,7 +55,7 @@ pub(super) struct Exchange {
     /// Whether the link has proved too slow for a second request in flight.
     is_slow: bool,
     arrived: VecDeque<Arrived>,
-    /// Whether to skip every key that only one side holds, unless this node cannot have evicted it.
+    /// Whether to skip every key that the other side may have evicted, even if it has not confirmed the key.
     pub(super) is_routine: bool,
     /// Whether to skip keys that the peer lacks but has confirmed.
     peer_may_lack: bool,
@@ -129,7 +129,7 @@ impl Exchange {
         self.mine = mine;
     }
 
-    /// Queues a position that a comparison has found. `is_only_local` tells from the local version whether the peer
+    /// Queues a position that a comparison has found. `is_only_local` returns for the local version whether the peer
     /// lacks the key.
     pub(super) fn differs(
         &mut self,
@@ -149,10 +149,11 @@ impl Exchange {
         }
     }
 
-    /// Returns whether a key that only this node holds need not be sent, because the peer has evicted it, or fetches
-    /// it in a routine session of its own.
+    /// Returns whether a key that only this node holds need not be sent, because the peer has evicted it. In a routine
+    /// session, a peer that cannot have done so fetches the key itself.
     pub(super) fn may_lack(&self, replica: &Replica, at: Position) -> bool {
-        self.is_routine || self.peer_may_lack && replica.store.is_confirmed_for(self.actor, at)
+        self.is_routine && !replica.store.is_exempt_from_eviction(at)
+            || self.peer_may_lack && replica.store.is_confirmed_for(self.actor, at)
     }
 
     /// Handles a key that only the peer holds.

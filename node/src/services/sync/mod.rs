@@ -35,6 +35,7 @@ mod settlement;
 mod side;
 mod sizing;
 mod turns;
+mod version_5;
 
 use std::time::Duration;
 

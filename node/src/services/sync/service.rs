@@ -228,7 +228,9 @@ impl SyncService {
             self.replica.fanout.begin_repair(node);
         }
         let began = self.replica.clock.send_time();
-        let round = scope.is_some_and(SyncScope::compares).then(|| self.replica.store.begin_comparison());
+        let round = scope
+            .is_some_and(SyncScope::compares)
+            .then(|| self.replica.store.begin_comparison(Instant::now()));
         let report = self.drive(&mut session, link, scope, began).await?;
         if let Some(round) = round {
             self.replica.store.end_comparison(owner, round, Instant::now());

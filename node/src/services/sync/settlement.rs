@@ -10,7 +10,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep};
 
 use super::messages::Stage;
-use super::{DebtOffer, Purge, Settlement, SyncService};
+use super::{DebtOffer, Purge, Settlement, SyncService, version_5};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
@@ -126,6 +126,9 @@ impl SyncService {
             let until = until.max(self.settle_parked_writes(peer).await?);
             let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
             store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
+        }
+        if !version_5::keeps_debts(peer) {
+            return Ok(());
         }
         let handovers = store.progress().poll_handovers(owner, stage != Stage::Routine);
         let send = async |handover: Handover| {

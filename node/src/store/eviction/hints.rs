@@ -15,7 +15,7 @@ use crate::store::{PREFETCH_LIMIT, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// Maximum number of hints that a shard buffers between two batches. Further hints are dropped.
 pub(in crate::store) const HINTS_PER_SHARD: usize = 64;
-/// An owner that lacks a key asks for it once the key has been read this often.
+/// An owner that lacks a key asks for it once its use count at the reader is this high.
 const USES_TO_FETCH: u8 = 2;
 /// Maximum number of missed keys that wait for a background recall.
 const MISSED_LIMIT: usize = 1024;

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Entry, Hlc};
 use smallvec::{SmallVec, smallvec};
 
@@ -101,6 +102,13 @@ impl Store {
         };
         let has_share = || self.memory.hooks.get().is_some_and(|hooks| (hooks.has_share)(key));
         database_of(key) != JOURNAL && (by_policy() || self.memory.has_shares.load(Relaxed) && has_share())
+    }
+
+    /// Returns whether a position has a value that nodes with these settings never evict, although they evict others.
+    pub(crate) fn is_exempt_from_eviction(&self, at: Position) -> bool {
+        let is_exempt =
+            |record: &Record| record.is_live() && !self.may_evict(record.key(), || record.has_expiry());
+        self.is_eviction_enabled() && self.record_at(at, |record, _| is_exempt(record)) == Some(true)
     }
 
     /// Returns whether this node may have lost any entry of a slot.

@@ -1,4 +1,4 @@
-//! Tells a new key from one that this node has evicted and another owner may still hold.
+//! Distinguishes a new key from one that this node has evicted and another owner may still hold.
 //!
 //! A bounded filter has the keys that comparisons found only at other owners, and those that this node has lost since
 //! the comparisons began. An absent key outside the filter needs no recall. Each [round](rounds) of comparisons starts
@@ -57,14 +57,10 @@ impl RecallFilter {
             || !is_complete()
     }
 
-    /// Changes the rounds, and starts a new generation if that completes one.
+    /// Changes the rounds.
     fn update(&self, change: impl FnOnce(&mut Rounds)) {
         let mut rounds = self.rounds.lock();
         change(&mut rounds);
-        if rounds.poll_finished() {
-            self.generations.get().into_iter().for_each(Generations::forget_older);
-            self.was_used.store(false, Relaxed);
-        }
         self.is_complete.store(rounds.is_complete(), SeqCst);
     }
 }
@@ -82,24 +78,26 @@ impl Store {
         self.recall_filter.update(|rounds| rounds.track(connected, is_moving, now));
     }
 
-    /// Recalls every absent key until the next round has ended, because this node may lack keys that it never saw.
+    /// Recalls every absent key until the next round has ended, because an owner may hold keys that the filter lacks.
     pub(crate) fn distrust_recall_filter(&self) {
         self.recall_filter.update(Rounds::restart);
     }
 
     /// Returns whether the next routine session with an owner should compare all keys.
     pub(crate) fn is_comparison_due(&self, owner: ActorId, now: Instant) -> bool {
-        let filter = &self.recall_filter;
-        let need = match filter.generations.get() {
-            _ if !self.is_eviction_enabled() => Need::Unused,
-            Some(generations) if !generations.is_crowded() => Need::HasRoom,
-            _ => Need::Crowded { is_in_use: filter.was_used.load(Relaxed) },
-        };
-        filter.rounds.lock().is_due(owner, need, now)
+        self.recall_filter.rounds.lock().is_due(owner, self.need_for_round(), now)
     }
 
-    /// Returns the round to which a comparison that begins now belongs.
-    pub(crate) fn begin_comparison(&self) -> Round {
+    fn need_for_round(&self) -> Need {
+        match self.recall_filter.generations.get() {
+            _ if !self.is_eviction_enabled() => Need::Unused,
+            Some(generations) if !generations.is_crowded() => Need::HasRoom,
+            _ => Need::Crowded { is_in_use: self.recall_filter.was_used.load(Relaxed) },
+        }
+    }
+
+    /// Returns the round for which a comparison that begins now counts, if any.
+    pub(crate) fn begin_comparison(&self, now: Instant) -> Option<Round> {
         let filter = &self.recall_filter;
         let mut rounds = filter.rounds.lock();
         if self.is_eviction_enabled() && filter.generations.get().is_none() {
@@ -112,7 +110,7 @@ impl Store {
         if rounds.poll_restarted() {
             filter.generations.get().into_iter().for_each(Generations::clear);
         }
-        rounds.current()
+        rounds.wanted(self.need_for_round(), now)
     }
 
     /// Records a key that a comparison has found only at the other owner.
@@ -123,8 +121,20 @@ impl Store {
     }
 
     /// Records that a comparison has covered all slots that this node shares with an owner.
-    pub(crate) fn end_comparison(&self, owner: ActorId, round: Round, now: Instant) {
-        self.recall_filter.update(|rounds| rounds.handle_compared(owner, round, now));
+    pub(crate) fn end_comparison(&self, owner: ActorId, round: Option<Round>, now: Instant) {
+        let filter = &self.recall_filter;
+        filter.update(|rounds| {
+            rounds.handle_compared(owner, round, now);
+            if rounds.poll_finished(now) {
+                filter.generations.get().into_iter().for_each(Generations::forget_older);
+                filter.was_used.store(false, Relaxed);
+            }
+        });
+    }
+
+    /// Records that another node has asked for an absent key. It may get a copy from an owner that evicts it next.
+    pub(crate) fn note_asked_for(&self, key: &[u8]) {
+        self.recall_filter.note_lost(self.digest_key.key_hash(key));
     }
 
     /// Removes entries from a slot's disk index although other owners may still hold them. Returns their number.
