@@ -43,6 +43,8 @@ pub(crate) struct Loss {
     pub(crate) is_parked: bool,
     /// Whether this node did not hold the slot when it lost the write, and has not gained it since.
     pub(crate) is_foreign: bool,
+    /// The time of the entry's latest write. The time that must be confirmed can be later.
+    pub(crate) newest: Hlc,
 }
 
 /// The evictions of one shard.
@@ -100,7 +102,7 @@ impl Queue {
             }
             let Some((write, is_foreign)) = merged.remove(&(one.hash, one.writer)) else { return false };
             // The record now also stands for writes before its time.
-            one.loss = Loss { is_delta: false, is_parked: true, is_foreign };
+            one.loss = Loss { is_delta: false, is_foreign, ..one.loss };
             one.write = write;
             true
         });
@@ -166,6 +168,7 @@ impl RecentEvictions {
                 earlier.write = earlier.write.merged(write);
                 earlier.loss.is_delta &= loss.is_delta;
                 earlier.loss.is_foreign &= loss.is_foreign;
+                earlier.loss.newest = earlier.loss.newest.max(loss.newest);
             }
             None => {
                 self.waiting.push(Eviction { hash, writer, write, at: Hlc::ZERO, slot: slot as u16, loss });
@@ -274,12 +277,16 @@ impl RecentEvictions {
 
     /// Returns whether a write to this key later than `time` may have been evicted. Ignores debts.
     pub(crate) fn may_have_evicted_after(&self, slot: usize, hash: u64, time: Hlc) -> bool {
-        self.horizon(slot) > time && (self.forgotten > time || self.has_evicted_after(hash, time))
+        self.horizon(slot) > time && (self.forgotten > time || self.of(hash).any(|one| one.write.time > time))
     }
 
-    /// Returns whether a write to this key later than `time` is among the remembered evictions.
+    /// Returns whether a state of this key with a write later than `time` is among the remembered evictions.
     pub(crate) fn has_evicted_after(&self, hash: u64, time: Hlc) -> bool {
-        self.waiting.of(hash).chain(self.settled.of(hash)).any(|one| one.write.time > time)
+        self.of(hash).any(|one| one.loss.newest > time)
+    }
+
+    fn of(&self, hash: u64) -> impl Iterator<Item = &Eviction> {
+        self.waiting.of(hash).chain(self.settled.of(hash))
     }
 }
 

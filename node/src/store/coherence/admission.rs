@@ -137,7 +137,7 @@ impl Store {
             let is_parked = self.park(Located { slot, hash, key }, &entry, writer, now_ms);
             if time > self.floor_time() {
                 let write = EvictedWrite { time, version };
-                let loss = Loss { is_delta: entry.is_delta(), is_parked, is_foreign };
+                let loss = Loss { is_delta: entry.is_delta(), is_parked, is_foreign, newest: time };
                 shard.recent.push(slot, hash, writer, write, loss);
                 self.memory.note_recent();
             }

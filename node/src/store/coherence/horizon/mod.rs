@@ -349,7 +349,8 @@ impl Store {
                 let write = EvictedWrite { time, version };
                 // No other node answers for this node's own writes, unless the former owners still serve the slot.
                 let is_parked = is_parked && (writer != self.actor || !self.served.contains(slot));
-                shard.recent.push(slot, hash, writer, write, Loss { is_delta: false, is_parked, is_foreign });
+                let loss = Loss { is_delta: false, is_parked, is_foreign, newest: newest.time };
+                shard.recent.push(slot, hash, writer, write, loss);
             }
         };
         writes.into_iter().for_each(&mut remember);
@@ -376,7 +377,7 @@ impl Store {
             // A writer that has gone would never confirm that time.
             *writer != stamp.actor && (*writer == self.actor || self.progress.is_connected(*writer))
         });
-        let loss = Loss { is_foreign: !self.held.contains(slot), ..Loss::default() };
+        let loss = Loss { is_foreign: !self.held.contains(slot), newest: stamp.time, ..Loss::default() };
         for writer in writers {
             shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, loss);
             self.memory.note_recent();

@@ -8,7 +8,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::progress::evidence::{DirectAccess, OwnerView};
 use crate::progress::{Capacity, Confirmed};
 use crate::store::tests::{at, get, store_with, write};
-use crate::store::{Applied, Delivery, EntrySender, MemoryLimit, Purged, SlotContents};
+use crate::store::{Applied, Delivery, EntrySender, Hooks, MemoryLimit, Purged, SlotContents};
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
@@ -68,6 +68,26 @@ fn value_without_an_expiry_is_discarded_only_if_a_later_write_to_its_key_was_evi
 
         assert_eq!(get(&store, KEY, 0), stored.map(Bytes::from), "written at {written_ms} ms");
     }
+}
+
+/// Such an eviction waits for a confirmation of the time at which it happened.
+#[test]
+fn eviction_of_a_queued_write_does_not_refuse_a_later_value_without_an_expiry() {
+    let store = store_of(WRITER, EvictionPolicy::VolatileTtl);
+    store.set_hooks(Hooks {
+        is_in_transit: Box::new(|_, _| true),
+        has_share: Box::new(|_| false),
+        clock: Box::new(|| at(900)),
+        evicted: Box::new(|_| ()),
+    });
+    let stamp = Stamp { time: at(200), actor: WRITER, seq: 200 };
+    send(&store, Entry::value(vec![0; 2_000_000].into(), Some(60_000), stamp, None), WRITER, 200);
+    store.inherit_horizon(slot_of(KEY), at(500), at(500), SlotContents::Served);
+    assert_eq!(store.len(), 0);
+
+    send(&store, value("lasting", 300), OTHER, 300);
+
+    assert_eq!(get(&store, KEY, 0), Some("lasting".into()));
 }
 
 #[test]
