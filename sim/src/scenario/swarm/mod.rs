@@ -161,7 +161,8 @@ async fn strike_and_heal(
         on_good_links(world, cluster.check_healing()).await;
     }
     if plan.workers > 0 {
-        on_good_links(world, cluster.await_workers()).await;
+        // With tiny outboxes, the clients keep all logs overflowing, and no majority confirms a primary's writes.
+        on_good_links(world, operations::rest_clients_if_slow(cluster, cluster.await_workers())).await;
     }
     if !plan.accepts_loss && !faults.has_lost_memory {
         cluster.check_nothing_lost();

@@ -76,13 +76,19 @@ async fn await_ready(cluster: &Cluster) {
             .engines()
             .find_map(|engine| Some(format!("{}: {}", engine.node(), engine.check_ready().err()?)))
     };
-    let mut ready = pin!(async {
+    let ready = async {
         eventually(cluster, "started nodes become ready members", READY_BOUND, unready).await;
         all_count(cluster, &cluster.running()).await;
-    });
-    if timeout(LOADED_WAIT_MAX, &mut ready).await.is_err() {
+    };
+    rest_clients_if_slow(cluster, ready).await;
+}
+
+/// Runs `wait`, and lets the clients rest once it has taken a few seconds.
+pub(super) async fn rest_clients_if_slow(cluster: &Cluster, wait: impl Future<Output = ()>) {
+    let mut wait = pin!(wait);
+    if timeout(LOADED_WAIT_MAX, &mut wait).await.is_err() {
         cluster.rest_clients(true);
-        ready.await;
+        wait.await;
         cluster.rest_clients(false);
     }
 }
