@@ -25,7 +25,7 @@ const COUNTERS: u64 = 300;
 /// The client sends 600 commands a second: in each tick, this many new values and as many increments.
 const WRITES_PER_TICK: u64 = 15;
 /// The time in which the watermark passes a write, so that its eviction causes no debt.
-const WATERMARK_DELAY: Duration = Duration::from_secs(45);
+const WATERMARK_DELAY: Duration = Duration::from_secs(120);
 const TICK: Duration = Duration::from_millis(50);
 
 /// The cost of all rounds.
