@@ -121,6 +121,10 @@ pub trait Observer: Send + Sync + 'static {
     fn progress(&self, _node: &NodeId, _what: std::fmt::Arguments<'_>) {}
     /// A peer has sent the node a large purge debt with this hash.
     fn large_debt_received(&self, _node: &NodeId, _fingerprint: u128) {}
+    /// The node has added this many evicted writes to its debts.
+    fn debts_recorded(&self, _node: &NodeId, _writes: u64) {}
+    /// The node has searched this many of its keys for those that a debt names.
+    fn debt_applied(&self, _node: &NodeId, _searched_keys: u64) {}
     /// A timer of the node fired.
     fn timer(&self, node: &NodeId, name: &'static str);
     /// Returns how long the node waits at a fault point that it has reached.

@@ -15,11 +15,20 @@ pub(crate) struct Tracer {
     losses: Mutex<Vec<String>>,
     /// How often each node was sent each large debt.
     debts: Mutex<BTreeMap<(NodeId, u128), usize>>,
+    debt_work: Mutex<DebtWork>,
+}
+
+/// The work that debts have caused at all nodes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DebtWork {
+    /// Each write counts once for each owner that is owed its purge.
+    pub(crate) owed_writes: u64,
+    pub(crate) searched_keys: u64,
 }
 
 impl Tracer {
     pub(crate) fn new(trace: Trace) -> Self {
-        Self { trace, losses: Mutex::default(), debts: Mutex::default() }
+        Self { trace, losses: Mutex::default(), debts: Mutex::default(), debt_work: Mutex::default() }
     }
 
     /// Returns the reports of lost slots since the previous call.
@@ -30,6 +39,10 @@ impl Tracer {
     /// Returns the most copies of one large debt that a node has received.
     pub(crate) fn debt_copies_max(&self) -> usize {
         self.debts.lock().values().copied().max().unwrap_or_default()
+    }
+
+    pub(crate) fn debt_work(&self) -> DebtWork {
+        *self.debt_work.lock()
     }
 
     fn record(&self, node: &NodeId, change: &'static str, key: &[u8], entry: &Entry) {
@@ -79,6 +92,14 @@ impl Observer for Tracer {
 
     fn large_debt_received(&self, node: &NodeId, fingerprint: u128) {
         *self.debts.lock().entry((node.clone(), fingerprint)).or_default() += 1;
+    }
+
+    fn debts_recorded(&self, _: &NodeId, writes: u64) {
+        self.debt_work.lock().owed_writes += writes;
+    }
+
+    fn debt_applied(&self, _: &NodeId, searched_keys: u64) {
+        self.debt_work.lock().searched_keys += searched_keys;
     }
 
     fn timer(&self, _: &NodeId, _: &'static str) {}

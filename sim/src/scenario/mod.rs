@@ -265,6 +265,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::outage::NO_EVICTION,
         full_cache::outage::HOT_KEYS,
         full_cache::outage::REFILL,
+        full_cache::replacement::SCENARIO,
         full_cache::restart::SCENARIO,
         full_cache::restart_in_outage::SCENARIO,
         full_cache::restart_in_outage::READY_IN_OUTAGE,

@@ -9,6 +9,7 @@
 
 mod owner;
 mod repairs;
+mod settled;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +21,9 @@ use crate::base::lite::is_lite;
 use crate::base::timeouts::Timeouts;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot_set::SlotSet;
-use owner::Owner;
+use owner::{Owner, just_before};
 pub(crate) use owner::{OwnerSlots, OwnerView};
+use settled::SettledTime;
 
 /// Placeholder for the unknown writers of a state that another node has merged and forwarded.
 pub(crate) const ANY_WRITER: ActorId = Stamp::ZERO.actor;
@@ -53,6 +55,7 @@ pub(crate) struct Confirmations {
     pub(crate) notice_delay: Duration,
     /// All owners have every write up to this time.
     floor: Hlc,
+    settled: SettledTime,
     /// The local time of the latest report. An owner read the data in any later message after its reported
     /// acknowledgements.
     updated: Hlc,
@@ -98,6 +101,7 @@ impl Confirmations {
             me,
             notice_delay: Timeouts::default().notice_delay,
             floor: Default::default(),
+            settled: Default::default(),
             updated: Default::default(),
             floor_adopted: Default::default(),
             assigned: Default::default(),
@@ -110,6 +114,21 @@ impl Confirmations {
         }
     }
 
+    /// Follows the time through which all owners have this node's entries. Call it before [`track`](Self::track).
+    pub(crate) fn sample_settled(&mut self, clock: Hlc) {
+        if !self.settled.is_sample_due(clock) {
+            return;
+        }
+        let mut confirmed_until = self.confirmed_by_all_until(self.me);
+        for (writer, received) in &self.received {
+            let until = self.confirmed_by_all_until(*writer);
+            if until < self.end_of_writes(*writer).unwrap_or(*received) {
+                confirmed_until = confirmed_until.min(until);
+            }
+        }
+        self.settled.handle_sample(confirmed_until, clock, self.notice_delay);
+    }
+
     /// Replaces the list of the other owners.
     pub(crate) fn track(&mut self, owners: &[OwnerView], clock: Hlc) {
         self.owners.retain(|actor, _| owners.iter().any(|owner| owner.actor == *actor));
@@ -117,9 +136,10 @@ impl Confirmations {
         // If all previous owners have a write, a new one cannot copy an older value from any of them.
         let inherited = own.lowest().unwrap_or(Hlc::ZERO);
         own.0.retain(|actor, _| self.owners.contains_key(actor));
+        let settled = self.settled.get().max(self.floor);
         for view in owners {
             own.0.entry(view.actor).or_insert(inherited);
-            let owner = self.owners.entry(view.actor).or_insert_with(|| Owner::new(clock, self.floor));
+            let owner = self.owners.entry(view.actor).or_insert_with(|| Owner::new(clock, settled));
             owner.is_connected = view.is_connected;
             owner.first_connected = owner.first_connected.or(view.is_connected.then_some(clock));
         }
@@ -137,7 +157,7 @@ impl Confirmations {
                 // Any slot may be new if the owner was still copying earlier ones, or if this node has missed a configuration.
                 let has_kept_former = owner.progress.was_complete && before.owned == now.former;
                 let gained = if has_kept_former { &now.owned & &!&now.former } else { SlotSet::all() };
-                owner.note_gained(&gained, clock, self.floor);
+                owner.note_gained(&gained, clock, self.floor, self.settled.get());
             }
             owner.slots = slots;
         }
@@ -221,6 +241,7 @@ impl Confirmations {
     /// Handles a new write that its writer has replicated to this node. If it was routed by an earlier configuration,
     /// new owners were not sent it, and may have copied its slot before it arrived.
     pub(crate) fn note_replicated(&mut self, writer: ActorId, time: Hlc, clock: Hlc) {
+        self.settled.handle_late_write(just_before(time));
         if time <= self.informed_at(writer) {
             // A writer that was no member may have missed any number of moves.
             let follows_since = self.owners.get(&writer).map_or(Hlc::MAX, |writer| writer.follows_since);
@@ -299,9 +320,9 @@ impl Confirmations {
         let relayed = self.owners.get(&owner).map_or(Hlc::MAX, |owner| owner.before_relayed);
         let repaired = self.has_all_unless(owner, |known| known.missed).min(relayed);
         let until = |writer: &ActorId| {
-            let end = self.writers.get(writer).and_then(|confirmed| confirmed.0.get(&END_OF_WRITES));
+            let end = self.end_of_writes(*writer);
             match self.until(*writer, owner) {
-                until if end.is_some_and(|end| until >= *end) => Hlc::MAX,
+                until if end.is_some_and(|end| until >= end) => Hlc::MAX,
                 until if *writer == self.me || self.is_connected(*writer) => until,
                 until => until.max(repaired),
             }
@@ -435,6 +456,11 @@ impl Confirmations {
 
     pub(crate) fn is_connected(&self, owner: ActorId) -> bool {
         self.owners.get(&owner).is_some_and(|owner| owner.is_connected)
+    }
+
+    /// Returns a time after all writes of a writer that has stopped.
+    fn end_of_writes(&self, writer: ActorId) -> Option<Hlc> {
+        self.writers.get(&writer)?.0.get(&END_OF_WRITES).copied()
     }
 
     pub(crate) fn has_last_report(&self, writer: ActorId) -> bool {

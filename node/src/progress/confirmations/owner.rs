@@ -74,12 +74,13 @@ pub(super) struct Unrouted {
     noticed: Hlc,
 }
 
-fn just_before(time: Hlc) -> Hlc {
+pub(super) fn just_before(time: Hlc) -> Hlc {
     Hlc::from_bits(time.bits().saturating_sub(1))
 }
 
 impl Owner {
-    pub(super) fn new(clock: Hlc, floor: Hlc) -> Self {
+    /// The owners that it may copy from had all writes up to `settled`.
+    pub(super) fn new(clock: Hlc, settled: Hlc) -> Self {
         Self {
             is_connected: false,
             first_connected: None,
@@ -91,7 +92,7 @@ impl Owner {
             gained: clock,
             gained_slots: SlotSet::none(),
             gains_since: clock,
-            copied_until: floor,
+            copied_until: settled,
             routed_after: Hlc::MAX,
             follows_since: Hlc::MAX,
             unrouted: None,
@@ -151,7 +152,7 @@ impl Owner {
         self.missed = clock;
     }
 
-    pub(super) fn note_gained(&mut self, slots: &SlotSet, clock: Hlc, floor: Hlc) {
+    pub(super) fn note_gained(&mut self, slots: &SlotSet, clock: Hlc, floor: Hlc, settled: Hlc) {
         if self.gained < floor {
             self.gains_since = self.gained;
             self.gained_slots = SlotSet::none();
@@ -161,7 +162,7 @@ impl Owner {
         self.routed_after = Hlc::MAX;
         self.note_missed(clock);
         self.note_suspected(slots, clock);
-        self.copied_until = self.copied_until.min(floor);
+        self.copied_until = self.copied_until.min(settled.max(floor));
     }
 
     /// Returns the slots that the owner may have gained since `time`, or all slots if the record begins later.
@@ -244,14 +245,14 @@ mod tests {
     fn owner_is_suspected_only_in_the_slots_that_it_has_gained() {
         let mut owner = moving();
         owner.note_repaired(at(200));
-        owner.note_gained(&SlotSet::from_iter([4]), at(300), at(50));
-        owner.note_gained(&SlotSet::from_iter([5]), at(400), at(50));
+        owner.note_gained(&SlotSet::from_iter([4]), at(300), at(50), at(50));
+        owner.note_gained(&SlotSet::from_iter([5]), at(400), at(50), at(50));
         assert_eq!(owner.suspected_slots, SlotSet::from_iter([4, 5]));
         assert_eq!(owner.gained_since(at(101)), SlotSet::from_iter([4, 5]));
         assert_eq!(owner.gained_since(at(100)), SlotSet::all());
 
         owner.note_repaired(at(500));
-        owner.note_gained(&SlotSet::from_iter([6]), at(600), at(500));
+        owner.note_gained(&SlotSet::from_iter([6]), at(600), at(500), at(500));
         assert_eq!(owner.suspected_slots, SlotSet::from_iter([6]));
         assert_eq!(owner.gained_since(at(401)), SlotSet::from_iter([6]));
         assert_eq!(owner.gained_since(at(400)), SlotSet::all());

@@ -3,7 +3,7 @@
 use rumour_crdt::{ActorId, Hlc, Stamp};
 
 use super::Confirmations;
-use super::owner::Owner;
+use super::owner::{Owner, just_before};
 use crate::cluster::slot_set::SlotSet;
 
 /// Nodes that can reach each other meet within this time of their start.
@@ -38,6 +38,7 @@ impl Confirmations {
         for owner in self.owners.values_mut().filter(|owner| owner.met.millis() == 0) {
             owner.met = clock;
             owner.gained = clock;
+            owner.copied_until = owner.copied_until.max(self.settled.get());
             owner.note_missed(clock);
             owner.note_suspected(&SlotSet::all(), clock);
         }
@@ -114,11 +115,26 @@ impl Confirmations {
     /// Handles a write that arrived by sync and not by replication. Requests a repair with the owners that
     /// may lack it too.
     pub(crate) fn note_relayed(&mut self, from: ActorId, slot: u16, write: Stamp, clock: Hlc) {
+        if !self.is_joining && self.was_missed(write) {
+            // A new owner may have copied the key from this node before the write arrived.
+            let before = just_before(write.time).max(self.floor);
+            self.settled.handle_late_write(before);
+            for gainer in self.owners.values_mut().filter(|owner| owner.copied_until < Hlc::MAX) {
+                gainer.copied_until = gainer.copied_until.min(before);
+            }
+        }
         for actor in Vec::from_iter(self.lacking(slot, write.writer(), write.time)) {
             if let Some(owner) = self.owners.get_mut(&actor).filter(|_| actor != from) {
                 owner.note_relayed(write.time, clock);
             }
         }
+    }
+
+    /// Whether this node may have lacked a write as an owner, and has not merely evicted it or gained its slot.
+    fn was_missed(&self, write: Stamp) -> bool {
+        let report = self.writers.get(&write.writer());
+        let confirmed = report.and_then(|report| report.0.get(&self.me).copied().or_else(|| report.lowest()));
+        write.writer() != self.me && confirmed < Some(write.time)
     }
 
     pub(crate) fn needs_repair(&self, owner: ActorId) -> bool {

@@ -78,16 +78,19 @@ impl Progress {
 /// The life of a debt. `clock` is the local time.
 impl Progress {
     /// Settles a shard's confirmed evictions, and turns overdue ones into debts. See [`Review`] for the arguments.
+    /// Returns the number of additions to debts.
     pub(crate) fn review_evictions(
         &self,
         recent: &mut RecentEvictions,
         clock: Hlc,
         due: Option<(ActorId, Hlc)>,
         writers: &mut Vec<(ActorId, Hlc, bool)>,
-    ) {
+    ) -> u64 {
         let OwnerKnowledge { confirmations, debts } = &mut *self.owners.lock();
         let clock = clock.max(confirmations.updated());
+        let before = debts.additions();
         recent.review(&mut Review { confirmations, debts, clock, due, writers });
+        debts.additions() - before
     }
 
     /// Handles a connected owner. If both nodes had run for a while before this one knew the owner, as behind a

@@ -49,6 +49,17 @@ impl Routing {
         &self.routes
     }
 
+    /// Returns the names that this move has added to the members, if the routing `before` was for the previous one.
+    pub(super) fn added_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a NodeId> {
+        let owners = &self.routes.owners;
+        let earlier = before.routes.owners.configuration();
+        let follows = owners.configuration().lineage() == earlier.lineage()
+            && owners.former_epoch() == Some(earlier.placed())
+            && earlier.incarnation_of(&self.me).is_some();
+        let members = if follows { owners.configuration().members() } else { &[] };
+        members.iter().map(|member| &member.node).filter(|node| earlier.incarnation_of(node).is_none())
+    }
+
     /// Returns the number of owners of `slot`, which may include this node.
     pub(super) fn copies(&self, slot: u16) -> usize {
         self.routes.owners.now(slot).len()

@@ -141,6 +141,9 @@ impl Replica {
 
         let may_evict = self.store.is_eviction_enabled();
         let confirmations = &mut self.progress().owners().confirmations;
+        if may_evict {
+            confirmations.sample_settled(clock);
+        }
         confirmations.track(&owners, clock);
         if has_outage {
             confirmations.note_outage(clock);

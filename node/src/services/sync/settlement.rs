@@ -222,6 +222,9 @@ impl SyncService {
             store.progress().handle_debt_applied(&handover, until, clock);
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
+            if let Some(observer) = &self.peers.observer {
+                observer.debt_applied(&self.replica.node, purged.searched);
+            }
             // Other owners may hold the current values. A node that does not evict them must get them all.
             let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
             if is_creditor {

@@ -31,6 +31,8 @@ pub(crate) struct Purged {
     pub(crate) dropped: u64,
     /// Number of possibly stale copies that this node is not allowed to evict.
     pub(crate) kept: u64,
+    /// Number of keys that were looked up in the debt.
+    pub(crate) searched: u64,
 }
 
 impl Store {
@@ -85,6 +87,7 @@ impl Store {
     /// confirmations are still pending.
     pub(crate) fn review_evictions(&self, clock: Hlc, due: Option<(ActorId, Hlc)>) -> Vec<ActorId> {
         let mut writers = Vec::new();
+        let mut owed = 0;
         let shards = if self.memory.has_recent.swap(false, Relaxed) { SHARDS } else { 0 };
         for index in 0..shards {
             let mut shard = self.lock_shard_for_read(index);
@@ -92,12 +95,15 @@ impl Store {
                 continue;
             }
             shard.recent.adopt_foreign(|slot| self.held.contains(slot));
-            self.progress.review_evictions(&mut shard.recent, clock, due, &mut writers);
+            owed += self.progress.review_evictions(&mut shard.recent, clock, due, &mut writers);
             if !shard.recent.is_empty() {
                 self.memory.note_recent();
             }
         }
         self.progress.review_debts(clock);
+        if let Some(observer) = &self.observer {
+            observer.debts_recorded(&self.node, owed);
+        }
         writers.into_iter().filter(|(.., waits)| *waits).map(|(writer, ..)| writer).collect()
     }
 
@@ -126,6 +132,7 @@ impl Store {
         }
         let mut stale = Vec::new();
         for record in shard.slot(index).records() {
+            purged.searched += 1;
             let hash = self.digest_key.key_hash(record.key());
             // Few keys are in the debt, and only their versions are worth computing.
             if debt.keys.get(hash).is_some()

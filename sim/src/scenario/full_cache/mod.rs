@@ -6,6 +6,7 @@ pub(super) mod late_write;
 pub(super) mod notices;
 pub(super) mod outage;
 pub(super) mod quorum_race;
+pub(super) mod replacement;
 pub(super) mod restart;
 pub(super) mod restart_in_outage;
 pub(super) mod scan;

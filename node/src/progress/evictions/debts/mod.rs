@@ -81,6 +81,7 @@ pub(crate) struct Debts {
     fills: Vec<(SlotSet, Hlc)>,
     /// A time that increases with every addition, even while the clock stands still.
     added: Hlc,
+    additions: u64,
 }
 
 fn raise(times: &mut BTreeMap<ActorId, Hlc>, actor: ActorId, time: Hlc) {
@@ -168,7 +169,19 @@ impl Account {
 
 impl Debts {
     pub(crate) fn new(me: ActorId) -> Self {
-        Self { me, accounts: BTreeMap::new(), filled: None, fills: Vec::new(), added: Hlc::ZERO }
+        Self {
+            me,
+            accounts: BTreeMap::new(),
+            filled: None,
+            fills: Vec::new(),
+            added: Hlc::ZERO,
+            additions: 0,
+        }
+    }
+
+    /// Returns how often an evicted write has been added to a debt.
+    pub(super) fn additions(&self) -> u64 {
+        self.additions
     }
 
     /// Returns `false` for a lite node, whose debts would only purge current copies. It is the last holder of no
@@ -201,6 +214,7 @@ impl Debts {
                 origins: Default::default(),
             })
         }));
+        self.additions += 1;
         debt.keys.insert(hash, write);
         debt.slots.insert(slot);
         debt.oldest = debt.oldest.min(write.time);

@@ -267,7 +267,13 @@ impl Fanout {
         for member in members.filter(|member| member.node != *me) {
             queues.add(&member.node, self.keys_limit);
         }
-        queues.routing = routes.map(|routes| Routing::new(me.clone(), routes));
+        let routing = routes.map(|routes| Routing::new(me.clone(), routes));
+        if let (Some(before), Some(now)) = (&queues.routing, &routing) {
+            for queue in now.added_since(before).filter_map(|node| queues.by_node.get(node)) {
+                queue.outbox.lock().note_new_member();
+            }
+        }
+        queues.routing = routing;
         self.connect(&mut queues);
         has_changed
     }

@@ -186,6 +186,12 @@ impl Outbox {
         self.is_from_start |= self.linked.is_some();
     }
 
+    /// Records that the peer has just become a member. It copies the earlier writes from the former owners, like any
+    /// node that gains slots, so its confirmations need not wait for a repair.
+    pub(in crate::replica::outbox) fn note_new_member(&mut self) {
+        self.is_from_start = true;
+    }
+
     /// Records that sync has just handed a key to this queue. `is_queued` is false if the queue had no room
     /// for it.
     pub(crate) fn record_handoff(&mut self, is_queued: bool) {

@@ -64,7 +64,7 @@ pub(crate) struct Outbox {
     units: OutboxUnits,
     /// Whether a sync session has delivered the writes that the peer missed before this log tracked them.
     acquainted: bool,
-    /// Whether this log has tracked all of this node's own writes, because it had made none before.
+    /// Whether this log has tracked all writes for the peer, because this node had made none or the peer owned nothing.
     is_from_start: bool,
     /// Whether the log has had every foreign copy that waits for another owner. Sync does not deliver those.
     has_all_waiting: bool,

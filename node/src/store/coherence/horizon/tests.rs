@@ -270,14 +270,12 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
         send(&creditor, held, WRITER, 200);
         let (debt, mut purged) = (&*handover.debt, Purged::default());
         creditor.purge_slot(slot_of(KEY), debt, Some(debt), Hlc::MAX, &mut purged);
-        assert_eq!(purged, Purged::default(), "an applied debt drops and keeps nothing again");
+        assert_eq!((purged.dropped, purged.kept), (0, 0), "an applied debt drops and keeps nothing again");
         creditor.purge_slot(slot_of(KEY), debt, None, at(99), &mut purged);
-        assert_eq!(purged, Purged::default(), "later epochs are spared");
+        assert_eq!((purged.dropped, purged.kept), (0, 0), "later epochs are spared");
         creditor.purge_slot(slot_of(KEY), debt, None, Hlc::MAX, &mut purged);
-        assert_eq!(
-            purged,
-            Purged { dropped: u64::from(left.is_none()), kept: u64::from(left == Some("old")) }
-        );
+        assert_eq!(purged.dropped, u64::from(left.is_none()));
+        assert_eq!(purged.kept, u64::from(left == Some("old")));
         assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");
     }
 }
