@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rumour_crdt::Entry;
+use rumour_crdt::{ActorId, Entry, Stamp};
 use rumour_transport::{Binding, NodeId};
+use tokio::time::Instant;
 
 use super::fault_points::{FaultPoint, Limit};
 
@@ -107,11 +108,29 @@ pub trait Observer: Send + Sync + 'static {
     /// An entry from another node was not stored, because it may be older than an evicted entry or a part of one.
     fn discarded(&self, _node: &NodeId, _key: &[u8], _entry: &Entry) {}
     /// The flush watermark advanced; entries stamped at or before it are deleted.
-    fn flushed(&self, node: &NodeId, watermark: rumour_crdt::Stamp);
+    fn flushed(&self, node: &NodeId, watermark: Stamp);
     /// A rollback has replaced a key by its state at the new primary, apart from unrouted writes.
-    fn restored(&self, _node: &NodeId, _key: &[u8], _before: Option<&Entry>, _after: Option<&Entry>) {}
+    fn restored(
+        &self,
+        _node: &NodeId,
+        _key: &[u8],
+        _before: Option<&Entry>,
+        _after: Option<&Entry>,
+        _is_routed: &dyn Fn(Stamp) -> bool,
+    ) {
+    }
     /// A rollback has lowered the flush watermark.
-    fn flush_undone(&self, _node: &NodeId, _watermark: rumour_crdt::Stamp) {}
+    fn flush_undone(&self, _node: &NodeId, _watermark: Stamp) {}
+    /// The node has rolled back to the state that the incarnation `source` had at `began` or later. `is_routed`
+    /// recognises the writes that it may have undone.
+    fn rolled_back(
+        &self,
+        _node: &NodeId,
+        _source: ActorId,
+        _began: Instant,
+        _is_routed: &dyn Fn(Stamp) -> bool,
+    ) {
+    }
     /// A record was removed, and the node no longer stores anything for its key.
     fn removed(&self, node: &NodeId, key: &[u8], entry: &Entry, why: Removal);
     /// The node has reported that these slots may have lost writes which a quorum acknowledged.

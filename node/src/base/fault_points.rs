@@ -42,6 +42,8 @@ pub enum Limit {
     Invalidations,
     /// The number of tombstones that one step collects.
     CollectedTombstones,
+    /// The size of the differences that a rollback applies together.
+    RollbackBytes,
 }
 
 /// A failure that the simulator has injected.

@@ -337,6 +337,12 @@ impl Engine {
         }
     }
 
+    /// Returns the stamps of the latest changes to the function libraries, in the order of their names.
+    #[must_use]
+    pub fn library_stamps(&self) -> Vec<rumour_crdt::Stamp> {
+        self.services().libraries.stamps()
+    }
+
     /// Returns statistics on debts, purges and repairs.
     #[must_use]
     pub fn eviction(&self) -> EvictionStatus {

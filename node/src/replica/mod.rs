@@ -35,7 +35,7 @@ pub use options::{Condition, SetExpiry, SetOptions, Ttl, Version};
 pub(crate) use phase::Phase;
 pub(crate) use placement::Departing;
 pub(crate) use progress::{Filling, NEW_OWNER_GRACE};
-pub(crate) use rollback::Differences;
+pub(crate) use rollback::Rollback;
 pub(crate) use state::Replica;
 pub(crate) use status::StatusSource;
 pub(crate) use units::Units;

@@ -59,6 +59,11 @@ struct WriterUnits {
 }
 
 impl Units {
+    /// Stops withholding a flush that a rollback has undone.
+    pub(super) fn undo_flush(&self) {
+        *self.flush.lock() = None;
+    }
+
     /// Records that a frame has delivered the writes of `writer` up to the time `newest`.
     pub(crate) fn note_frame(&self, writer: ActorId, newest: Hlc, has_units: bool) {
         let mut writers = self.writers.lock();

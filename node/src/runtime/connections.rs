@@ -207,7 +207,7 @@ impl Runtime {
         if !self.replica.phase.is_serving() {
             let measured = self.replica.clock.knows(peer);
             let mut joining = self.joining.lock();
-            joining.record_peer_clock(peer.addr, greeting.clock, greeting.flushed);
+            joining.record_peer_clock(peer.addr, greeting.clock);
             if measured {
                 joining.mark_clock_read(peer.addr);
             } else {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rumour_crdt::Stamp;
 use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -145,8 +146,8 @@ impl Runtime {
         let changes = self.replica.clock.settle();
         self.clocks_changed(changes);
         let peer_clocks = self.joining.lock().take_peer_clocks();
-        for (clock, flushed) in peer_clocks {
-            self.replica.follow(clock, flushed);
+        for clock in peer_clocks {
+            self.replica.follow(clock, Stamp::ZERO);
         }
     }
 

@@ -20,6 +20,7 @@ pub(crate) mod rate_limits;
 pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod replication;
+mod rollback;
 pub(crate) mod routing;
 #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
 pub(crate) mod scripts;
@@ -104,21 +105,15 @@ impl Services {
         ));
         let forwarding = ForwardingService::new(&peers, invalidation.clone(), reads.clone());
         let progress = Arc::new(ProgressService::new(&peers, invalidation.clone()));
-        let libraries = Arc::new(LibraryService::new(&peers));
-        let routing = Arc::new(RoutingService::new(
-            &peers,
-            sync.clone(),
-            forwarding.clone(),
-            invalidation.clone(),
-            libraries.clone(),
-        ));
+        let routing =
+            Arc::new(RoutingService::new(&peers, sync.clone(), forwarding.clone(), invalidation.clone()));
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             dropped_pops: DroppedPops::default(),
             update_turns: Arc::default(),
             scripts: Arc::new(ScriptService::new(&peers)),
-            libraries,
+            libraries: Arc::new(LibraryService::new(&peers)),
             #[cfg(feature = "scripts")]
             long_scripts: Arc::new(LongScriptService::new(&peers)),
             clients: Arc::new(ClientService::new(&peers)),

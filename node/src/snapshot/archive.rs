@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rumour_transport::NodeId;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::envelope::{self, Unreadable};
@@ -25,6 +26,8 @@ const MARKER: &str = "begun";
 const FINAL: &str = "final";
 /// Marker file: the cluster started from an earlier snapshot, so retention must not remove this one.
 const KEPT: &str = "kept";
+/// The number of the file in which a writer records its reign. No manifest lists it, so earlier releases ignore it.
+pub(crate) const REIGN_PART: u32 = u32::MAX;
 /// Timeout for a storage operation on one file.
 pub(crate) const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ATTEMPTS: u32 = 4;
@@ -209,6 +212,20 @@ impl Archive {
     ) -> Result<PartFile, SnapshotError> {
         let file = self.create(&part_name(id, writer, number), part, |_| false).await?;
         Ok(PartFile { number, slots, bytes: file.len() as u64, checksum: envelope::checksum_of(&file) })
+    }
+
+    pub(crate) async fn write_reign(
+        &self,
+        id: SnapshotId,
+        writer: &NodeId,
+        reign: &(impl Serialize + Sync),
+    ) -> Result<(), SnapshotError> {
+        self.create(&part_name(id, writer, REIGN_PART), reign, |_| false).await.map(drop)
+    }
+
+    /// Returns `None` if the file is damaged. The snapshot's data is complete without it.
+    pub(crate) fn open_reign<T: DeserializeOwned>(&self, file: &[u8]) -> Option<T> {
+        envelope::open(file, self.settings.key.as_ref()).ok()
     }
 
     pub(crate) async fn read_part(

@@ -20,7 +20,7 @@ mod storage;
 mod tests;
 
 pub use archive::Archive;
-pub(crate) use archive::STORAGE_TIMEOUT;
+pub(crate) use archive::{REIGN_PART, STORAGE_TIMEOUT};
 pub use error::SnapshotError;
 pub(crate) use manifest::{Manifest, NodeShare, Part, PartFile, SnapshotId, SnapshotReason};
 pub use report::{Activity, Listed, Progress, Restored, SnapshotInfo, SnapshotStatus};

@@ -291,6 +291,12 @@ pub(crate) fn latest(states: &BTreeMap<NodeId, State>) -> Option<&Manifest> {
     manifests(states).max_by_key(|manifest| (manifest.until(), manifest.id))
 }
 
+/// Returns whether the waiting nodes have different latest snapshots.
+pub(crate) fn have_several_snapshots(states: &BTreeMap<NodeId, State>) -> bool {
+    let first = manifests(states).next();
+    manifests(states).any(|other| first.is_some_and(|first| first.id != other.id))
+}
+
 /// Returns whether the running cluster took this snapshot without any of its reachable nodes.
 pub(crate) fn may_survivors_lack(manifest: &Manifest, states: &BTreeMap<NodeId, State>) -> bool {
     states.iter().all(|(node, state)| {

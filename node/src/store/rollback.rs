@@ -2,13 +2,14 @@
 
 use std::cell::Cell;
 
-use rumour_crdt::{Dot, Entry, Stamp};
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{Dot, Entry, Hlc, Stamp};
 
 use super::{SHARDS, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::progress::ANY_WRITER;
 
 /// Recognises the writes that a primary has executed for routed commands.
-pub(crate) trait WriteOrigins {
+pub(crate) trait WriteOrigins: Sync {
     fn is_routed(&self, write: Stamp) -> bool;
     /// Returns whether the writer of `dot` has been a primary.
     fn may_be_routed(&self, dot: Dot) -> bool;
@@ -24,6 +25,60 @@ impl Store {
         if let Some(observer) = &self.observer {
             observer.flush_undone(&self.node, watermark);
         }
+    }
+
+    /// Forgets what the store knows of writes that may be undone, apart from its keys. The pattern names every field, so
+    /// that the author of a new one must decide whether it outlasts a rollback.
+    pub(crate) fn forget_undone(&self, origins: &dyn WriteOrigins, clock: Hlc) {
+        let Self {
+            invalidations,
+            progress,
+            // The rollback replaces these, or they follow each key that it restores.
+            shards: _,
+            flushed: _,
+            tags: _,
+            memory: _,
+            compared: _,
+            // These can only make the node ask its peers, or drop a key that may be evicted.
+            recall_filter: _,
+            pins: _,
+            hints: _,
+            // These concern only the commands and sessions that are running.
+            standstill: _,
+            slot_locks: _,
+            open_writes: _,
+            edits: _,
+            relayed: _,
+            // These take effect only together with the merged writes.
+            pruned: _,
+            removed: _,
+            may_drop_shares: _,
+            complete: _,
+            // The configuration and the settings decide these.
+            held: _,
+            served: _,
+            former: _,
+            has_former: _,
+            is_gaining: _,
+            copied: _,
+            places: _,
+            digest_key: _,
+            node: _,
+            actor: _,
+            observer: _,
+        } = self;
+        // An invalidated tag stays, because the successor may not have removed the values that it hides yet.
+        invalidations.undo_prefixes(&|stamp| origins.is_routed(stamp), clock);
+        // A write that this node ceases to hold was not deleted, and may arrive again.
+        progress.forget_all_merged();
+    }
+
+    /// Drops an entry of the disk tier. Its slot has had a horizon since it left memory.
+    pub(crate) fn drop_from_disk(&self, at: Position) {
+        let slot = usize::from(at.slot);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+        self.memory.note_unlisted(self.unlist_lost(&mut slot, |on_disk| on_disk.hash == at.hash));
     }
 
     /// Replaces a key by the successor's entry, and keeps the unrouted writes which that entry lacks.
@@ -58,7 +113,9 @@ impl Store {
                 contents.set_unbroken_since(self.contributed_until());
             }
             if let Some(observer) = &self.observer {
-                observer.restored(&self.node, key, before.as_ref(), present.as_ref());
+                observer.restored(&self.node, key, before.as_ref(), present.as_ref(), &|stamp| {
+                    origins.is_routed(stamp)
+                });
             }
         });
         self.compared.renew_baseline(hash);

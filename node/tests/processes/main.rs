@@ -34,6 +34,7 @@ mod operating;
 mod output;
 mod replacement;
 mod replication;
+mod rollback;
 mod scans;
 mod security;
 mod seeds;

@@ -12,6 +12,7 @@ pub(crate) mod locks;
 mod protection;
 pub(crate) mod register;
 mod replica;
+mod rollback;
 mod state;
 #[cfg(test)]
 mod tests;

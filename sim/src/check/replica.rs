@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crdts::CvRDT as _;
 use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Body, Entry, Stamp};
+use tokio::time::Instant;
 
 use super::{Broken, Checked, Face, Removals, is_journal, require, show};
 
@@ -14,6 +15,8 @@ use super::{Broken, Checked, Face, Removals, is_journal, require, show};
 #[derive(Debug)]
 pub(crate) struct Replica {
     entries: BTreeMap<Bytes, Entry>,
+    /// When each key was last stored or removed, apart from flushes.
+    changed: BTreeMap<Bytes, Instant>,
     flushed: Stamp,
     actor: Option<ActorId>,
     expired: u64,
@@ -26,6 +29,7 @@ impl Replica {
     pub(crate) fn new() -> Self {
         Self {
             entries: BTreeMap::new(),
+            changed: BTreeMap::new(),
             flushed: Stamp::ZERO,
             actor: None,
             expired: 0,
@@ -157,7 +161,7 @@ impl Replica {
         self.check_before(key, Some(entry), now_ms)?;
         self.evicted += u64::from(entry.is_visible());
         self.evicted_dead += u64::from(!entry.is_visible());
-        self.entries.remove(key);
+        self.take(key);
         Ok(())
     }
 
@@ -189,7 +193,7 @@ impl Replica {
         now_ms: u64,
     ) -> Checked {
         self.check_before(key, before, now_ms)?;
-        self.entries.remove(key);
+        self.take(key);
         after.map_or(Ok(()), |after| self.store(key, after))
     }
 
@@ -201,11 +205,21 @@ impl Replica {
     /// Records the removal of a record.
     pub(crate) fn remove(&mut self, key: &[u8], entry: &Entry, why: Removal) -> Checked {
         self.removals.count(why);
-        let known = self.entries.remove(key);
+        let known = self.take(key);
         let same = known.as_ref().map(Face::of) == Some(Face::of(entry));
         require(same, "every change is reported to the observer", || {
             format!("{} was {known:?} and was removed as {entry:?}", show(key))
         })
+    }
+
+    fn take(&mut self, key: &[u8]) -> Option<Entry> {
+        let (key, entry) = self.entries.remove_entry(key)?;
+        self.changed.insert(key, Instant::now());
+        Some(entry)
+    }
+
+    pub(crate) fn has_changed_since(&self, key: &[u8], time: Instant) -> bool {
+        self.changed.get(key).is_some_and(|changed| *changed >= time)
     }
 
     /// Checks that the node's previous entry is the last one recorded, except that it may have expired since.
@@ -232,7 +246,9 @@ impl Replica {
                 format!("{}: {was:?} to {is:?}", show(key))
             })?;
         }
-        self.entries.insert(Bytes::copy_from_slice(key), after.clone());
+        let key = Bytes::copy_from_slice(key);
+        self.changed.insert(key.clone(), Instant::now());
+        self.entries.insert(key, after.clone());
         Ok(())
     }
 }

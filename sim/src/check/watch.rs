@@ -1,16 +1,17 @@
 //! The observer of one node incarnation. It feeds the models and the trace, and reports violations.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour::internals::{Engine, FaultPoint, Limit, Observer, Removal};
 use rumour::{EvictionPolicy, NodeId};
-use rumour_crdt::{Body, Entry, Stamp};
+use rumour_crdt::{ActorId, Body, Entry, Stamp};
 use tokio::time::Instant;
 
+use super::rollback::undoes_routed;
 use super::state::State;
 use super::{
     Broken, Checked, Eviction, History, Ledger, Protection, Replica, Shown, Site, is_collection, is_journal,
@@ -27,8 +28,8 @@ pub(crate) struct Watch {
     label: String,
     clock: SimClock,
     /// The node's engine, which provides the time that the node uses. It is created after the watch.
-    engine: OnceLock<Engine>,
-    ledger: Arc<Mutex<Ledger>>,
+    pub(super) engine: OnceLock<Engine>,
+    pub(super) ledger: Arc<Mutex<Ledger>>,
     /// Maximum time by which an expiry may be early, measured in true time. If unset, there is no limit.
     early_ms_max: Arc<OnceLock<u64>>,
     /// Maximum time by which the stamp of a received entry may be ahead of the node's clock.
@@ -131,13 +132,16 @@ impl Watch {
     }
 
     /// Sets the engine of the watched node.
-    pub(crate) fn attach(&self, engine: Engine) {
+    pub(crate) fn attach(self: &Arc<Self>, engine: Engine) {
+        if let Some(me) = engine.members().into_iter().find(|member| member.node == *engine.node()) {
+            self.ledger.lock().watches.insert(ActorId::new(me.incarnation), Arc::downgrade(self));
+        }
         // Each start has its own watch, so the engine is set only once.
         let _ = self.engine.set(engine);
     }
 
     /// Returns the time that the node uses. Each scenario decides how far it may be from the true time.
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         self.engine.get().map_or_else(|| self.clock.now_ms(), Engine::now_ms)
     }
 
@@ -410,18 +414,19 @@ impl Observer for Watch {
         self.change("a flush", |replica, _| replica.flush(watermark));
     }
 
-    fn restored(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: Option<&Entry>) {
+    fn restored(
+        &self,
+        node: &NodeId,
+        key: &[u8],
+        before: Option<&Entry>,
+        after: Option<&Entry>,
+        is_routed: &dyn Fn(Stamp) -> bool,
+    ) {
         let version = after.map_or(0, Entry::version);
         let state = after.map_or_else(|| "absent".to_owned(), |entry| State(entry).to_string());
         self.world.trace().merge_into(node.as_str(), "rollback", key, version, &state);
-        let keeps_all = before
-            .zip(after)
-            .is_some_and(|(before, after)| !Entry::merge(&mut after.clone(), before).changed);
-        let has_lost = !keeps_all && !self.is_worker;
-        self.ledger.lock().history_mut(key).is_unjudged |= has_lost;
-        if let Some(before) = before.filter(|_| has_lost) {
-            let lost = BTreeMap::from([(Bytes::copy_from_slice(key), before.clone())]);
-            self.ledger.lock().crash(&self.label, &lost, Stamp::ZERO);
+        if let Some(before) = before.filter(|before| undoes_routed(before, after, is_routed)) {
+            self.ledger.lock().undo(key, before);
         }
         if let Some(after) = after {
             self.report(self.ledger.lock().recognise(key, after));
@@ -432,7 +437,14 @@ impl Observer for Watch {
     fn flush_undone(&self, node: &NodeId, watermark: Stamp) {
         self.world.trace().note(format_args!("{node} lowers its flush watermark to {watermark}"));
         let undone = self.seen.lock().replica.undo_flush(watermark);
-        self.ledger.lock().crash(&self.label, &BTreeMap::new(), undone);
+        self.ledger.lock().undo_flush(undone);
+    }
+
+    fn rolled_back(&self, _: &NodeId, source: ActorId, began: Instant, is_routed: &dyn Fn(Stamp) -> bool) {
+        let source = self.ledger.lock().watches.get(&source).and_then(Weak::upgrade);
+        if let Some(source) = source {
+            self.report(self.check_rollback(&source, began, is_routed));
+        }
     }
 
     fn removed(&self, node: &NodeId, key: &[u8], entry: &Entry, why: Removal) {

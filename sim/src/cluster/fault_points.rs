@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::Cluster;
 
 /// Each limit, with the highest value to which a seed lowers it.
-const LIMITS: [(Limit, usize); 9] = [
+const LIMITS: [(Limit, usize); 10] = [
     (Limit::BatchBytes, 2_000),
     (Limit::BatchesInFlight, 2),
     (Limit::ReadReplyBytes, 200),
@@ -24,6 +24,7 @@ const LIMITS: [(Limit, usize); 9] = [
     (Limit::Invalidations, 3),
     // Outdated items in the queue count too, so a lower limit would delay collection for minutes.
     (Limit::CollectedTombstones, 200),
+    (Limit::RollbackBytes, 2_000),
 ];
 
 /// Decides what happens at the fault points of all nodes. By default it only counts requests.

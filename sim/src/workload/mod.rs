@@ -2,6 +2,7 @@
 //! node must hold.
 
 mod collections;
+mod functions;
 mod interfaces;
 mod locks;
 mod pressure;
@@ -32,6 +33,7 @@ use tokio::time::sleep;
 use crate::check::Shown;
 use crate::cluster::{Cluster, TAGGED_PREFIX};
 pub use collections::CollectionSettings;
+pub(crate) use functions::{library_disagreement, start_function_client};
 pub(crate) use interfaces::{hot_keys, start_interface_clients};
 pub(crate) use locks::LockClients;
 pub use locks::LockTally;

@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::output_of;
 
-const SECOND: Duration = Duration::from_secs(1);
-const FAILOVER: Duration = Duration::from_secs(12);
-const HEALING: Duration = Duration::from_secs(30);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const FAILOVER: Duration = Duration::from_secs(12);
+pub(crate) const HEALING: Duration = Duration::from_secs(30);
 
 /// An answered write, an unanswered one, and a read that shows the difference.
 const CASES: &[[&str; 3]] = &[
@@ -42,7 +42,7 @@ const CASES: &[[&str; 3]] = &[
 ];
 
 /// Sends commands that are separated by semicolons. `^` stands for a space within an argument.
-async fn send(cluster: &Cluster, node: usize, commands: &str) -> String {
+pub(crate) async fn send(cluster: &Cluster, node: usize, commands: &str) -> String {
     let mut requests = Vec::new();
     for command in commands.split("; ") {
         let words = Vec::from_iter(command.split(' ').map(|word| word.replace('^', " ")));
@@ -53,7 +53,7 @@ async fn send(cluster: &Cluster, node: usize, commands: &str) -> String {
     String::from_utf8_lossy(&connection.exchange(requests.concat().as_bytes()).await).into_owned()
 }
 
-async fn call(cluster: &Cluster, node: usize, commands: &str) -> String {
+pub(crate) async fn call(cluster: &Cluster, node: usize, commands: &str) -> String {
     let replies = send(cluster, node, commands).await;
     let has_error = replies.lines().any(|line| line.starts_with('-'));
     assert!(!replies.is_empty() && !has_error, "{commands} at node {node}: {replies:?}");
@@ -61,32 +61,32 @@ async fn call(cluster: &Cluster, node: usize, commands: &str) -> String {
 }
 
 /// Has a primary that was just cut off execute a write.
-async fn leave_unanswered(cluster: &Cluster, node: usize, commands: &str) {
+pub(crate) async fn leave_unanswered(cluster: &Cluster, node: usize, commands: &str) {
     let replies = timeout(SECOND / 5, send(cluster, node, commands)).await;
     assert!(replies.is_err(), "{commands}: {replies:?}");
 }
 
 /// Reads a node's own copy.
-async fn read(cluster: &Cluster, node: usize, commands: &str) -> String {
+pub(crate) async fn read(cluster: &Cluster, node: usize, commands: &str) -> String {
     let replies = call(cluster, node, &format!("RUMOUR.ROUTE local; {commands}")).await;
     Vec::from_iter(replies.lines().skip(1)).join(" ")
 }
 
-async fn assert_everywhere(cluster: &Cluster, commands: &str, expected: &str) {
+pub(crate) async fn assert_everywhere(cluster: &Cluster, commands: &str, expected: &str) {
     for node in cluster.running() {
         assert_eq!(read(cluster, node, commands).await, expected, "{commands} at node {node}");
     }
 }
 
 /// Returns the running nodes, starting with the primary.
-fn by_role(cluster: &Cluster) -> Vec<usize> {
+pub(crate) fn by_role(cluster: &Cluster) -> Vec<usize> {
     let mut nodes = cluster.running();
     let primary = cluster.engine(nodes[0]).unwrap().status().routing.unwrap().primary.unwrap();
     nodes.sort_by_key(|node| node_name(*node) != primary.as_str());
     nodes
 }
 
-async fn heal(cluster: &Cluster) {
+pub(crate) async fn heal(cluster: &Cluster) {
     cluster.heal();
     sleep(HEALING).await;
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rumour_crdt::{Hlc, Stamp};
+use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
 /// The number of attempts before an address counts as unreachable. On a bad network, a single attempt may
@@ -23,7 +23,7 @@ const ATTEMPTS: u8 = 2;
 #[derive(Debug)]
 pub(crate) struct Joining {
     peers: BTreeMap<SocketAddr, Contact>,
-    peer_clocks: BTreeMap<SocketAddr, (Hlc, Stamp)>,
+    peer_clocks: BTreeMap<SocketAddr, Hlc>,
     deadline: Instant,
     filled: bool,
 }
@@ -50,15 +50,15 @@ impl Joining {
         }
     }
 
-    /// Records the clock and flush watermark of the peer at `addr`. They are applied only once all clocks are
-    /// known, so that a wrong clock on the first peer to respond cannot mislead this node.
-    pub(crate) fn record_peer_clock(&mut self, addr: SocketAddr, clock: Hlc, flushed: Stamp) {
-        let peer_clocks = self.peer_clocks.entry(addr).or_insert((Hlc::ZERO, Stamp::ZERO));
-        *peer_clocks = (peer_clocks.0.max(clock), peer_clocks.1.max(flushed));
+    /// Records the clock of the peer at `addr`. It is applied only once all clocks are known, so that a wrong clock
+    /// on the first peer to respond cannot mislead this node.
+    pub(crate) fn record_peer_clock(&mut self, addr: SocketAddr, clock: Hlc) {
+        let known = self.peer_clocks.entry(addr).or_default();
+        *known = clock.max(*known);
     }
 
-    /// Returns the clocks and flush watermarks recorded since the last call.
-    pub(crate) fn take_peer_clocks(&mut self) -> Vec<(Hlc, Stamp)> {
+    /// Returns the clocks recorded since the last call.
+    pub(crate) fn take_peer_clocks(&mut self) -> Vec<Hlc> {
         std::mem::take(&mut self.peer_clocks).into_values().collect()
     }
 

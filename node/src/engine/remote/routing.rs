@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use crate::base::execution_lock::ExecutionLock;
 #[cfg(feature = "redis")]
-use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::caching::tracked_keys::{Notices, Reason};
 use crate::engine::Engine;
@@ -130,11 +129,6 @@ impl Engine {
     /// Returns whether another owner may lack this node's latest write of a key.
     pub(crate) fn is_replicating(&self, key: &[u8]) -> bool {
         self.inner.fanout.holds(key)
-    }
-
-    /// Returns whether any key may show a write that the majority which this node asks for lacks.
-    pub(crate) fn may_outrun_majority(&self) -> bool {
-        self.inner.partition == Partition::Majority && self.inner.fanout.do_most_lack_unlogged()
     }
 
     /// Logs, once, that a conditional command on `key` is decided by this node alone.

@@ -47,7 +47,7 @@ impl Command {
             interest: |_| Some(Interest::Take),
             group_reader: None,
             spares_consumers: |_| false,
-            changes_data: |_| true,
+            changes_shared: None,
             repeatable: None,
             strong_use: StrongUse::ByGroup,
             source_use: None,
@@ -255,8 +255,9 @@ impl Command {
         self
     }
 
-    pub(crate) const fn changes_data_if(mut self, changes_data: fn(Args<'_>) -> bool) -> Self {
-        self.changes_data = changes_data;
+    /// Sets the test for requests that change what the nodes share, if the flag `WRITE` does not say it.
+    pub(crate) const fn changes_shared_if(mut self, changes: fn(Args<'_>) -> bool) -> Self {
+        self.changes_shared = Some(changes);
         self
     }
 

@@ -134,8 +134,8 @@ pub(crate) struct Command {
     pub(crate) group_reader: Option<GroupReader>,
     /// Tests whether a request leaves every undelivered entry of a stream as it is.
     pub(crate) spares_consumers: fn(Args<'_>) -> bool,
-    /// Tests whether a request of a write that is never routed changes data, and not only the state of this node.
-    pub(crate) changes_data: fn(Args<'_>) -> bool,
+    /// Tests whether a request changes what the nodes share. `None` means that the flag `WRITE` says it.
+    changes_shared: Option<fn(Args<'_>) -> bool>,
     pub(crate) repeatable: Option<Repeatable>,
     pub(crate) strong_use: StrongUse,
     /// `None` means that a read uses only the cache, and that a write to a key with a source is refused.
@@ -179,6 +179,26 @@ impl Command {
     #[inline]
     pub(crate) fn is_coordinated(&self) -> bool {
         matches!(self.routing, Routing::Always) || self.has(flag::BLOCKING)
+    }
+
+    /// Returns whether a request changes keys, scripts, functions or settings that the nodes share.
+    pub(crate) fn changes_shared(&self, args: Args<'_>) -> bool {
+        self.changes_shared.map_or(self.has(flag::WRITE), |changes| changes(args))
+    }
+
+    /// Returns whether the command lists or counts the keys of a database.
+    #[inline]
+    pub(crate) fn reads_keyspace(&self) -> bool {
+        self.has(flag::READONLY) && self.categories & category::KEYSPACE != 0 && self.keys == Keys::NONE
+    }
+
+    /// Returns whether a request that only reads may show keys that it does not name.
+    #[inline]
+    pub(crate) fn reads_unnamed_keys(&self, args: Args<'_>) -> bool {
+        self.has(flag::READONLY)
+            && (self.categories & category::SCRIPTING != 0
+                || self.reads_keyspace()
+                || (self.pattern_option)(args).is_some())
     }
 
     /// Returns whether some requests of the command are not routed under any `route` setting.

@@ -40,7 +40,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .never_routed()
         .strong_use(StrongUse::Refused)
-        .changes_data_if(|args| args.get(4).is_some_and(|word| word.eq_ignore_ascii_case(b"nothing")))
+        .changes_shared_if(|args| args.get(4).is_some_and(|word| word.eq_ignore_ascii_case(b"nothing")))
         .run(loading::release),
     Command::new("rumour.set", -3, WRITE | DENYOOM | NO_MULTI, STRING)
         .doc("string", "7.4.0", cost::VALUE, "Stores a value with tags, dependencies or a load token.")

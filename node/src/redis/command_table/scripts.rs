@@ -50,6 +50,7 @@ const SCRIPT_COMMANDS: &[Command] = &[
     Command::new("script|flush", -2, NOSCRIPT, SCRIPTING)
         .doc(GROUP, "2.6.0", "O(N) for N cached scripts.", "Removes the cached scripts of all nodes.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
+        .changes_shared_if(|_| true)
         .run(scripts::flush),
     help("script|help", SCRIPTING),
     killer("script|kill", "2.6.0", "Stops a running script at any node, unless it has written.")
@@ -57,6 +58,7 @@ const SCRIPT_COMMANDS: &[Command] = &[
     Command::new("script|load", 3, NOSCRIPT | STALE | LOADS_SCRIPT, SCRIPTING)
         .doc(GROUP, "2.6.0", "O(L) for a script of L bytes.", "Caches a script and returns its SHA-1.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
+        .changes_shared_if(|_| true)
         .run(scripts::load),
 ];
 

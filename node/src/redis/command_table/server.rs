@@ -109,6 +109,7 @@ const CONFIG: &[Command] = &[
     Command::new("config|set", -4, ADMIN | ANYWHERE | CONFIDENTIAL, 0)
         .doc("server", "2.0.0", cost::SETTINGS, "Changes settings of this node until it stops.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
+        .changes_shared_if(config::sets_events)
         .run(config::set),
     Command::new("config|resetstat", 2, ADMIN | ANYWHERE, 0)
         .doc("server", "2.0.0", cost::COMMANDS, "Restarts the counters of INFO from zero.")

@@ -30,6 +30,10 @@ pub(super) fn routed_slot(
             || routing_keys(command, args).any(|key| session.route_of(key) >= needed)
             // A flush in a minority would erase the majority's answered writes when the partition ends.
             || command.has(flag::FLUSHES) && session.routes_any() && session.engine.routing().needs_majority()
+            // Only the primary knows which of the keys may still be rolled back.
+            || command.reads_keyspace()
+                && session.route_of(b"") == Route::All
+                && session.engine.routing().needs_majority()
     };
     let Some(open) = transaction.open() else {
         let may_route = !runs_at_receiver(command, args) && !is_strong(&session.engine, command, args);
@@ -62,13 +66,12 @@ pub(super) fn runs_at_receiver(command: &Command, args: Args<'_>) -> bool {
     }
 }
 
-/// Returns whether a request that has no [`routed_slot`] is a write from a client whose reads are routed. Such a
-/// client expects every node to show the write once it is answered.
+/// Returns whether a request that has no [`routed_slot`] is a change from a client whose reads are routed. Such a
+/// client expects every node to show the change once it is answered.
 pub(super) fn bypasses_primary(session: &Session, command: &Command, args: Args<'_>) -> bool {
-    command.may_stay_unrouted()
-        && command.has(flag::WRITE)
-        && command.accepts(args.len())
-        && (command.changes_data)(args)
+    command.accepts(args.len())
+        && (command.may_stay_unrouted() || command.key_args(args).next().is_none())
+        && command.changes_shared(args)
         // An invalidation has no key, and follows the default namespace.
         && session.route_of(command.key_args(args).next().unwrap_or_default()) == Route::All
 }

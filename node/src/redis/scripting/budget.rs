@@ -54,6 +54,7 @@ pub(super) struct Budget {
     steps: AtomicU64,
     /// The step at which the limits are checked next.
     next_check: AtomicU64,
+    notify_host: Mutex<Option<Function>>,
     is_host_notified: AtomicBool,
     memory_bytes_limit: AtomicUsize,
     state: Mutex<State>,
@@ -91,6 +92,7 @@ impl Budget {
         Self {
             steps: AtomicU64::new(0),
             next_check: AtomicU64::new(CHECK_STEPS),
+            notify_host: Mutex::default(),
             is_host_notified: AtomicBool::new(false),
             memory_bytes_limit: AtomicUsize::new(limits.memory_bytes),
             state: Mutex::new(State::new(limits)),
@@ -99,17 +101,8 @@ impl Budget {
 
     /// Counts the interrupts of `lua`, and calls `notify_host` once for each script that runs for long.
     pub(super) fn enforce(self: Arc<Self>, lua: &Lua, notify_host: Function) {
-        lua.set_interrupt(move |_| {
-            if self.add(1) {
-                let elapsed = self.check()?;
-                let is_long = self.steps.load(Relaxed) >= LONG_STEPS || elapsed >= LONG_TIME;
-                // The call fails if the script has exhausted the stack. It is then repeated later.
-                if !self.is_host_notified.load(Relaxed) && is_long {
-                    self.is_host_notified.store(notify_host.call::<()>(()).is_ok(), Relaxed);
-                }
-            }
-            Ok(VmState::Continue)
-        });
+        *self.notify_host.lock() = Some(notify_host);
+        lua.set_interrupt(move |_| self.charge(0).map(|()| VmState::Continue));
     }
 
     pub(super) fn restart(&self, limits: ScriptLimits) {
@@ -136,16 +129,17 @@ impl Budget {
     }
 
     /// Charges one step, and more for processing `bytes` bytes.
+    #[inline]
     pub(super) fn charge(&self, bytes: usize) -> mlua::Result<()> {
-        if self.add(1 + (bytes / STEP_BYTES) as u64) {
-            self.check()?;
-        }
-        Ok(())
+        // A load and a store are cheaper than an atomic addition.
+        let steps = self.steps.load(Relaxed) + 1 + (bytes / STEP_BYTES) as u64;
+        self.steps.store(steps, Relaxed);
+        if steps >= self.next_check.load(Relaxed) { self.check() } else { Ok(()) }
     }
 
     /// Checks the limits before a search that can compare `work` bytes without an interrupt.
     pub(super) fn admit_search(&self, work: u64) -> mlua::Result<()> {
-        if work > SEARCH_WORK_LIMIT { Err(self.exceed(Limit::Search)) } else { self.check().map(drop) }
+        if work > SEARCH_WORK_LIMIT { Err(self.exceed(Limit::Search)) } else { self.check() }
     }
 
     /// Ends the script, and returns the error to raise.
@@ -162,16 +156,23 @@ impl Budget {
         self.state.lock().started.elapsed()
     }
 
-    /// Counts steps, and returns whether the limits must be checked.
-    fn add(&self, steps: u64) -> bool {
-        // A load and a store are cheaper than an atomic addition.
-        let steps = self.steps.load(Relaxed) + steps;
-        self.steps.store(steps, Relaxed);
-        steps >= self.next_check.load(Relaxed)
+    /// Checks the limits, and notifies the host once the script has run for long.
+    fn check(&self) -> mlua::Result<()> {
+        let elapsed = self.check_limits()?;
+        let is_long = self.steps.load(Relaxed) >= LONG_STEPS || elapsed >= LONG_TIME;
+        if is_long && !self.is_host_notified.swap(true, Relaxed) {
+            let notify_host = self.notify_host.lock().clone();
+            // The call fails inside a command, or if the script has exhausted the stack. The next step repeats it.
+            if notify_host.is_some_and(|notify| notify.call::<()>(()).is_err()) {
+                self.is_host_notified.store(false, Relaxed);
+                self.next_check.store(0, Relaxed);
+            }
+        }
+        Ok(())
     }
 
-    /// Checks the limits, and returns the time that the script has taken.
-    fn check(&self) -> mlua::Result<Duration> {
+    /// Returns the time that the script has taken, unless it has exceeded a limit.
+    fn check_limits(&self) -> mlua::Result<Duration> {
         let steps = self.steps.load(Relaxed);
         let state = self.state.lock();
         let steps_limit = state.limits.steps.get();

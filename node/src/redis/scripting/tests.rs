@@ -217,9 +217,18 @@ fn every_reachable_table_is_read_only() {
 #[test]
 fn host_is_notified_once_of_a_long_script() {
     let mut lua = Fixture::new(0);
-    for (runs, source) in ["for i = 1, 1e5 do end", "string.find(('a'):rep(400), 'a*b')"].iter().enumerate() {
+    let sources = [
+        "for i = 1, 1e5 do end",
+        "string.find(('a'):rep(400), 'a*b')",
+        // These are charged so many steps at once that no interrupt reaches the next check.
+        "local text = cjson.encode(('a'):rep(5000)) for i = 1, 500 do cjson.decode(text) end",
+        "local text = ('a'):rep(5000) for i = 1, 500 do redis.sha1hex(text) end",
+        r"local text = ('a'):rep(5000) for i = 1, 500 do redis.call(text, ':1\r\n') end",
+        "cjson.decode('[' .. ('1,'):rep(1e5) .. '1]')",
+    ];
+    for (runs, source) in sources.iter().enumerate() {
         lua.eval(source).unwrap();
-        assert_eq!(lua.host.long_runs, runs + 1);
+        assert_eq!(lua.host.long_runs, runs + 1, "{source}");
     }
 }
 

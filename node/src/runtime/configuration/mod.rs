@@ -90,7 +90,7 @@ impl Runtime {
 
     /// Sends this node's standing to a peer and processes the peer's standing from the reply.
     pub(super) async fn meet(self: &Arc<Self>, peer: &Peer) -> Result<ConfigOutcome, PeerError> {
-        self.services.routing.admit(peer).await?;
+        self.services.admit(peer).await?;
         let standing = self.standing(peer.node(), peer.info().incarnation);
         self.stands(peer, standing.send(peer, REQUEST_TIMEOUT).await?)
     }

@@ -21,7 +21,7 @@ impl Rpc for Standing {
 impl Serve<Standing> for Runtime {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, theirs: Standing) -> Result<Standing, RequestRefused> {
         let peer = self.peers.sender(from).map_err(unavailable)?;
-        self.services.routing.admit(&peer).await.map_err(unavailable)?;
+        self.services.admit(&peer).await.map_err(unavailable)?;
         self.stands(&peer, theirs).map_err(|error| match error {
             PeerError::Disconnected => unavailable(error),
             _ => malformed(error),

@@ -4,6 +4,7 @@
 //! - `cut_checks` verifies that those files split no unit,
 //! - `start` finds out whether the cluster is running; if it is not, the nodes `load` the latest snapshot,
 //! - `survivors` brings that snapshot into a running cluster that has missed it,
+//! - `reigns` orders snapshots by the primaries under which they were taken,
 //! - `location` checks the node's location, and marks the snapshots in it,
 //! - `rewrite` restores keys of a snapshot into a running cluster.
 
@@ -12,6 +13,7 @@ mod cut_checks;
 mod lead;
 mod load;
 mod location;
+mod reigns;
 mod rewrite;
 mod round;
 mod start;
@@ -225,13 +227,19 @@ impl Runtime {
 
     /// Returns this node and all connected peers of its cluster, sorted by name.
     fn parties(&self) -> Vec<Party> {
-        let party =
-            |info: &PeerInfo, peer| Party { node: info.node.clone(), incarnation: info.incarnation, peer };
-        let mut parties: Vec<Party> =
-            self.peers.met_owners().iter().map(|peer| party(peer.info(), Some(peer.clone()))).collect();
-        parties.push(party(&self.me, None));
+        let party = |peer: Peer| Party {
+            node: peer.node().clone(),
+            incarnation: peer.info().incarnation,
+            peer: Some(peer),
+        };
+        let mut parties = Vec::from_iter(self.peers.met_owners().into_iter().map(party));
+        parties.push(self.own_party());
         parties.sort_by(|one, other| one.node.cmp(&other.node));
         parties
+    }
+
+    fn own_party(&self) -> Party {
+        Party { node: self.me.node.clone(), incarnation: self.me.incarnation, peer: None }
     }
 
     async fn call_participant(self: &Arc<Self>, party: &Party, request: Request) -> Outcome<Reply> {

@@ -40,6 +40,7 @@ impl Runtime {
         match step {
             Step::Join => self.join_round(leader, round).map(|()| Reply::Done),
             Step::Count => {
+                self.check_not_superseded().await?;
                 let folders = archive.folders().await?;
                 let finished = folders.iter().rfind(|(_, folder)| folder.has_manifest);
                 Ok(Reply::Counted {

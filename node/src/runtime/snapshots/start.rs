@@ -203,7 +203,7 @@ impl Runtime {
         if snapshots.is_survey_due() || may_go_on && !awaited_seeds {
             // Scan again before continuing, because a stopping member may have left a later snapshot.
             self.survey(snapshots).await?;
-            states.insert(self.me.node.clone(), self.start_state());
+            self.update_own_state(&parties, &mut states).await;
         }
         let next = snapshots.start.lock().barrier.next(&self.me.node, &states, Instant::now());
         snapshots.start.lock().members =
@@ -254,7 +254,9 @@ impl Runtime {
     /// Returns whether this node is about to join a running cluster, which may lack the data of its snapshot.
     fn must_check_survivors(&self, snapshots: &Snapshots, states: &BTreeMap<NodeId, State>) -> bool {
         let is_founding = snapshots.start.lock().loading.is_some();
-        let has_survivors = states.values().any(|state| matches!(state, State::Lives { .. }));
+        // The survivors are disconnected while this node loads a snapshot of a later reign than theirs.
+        let is_loading = snapshots.start.lock().merging.as_ref().is_some_and(|merging| !merging.is_loaded);
+        let has_survivors = is_loading || states.values().any(|state| matches!(state, State::Lives { .. }));
         self.needs_latest_data() && self.awaits_snapshot() && has_survivors && !is_founding
     }
 
@@ -296,8 +298,15 @@ impl Runtime {
     pub(super) async fn start_states(self: &Arc<Self>) -> (Vec<Party>, BTreeMap<NodeId, State>) {
         let parties = self.parties();
         let states = join_all(parties.iter().map(|party| self.state_of(party))).await;
-        let states = parties.iter().map(|party| party.node.clone()).zip(states).collect();
+        let mut states = parties.iter().map(|party| party.node.clone()).zip(states).collect();
+        self.hide_superseded(&parties, &mut states).await;
         (parties, states)
+    }
+
+    /// Updates `states` after this node has scanned its location.
+    pub(super) async fn update_own_state(&self, parties: &[Party], states: &mut BTreeMap<NodeId, State>) {
+        states.insert(self.me.node.clone(), self.start_state());
+        self.hide_superseded(parties, states).await;
     }
 
     /// Returns the [origin](Manifest::origin) of a cluster that was founded from a snapshot. Members that

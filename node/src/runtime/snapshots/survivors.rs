@@ -1,6 +1,6 @@
 //! Loads the latest snapshot before a join, if all survivors of the running cluster have missed its data.
 //!
-//! Sync then merges both, as after a partition. An older snapshot is never loaded, because the survivors may have
+//! Survivors of an earlier reign then roll back to it. Otherwise sync merges both, as after a partition. An older snapshot is never loaded, because the survivors may have
 //! removed the tombstones of the keys that were deleted since.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use crate::snapshot::{Manifest, SnapshotError, SnapshotId, plan};
 /// A snapshot that this node brings into a running cluster.
 pub(super) struct Merging {
     pub(super) id: SnapshotId,
-    is_loaded: bool,
+    pub(super) is_loaded: bool,
     /// Keeps the snapshot's tombstones until this node has synced with the survivors.
     _tombstones: Transfer,
 }
@@ -65,7 +65,7 @@ impl Runtime {
         {
             tracing::warn!(%error, "joining without knowing whether this node has a later snapshot");
         }
-        states.insert(self.me.node.clone(), self.start_state());
+        self.update_own_state(&self.parties(), states).await;
         let Some(manifest) = plan::latest(states) else { return Ok(true) };
         let is_loaded = snapshots.start.lock().merging.as_ref().is_some_and(|merging| merging.is_loaded);
         if is_loaded || !plan::may_survivors_lack(manifest, states) {
@@ -107,7 +107,17 @@ impl Runtime {
         holders: &[Party],
     ) -> Outcome<()> {
         let id = manifest.id;
-        let located = self.locate_whole(manifest, holders).await?;
+        // Taking the snapshot's reign disconnects the other holders, so this node's own copy comes first.
+        let located = match self.locate_whole(manifest, &[self.own_party()]).await {
+            Ok(located) => located,
+            Err(_) => self.locate_whole(manifest, holders).await?,
+        };
+        let mut reign = None;
+        for holder in
+            holders.iter().filter(|it| located.holders.values().any(|all| all.contains(&it.incarnation)))
+        {
+            reign = reign.or(self.reign_of(holder, manifest).await.map_err(SnapshotError::unavailable)?);
+        }
         let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
         let tombstones = self.replica.progress().begin_transfer(Instant::now());
         {
@@ -122,10 +132,16 @@ impl Runtime {
             number = id.number,
             "the running nodes lack the data of a snapshot: loading it before joining them"
         );
-        self.services.routing.leave_reign().await;
+        let routing = &self.services.routing;
+        self.replica.clock.resume_after(manifest.until());
+        routing
+            .prepare_to_load(reign, manifest.flushed(), &self.services)
+            .await
+            .map_err(SnapshotError::unavailable)?;
         let loaded = self.load_files(manifest, readings, true).await;
         snapshots.status.lock().progress = None;
         loaded?;
+        routing.handle_loaded();
         if let Some(merging) = &mut snapshots.start.lock().merging {
             merging.is_loaded = true;
         }

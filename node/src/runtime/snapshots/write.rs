@@ -105,6 +105,10 @@ impl PortionWriter {
         if !slots.is_empty() {
             runtime.sync_until(&clocks).await?;
         }
+        // The cut may belong to a later reign, which has all answered writes of this one.
+        if let Some(reign) = runtime.services.routing.complete_reign() {
+            snapshots.archive.write_reign(self.id, &runtime.me.node, &reign).await?;
+        }
         let mut cut = self.make_cut(&runtime, &slots).await?;
         runtime.check_database_flushes(&clocks).await?;
         let in_order = Vec::from_iter(slots.iter());

@@ -209,6 +209,10 @@ impl Catalog {
         self.records.retain(|_, (stamp, _)| !is_undone(*stamp));
     }
 
+    pub(super) fn stamps(&self) -> impl Iterator<Item = Stamp> {
+        self.records.values().map(|(stamp, _)| *stamp)
+    }
+
     pub(crate) fn summary(&self) -> Summary {
         let stamps = self.records.iter().map(|(name, (stamp, _))| (name.clone(), *stamp)).collect();
         Summary { flushed: self.flushed, stamps }

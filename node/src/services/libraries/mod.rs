@@ -92,6 +92,10 @@ impl LibraryService {
         (catalog.libraries().count(), catalog.libraries().map(|(_, library)| library.functions.len()).sum())
     }
 
+    pub(crate) fn stamps(&self) -> Vec<Stamp> {
+        self.state.read().catalog.stamps().collect()
+    }
+
     /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
     pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
         self.change(move |state| {

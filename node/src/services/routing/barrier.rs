@@ -31,7 +31,33 @@ pub(super) struct BarrierState {
     majority_removals: Mutex<Option<(Stamp, u64)>>,
 }
 
+impl BarrierState {
+    /// Forgets which flushes and invalidations were delivered, because a rollback may have undone them.
+    pub(super) fn forget_deliveries(&self) {
+        *self.flushed.lock() = None;
+        *self.majority_removals.lock() = None;
+    }
+}
+
 impl RoutingService {
+    /// Returns whether any key may show a change that the majority which this node asks for lacks, although no log
+    /// holds that key.
+    #[inline]
+    pub(crate) fn may_outrun_majority(&self) -> bool {
+        let replica = &self.peers.replica;
+        let has_unconfirmed_removals = || {
+            let (flushed, last) = self.barrier.majority_removals.lock().unwrap_or((Stamp::ZERO, 0));
+            replica.store.flushed() > flushed || replica.store.invalidations().last() > last
+        };
+        replica.partition == Partition::Majority
+            && (replica.fanout.do_most_lack_unlogged() || has_unconfirmed_removals() && self.needs_majority())
+    }
+
+    /// Waits until every write that this node has shown so far is in the logs, which the barrier waits for.
+    pub(crate) async fn await_logged(&self) {
+        self.peers.replica.await_logged().await;
+    }
+
     /// Counts a batch of routed writes that this node has executed.
     pub(crate) fn count_writes(&self) {
         self.writes.fetch_add(1, Relaxed);

@@ -28,7 +28,6 @@ use tokio::time::{Instant, sleep};
 
 use super::forwarding::{ForwardingService, SILENCE_LIMIT};
 use super::invalidation::InvalidationService;
-use super::libraries::LibraryService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use availability::AvailabilityQuery;
@@ -46,7 +45,9 @@ pub(crate) use primaries::MoveError;
 use primaries::Primaries;
 pub(crate) use primaries::{Heartbeat, Mandate};
 pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
-pub(crate) use reign::{EnterReign, ReignDigests, ReignEntries, ReignQuery, ReignVersions, Seal};
+pub(crate) use reign::{
+    EnterReign, Reign, ReignDigests, ReignEntries, ReignQuery, ReignScoped, ReignVersions, Seal,
+};
 
 /// A guard for commands that execute under one choice of primaries. A handover waits until it is dropped.
 #[derive(Debug)]
@@ -109,7 +110,6 @@ impl RoutingService {
         sync: Arc<SyncService>,
         forwarding: Arc<ForwardingService>,
         invalidation: Arc<InvalidationService>,
-        libraries: Arc<LibraryService>,
     ) -> Self {
         let me = &peers.me;
         let replica = &peers.replica;
@@ -150,7 +150,7 @@ impl RoutingService {
             disruptions: Arc::default(),
             links: jobs::Links::default(),
             receipts: receipts::Receipts::new(&peers.replica),
-            reigns: reign::Reigns::new(replica, libraries),
+            reigns: reign::Reigns::new(replica),
         }
     }
 }

@@ -214,6 +214,13 @@ class Client:
         else:
             self.has_sent_script = bool(await self.call(Operation("EVAL", "record", value), ["EVAL", RECORD, "3", *keys, value]))
 
+    async def flush(self) -> None:
+        """Fills, reads and empties a database that no other workload uses."""
+        value = self.new_value()
+        commands = [["SADD", "flushed", value], ["SMEMBERS", "flushed"], ["FLUSHDB"]]
+        [command] = self.random.choices(commands, weights=[60, 38, 2])
+        await self.call(Operation(command[0], "flushed", value), ["SELECT", "1"], command)
+
 
 Workload = Callable[[Client], Awaitable[None]]
-WORKLOADS: list[Workload] = [Client.use_queue, Client.move, Client.count, Client.lock, Client.record]
+WORKLOADS: list[Workload] = [Client.use_queue, Client.move, Client.count, Client.lock, Client.record, Client.flush]

@@ -67,6 +67,8 @@ def longest_gap(operations: list[Operation], faults: list[Fault]) -> tuple[float
 def check_faults(operations: list[Operation], faults: list[Fault], contents: Contents) -> Iterator[Finding]:
     for fault in faults:
         yield from check_speed(operations, fault)
+        if fault.flush and fault.flush.outcome == "answered":
+            yield Finding("a primary without a majority answered a flush", [fault.flush])
         for mark, text in forbidden_marks(operations, fault):
             if contents["marks"][mark.value]:
                 yield Finding(text, [mark])

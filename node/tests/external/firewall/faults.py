@@ -4,7 +4,7 @@ import asyncio
 import random
 from dataclasses import dataclass, field
 
-from clients import Client, History, Operation, now
+from clients import MARK_TIMEOUT_S, Client, History, Operation, now
 from cluster import Cluster, wait_until
 from network import cut, delay, mend, partition
 
@@ -28,6 +28,8 @@ class Fault:
     end: float = 0
     # A read of all marks at the majority, shortly before an absent victim returned.
     checkpoint: Operation | None = None
+    # A flush at a primary that was cut off.
+    flush: Operation | None = None
     # The writes of patient clients over slow links.
     probes: list[Operation] = field(default_factory=list)
 
@@ -78,7 +80,11 @@ async def begin(cluster: Cluster, history: History, fault: Fault, dice: random.R
     if kind == "pause":
         cluster.pause(victim)
     elif kind == "isolate":
-        await asyncio.to_thread(partition, [victim], fault.others)
+        # Of five nodes, a follower may share the victim's side.
+        followers = [fault.others.pop()] if len(fault.others) > 2 and dice.random() < 0.5 else []
+        await asyncio.to_thread(partition, [victim, *followers], fault.others)
+        if fault.hits_primary and seconds > ADAPTATION_S:
+            fault.flush = await abandon_flush(history, victim)
     elif kind == "cut one way":
         sender, receiver = dice.sample([victim, fault.others[0]], 2)
         await asyncio.to_thread(cut, [sender], [receiver])
@@ -93,6 +99,16 @@ async def begin(cluster: Cluster, history: History, fault: Fault, dice: random.R
         # A supervisor may restart the node before its peers have noticed anything.
         return dice.choice([0, seconds / 2])
     return seconds
+
+
+async def abandon_flush(history: History, node: int) -> Operation:
+    """Sends a flush to a primary that is about to be replaced. Every rule fails if it takes effect."""
+    client = Client(node, history)
+    client.timeout_s = MARK_TIMEOUT_S
+    flush = Operation("FLUSHALL", "all keys")
+    await client.call(flush, ["FLUSHALL"])
+    client.disconnect()
+    return flush
 
 
 async def observe(history: History, fault: Fault) -> None:

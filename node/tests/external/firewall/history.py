@@ -1,8 +1,8 @@
-"""Checks that three nodes behave like one Redis while they are killed, restarted, paused, partitioned and slow.
+"""Checks that a cluster behaves like one Redis while its nodes are killed, restarted, paused, partitioned and slow.
 
-Clients at all nodes use queues, moves, counters, locks, transactions and scripts. They time out, close their connections and
-continue at other nodes. `rules.py` and `fault_rules.py` check their history. The seed chooses the faults and the commands, but
-not their timing. Needs root, nftables and iproute2.
+Clients at all nodes use queues, moves, counters, locks, transactions, scripts and flushes. They time out, close their
+connections and continue at other nodes. `rules.py` and `fault_rules.py` check their history. The seed chooses the faults and the
+commands, but not their timing. Needs root, nftables and iproute2.
 """
 
 import argparse
@@ -19,7 +19,6 @@ from faults import FAULTS, Fault, strike
 from network import enter_namespace
 from rules import Contents, Finding, check
 
-NODES = 3
 # How long the clients continue after the last fault, so that a late merge shows.
 AFTERMATH_S = 12
 # The number of findings of one kind that are printed.
@@ -52,7 +51,7 @@ async def record(cluster: Cluster, history: History, seconds: float, seed: int, 
     await cluster.await_ready()
     clients = []
     tasks = []
-    for node, step in itertools.product(range(NODES), [*WORKLOADS, Client.mark]):
+    for node, step in itertools.product(range(cluster.size), [*WORKLOADS, Client.mark]):
         # Marks test each node throughout a fault, so their clients stay.
         fallbacks = [] if step is Client.mark else cluster.others(node)
         clients.append(Client(node, history, f"{seed} {node} {step.__name__}", fallbacks))
@@ -103,12 +102,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("--seconds", type=float, default=600, help="the time after which no further fault begins (default: 600)")
+    parser.add_argument("--nodes", type=int, choices=[3, 5], default=5, help="the size of the cluster (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, metavar="FAULT", help=f"some of: {', '.join(FAULTS)}")
     parser.add_argument("--flags", default="--preset one-redis", help="the settings of the nodes (default: %(default)s)")
     arguments, history = parser.parse_args(), History()
     enter_namespace()
-    with running(arguments.binary, NODES, arguments.flags.split()) as cluster:
+    with running(arguments.binary, arguments.nodes, arguments.flags.split()) as cluster:
         try:
             faults = asyncio.run(record(cluster, history, arguments.seconds, arguments.seed, arguments.faults))
             contents = asyncio.run(read_contents(history))

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from clients import LOCK_MS, REFUSALS, ErrorReply, Operation
+from clients import LOCK_MS, REFUSALS, REPLY_TIMEOUT_S, ErrorReply, Operation
 
 # The expiry of a lock has whole milliseconds.
 CLOCK_MARGIN_S = 0.002
@@ -135,12 +135,30 @@ def check_marks(operations: list[Operation], contents: Contents) -> Iterator[Fin
             yield Finding("a write was undone after a client had read it", [read])
 
 
+def check_flushes(operations: list[Operation]) -> Iterator[Finding]:
+    adds = {it.value: it for it in select(operations, "flushed", "SADD")}
+    flushes = [it for it in select(operations, "flushed", "FLUSHDB") if it.outcome != "refused"]
+    done = sorted(answered(adds.values()), key=lambda it: it.start)
+    starts = [it.start for it in done]
+    for read in answered(select(operations, "flushed", "SMEMBERS")):
+        earlier = [it for it in answered(flushes) if it.end < read.start]
+        if latest := max(earlier, key=lambda it: it.start, default=None):
+            for value in read.reply:
+                if adds[value].end < latest.start:
+                    yield Finding("a flushed value has returned", [adds[value], latest, read])
+        last_effect = max((min(it.end, it.closed + REPLY_TIMEOUT_S) for it in flushes if it.start < read.end), default=0)
+        for add in done[bisect.bisect_right(starts, last_effect) : bisect.bisect_left(starts, read.start)]:
+            if add.end < read.start and add.value not in read.reply:
+                yield Finding("an answered write is lost without a flush", [add, read])
+
+
 def check(operations: list[Operation], contents: Contents) -> Iterator[Finding]:
     yield from check_errors(operations)
     yield from check_queue(operations, contents)
     yield from check_moves(operations, contents)
     yield from check_records(operations, contents)
     yield from check_marks(operations, contents)
+    yield from check_flushes(operations)
     for key in sorted({it.key for it in operations}):
         yield from check_counter(operations, key)
         yield from check_lock(operations, key)

@@ -2,20 +2,23 @@
 
 mod evictions;
 mod lives;
+mod rollbacks;
 mod workers;
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 
 use bytes::Bytes;
 use rumour::internals::Removal;
-use rumour_crdt::{Body, Dot, Entry, Stamp};
+use rumour_crdt::{ActorId, Body, Dot, Entry, Stamp};
 use tokio::time::Instant;
 
 pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
 pub(crate) use self::lives::Origins;
 use super::{
-    Broken, Checked, Face, History, is_collection, is_journal, is_sourced, is_unrecorded, require, show,
+    Broken, Checked, Face, History, Watch, is_collection, is_journal, is_sourced, is_unrecorded, require,
+    show,
 };
 use crate::cluster::Writers;
 
@@ -36,6 +39,8 @@ pub(crate) struct Ledger {
     crashed: BTreeMap<Bytes, (Stamp, Stamp)>,
     crashed_flush: Stamp,
     has_crash: bool,
+    /// For each key, the rank of the highest state whose routed writes a rollback has undone.
+    undone: BTreeMap<Bytes, (Stamp, Stamp)>,
     /// The writes that workers have stamped, unless a client has reported their answer.
     unanswered: BTreeMap<Bytes, Vec<Entry>>,
     /// For each key, the rank of the highest dead record that a node has removed.
@@ -46,6 +51,8 @@ pub(crate) struct Ledger {
     /// When a node last skipped the member that grants loads because that member did not respond in time, or
     /// ended the loads of a suspect member.
     pub(crate) granter_silent: Option<Instant>,
+    /// The observer of each incarnation.
+    pub(super) watches: BTreeMap<ActorId, Weak<Watch>>,
 }
 
 /// Number of dead records that all nodes together removed, by reason.
@@ -93,11 +100,13 @@ impl Ledger {
             crashed: BTreeMap::new(),
             crashed_flush: Stamp::ZERO,
             has_crash: false,
+            undone: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             removed: BTreeMap::new(),
             removals: Removals::default(),
             lost_slots: BTreeMap::new(),
             granter_silent: None,
+            watches: BTreeMap::new(),
         }
     }
 
@@ -204,10 +213,10 @@ impl Ledger {
         self.has_crash
     }
 
-    /// Returns the rank of the highest state of a key that may have been lost in a crash, or by a worker before it
-    /// answered.
+    /// Returns the rank of the highest state of a key that may have been lost in a crash, or before a worker or a
+    /// primary answered it.
     pub(crate) fn crashed_with(&self, key: &[u8]) -> Option<(Stamp, Stamp)> {
-        self.crashed.get(key).copied().max(self.unanswered_rank(key))
+        self.crashed.get(key).max(self.undone.get(key)).copied().max(self.unanswered_rank(key))
     }
 
     /// Returns whether the highest flush may have been lost in a crash.

@@ -47,6 +47,10 @@ const COUNTERS: u64 = 30;
 /// The client writes a new value and increments a counter at this interval.
 const WRITE_PAUSE: Duration = Duration::from_millis(30);
 const STOP_BOUND: Duration = Duration::from_secs(10);
+/// The members change up to twice in a round, and each node repairs each other one up to twice after a change.
+const REPAIRS_PER_PAIR: u64 = 4;
+/// The traffic of a repair that finds no difference, once the record of the merged writes has its largest size.
+const REPAIR_BYTES: u64 = 250_000;
 
 const RULE: &str = "a replacement in a full cluster costs what moves";
 
@@ -133,11 +137,14 @@ async fn replace(
 
     let debts = tracer.debt_work();
     let written = 2 * (writes.get() - writes_before);
+    let repairs = repairs_of(&engines) - repairs_before;
     let stored = NODES as u64 * KEYS;
+    let work = meter.read();
     let costs = [
         ("the longest stop, in ms", stop_ms, STOP_BOUND.as_millis() as u64),
-        ("bytes sent", meter.read().get(Count::Bytes), 4 * stored * ENTRY_BYTES),
-        ("repairs", repairs_of(&engines) - repairs_before, 200),
+        ("entries synced", work.get(Count::SyncSent) + work.get(Count::SyncReceived), 2 * stored),
+        ("bytes sent", work.get(Count::Bytes), 3 * stored * ENTRY_BYTES + repairs * REPAIR_BYTES),
+        ("repairs", repairs, REPAIRS_PER_PAIR * (engines.len() * (engines.len() - 1)) as u64),
         ("writes in debts", debts.owed_writes - debts_before.owed_writes, written),
         ("keys searched by purges", debts.searched_keys - debts_before.searched_keys, stored),
     ];

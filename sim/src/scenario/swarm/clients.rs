@@ -15,7 +15,8 @@ use crate::features::Feature;
 use crate::scenario::common::{draw_settings, eventually};
 use crate::workload::{
     LockClients, Pressure, QuorumClients, RowClient, TagClients, Workload, WorkloadSettings,
-    start_interface_clients, start_reusers, start_routed_reusers,
+    library_disagreement, start_function_client, start_interface_clients, start_reusers,
+    start_routed_reusers,
 };
 
 /// Low, so that a short run has several invalidations.
@@ -24,6 +25,8 @@ const TAG_READS_PER_WRITE: u32 = 3;
 const SOURCE_BOUND: Duration = Duration::from_secs(120);
 /// Maximum time until a healthy cluster has finished or abandoned a snapshot.
 const SNAPSHOT_BOUND: Duration = Duration::from_secs(120);
+/// Maximum time until the nodes of a healthy cluster have compared their function libraries.
+const LIBRARIES_BOUND: Duration = Duration::from_secs(120);
 
 pub(super) struct Clients {
     pub(super) quorum: QuorumClients,
@@ -62,6 +65,9 @@ impl Clients {
             // Without the majority rule, each side of a partition has its own primary.
             tasks.push(start_routed_reusers(cluster, plan.needs_majority && !has_flushes));
         }
+        if plan.has_preset() {
+            tasks.push(start_function_client(cluster));
+        }
         if features.has(Feature::Snapshots) {
             tasks.push(JoinSet::from_iter([take_snapshots(cluster.clone())]));
         }
@@ -94,6 +100,11 @@ pub(super) async fn await_snapshots(cluster: &Cluster) {
             .find_map(|engine| Some(format!("{}: {:?}", engine.node(), engine.status().snapshots?.progress?)))
     };
     eventually(cluster, "every snapshot ends", SNAPSHOT_BOUND, running).await;
+}
+
+pub(super) async fn check_libraries(cluster: &Cluster) {
+    let disagreement = async || library_disagreement(cluster);
+    eventually(cluster, "all nodes have the same function libraries", LIBRARIES_BOUND, disagreement).await;
 }
 
 /// Checks that the source has every write, and that all nodes agree with it.

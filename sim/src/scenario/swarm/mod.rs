@@ -189,6 +189,9 @@ async fn finish(cluster: &Cluster, plan: &Plan, clients: Clients) -> Figures {
     if plan.features.has(Feature::Snapshots) {
         on_good_links(cluster.world(), clients::await_snapshots(cluster)).await;
     }
+    if plan.has_preset() {
+        on_good_links(cluster.world(), clients::check_libraries(cluster)).await;
+    }
     if let Some(rows) = &rows {
         on_good_links(cluster.world(), clients::check_rows(cluster, rows)).await;
     }

@@ -122,8 +122,13 @@ impl Plan {
     pub(super) fn draw_founders(&self, rng: &mut SmallRng) -> Vec<usize> {
         let count = rng.random_range(self.nodes / 2 + 1..=self.nodes);
         // With the preset, a new cluster waits for all its seeds.
-        let least = if self.needs_majority && self.features.has(Feature::Routes) { SEEDS } else { 0 };
+        let least = if self.has_preset() { SEEDS } else { 0 };
         (0..count.max(least)).collect()
+    }
+
+    /// Returns whether the nodes have the settings of `--preset one-redis`.
+    pub(super) fn has_preset(&self) -> bool {
+        self.needs_majority && self.features.has(Feature::Routes)
     }
 
     /// Returns whether nodes evict, because they are full or a namespace is.

@@ -144,6 +144,11 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
+/// Returns whether a `CONFIG SET` changes the one setting that all nodes share.
+pub(crate) fn sets_events(args: Args<'_>) -> bool {
+    args.from(2).step_by(2).any(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
+}
+
 /// Converts a Redis log level to a log filter. Any other text is used as a filter unchanged.
 fn level_of(level: &str) -> &str {
     match level {

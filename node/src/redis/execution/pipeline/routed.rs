@@ -56,6 +56,8 @@ pub(super) struct Routing {
     has_written: bool,
     /// Whether a reply of this batch may show another connection's write that is not queued for the peers yet.
     pub(super) shows_unqueued: bool,
+    /// Whether a reply may show any key, even one that is read after the batch.
+    shows_any_key: bool,
 }
 
 impl Routing {
@@ -68,7 +70,7 @@ impl Routing {
     #[inline]
     pub(super) fn keep_mandate_if_needed(&mut self, engine: &Engine) {
         if self.mandate.is_some() && !self.needs_barrier {
-            self.needs_barrier = engine.may_outrun_majority();
+            self.needs_barrier = engine.routing().may_outrun_majority();
             self.mandate.take_if(|_| !self.needs_barrier);
         }
     }
@@ -140,8 +142,13 @@ impl Pipeline {
     /// Makes the reply to a routed request wait if it shows a write that a crash of this node could still lose.
     pub(super) fn note_routed_read(&mut self, args: Args<'_>) {
         let engine = &self.executor.session.engine;
-        let keys = || COMMANDS.named(args).into_iter().flat_map(|command| command.key_args(args));
+        let Some(command) = COMMANDS.named(args) else { return };
         let routing = &mut self.routing;
+        if command.reads_unnamed_keys(args) {
+            routing.shows_any_key = true;
+            routing.needs_barrier = true;
+        }
+        let keys = || command.key_args(args);
         routing.shows_unqueued = routing.shows_unqueued || keys().any(|key| engine.has_unqueued_change(key));
         routing.needs_barrier =
             routing.needs_barrier || routing.shows_unqueued || keys().any(|key| engine.is_replicating(key));
@@ -245,6 +252,9 @@ impl Pipeline {
         if std::mem::take(&mut self.routing.has_written) {
             routing.count_writes();
         }
+        if self.routing.shows_any_key {
+            routing.await_logged().await;
+        }
         match self.routing.mandate {
             Some(mandate) if !routing.confirm(mandate).await => {
                 output.clear();
@@ -256,6 +266,7 @@ impl Pipeline {
         }
         // A deferred reply may write too, so the barrier is passed again after it.
         self.routing.needs_barrier = self.executor.session.deferred.is_some();
+        self.routing.shows_any_key &= self.routing.needs_barrier;
         self.routing.mandate.take_if(|_| !self.routing.needs_barrier);
         true
     }

@@ -62,6 +62,11 @@ impl Receipts {
         }
     }
 
+    /// Drops all receipts, because a rollback may have undone their commands. The members pass the others on again.
+    pub(super) fn forget_all(&self) {
+        self.table.lock().forget_receipts();
+    }
+
     /// Drops old receipts. Must be called regularly.
     pub(super) fn expire(&self) {
         self.table.lock().expire(Instant::now());

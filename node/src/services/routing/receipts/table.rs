@@ -192,6 +192,11 @@ impl ReceiptTable {
         valid.filter(matches).max_by_key(|receipt| receipt.first)
     }
 
+    pub(super) fn forget_receipts(&mut self) {
+        self.lanes.clear();
+        self.bytes = 0;
+    }
+
     /// Drops what is too old to be asked for.
     pub(super) fn expire(&mut self, now: Instant) {
         self.lanes.retain(|_, lane| now - lane.received < KEPT_FOR);

@@ -6,8 +6,8 @@
 //! entries names a reign.
 //!
 //! A joining node adopts a peer's reign, and is no source until it has all slots, so nobody rolls back to an empty
-//! store. A reign inherits no data across a recovery, and a node that merges a snapshot
-//! leaves its reign: the later reign may lack answered writes, so the two merge. Reigns end when the cluster outgrows
+//! store. A node that brings a snapshot to a running cluster is in the reign of that snapshot. A reign inherits no data
+//! across a recovery: the later one may lack answered writes, so the two merge. Reigns end when the cluster outgrows
 //! one primary, because no node could be the source of a rollback.
 
 mod rollback;
@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -30,15 +31,21 @@ use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::cluster::membership::MemberState;
 use crate::peers::{Jobs, PeerError, Rpc, Serve, VERSION_5};
-use crate::replica::Replica;
-use crate::services::libraries::LibraryService;
+use crate::replica::{Replica, Rollback};
+use crate::store::WriteOrigins;
 pub(crate) use rollback::{ReignDigests, ReignEntries, ReignVersions};
+pub(crate) use state::Reign;
 use state::{Admission, ReignState, ReignStatus};
 pub(crate) use succession::{EnterReign, Seal};
 
 /// How long a request may make no progress, and how long a node waits for its own running commands.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The state outside the replica that a rollback must change too.
+pub(crate) trait ReignScoped: Sync {
+    fn forget_reign(&self, origins: &dyn WriteOrigins);
+}
 
 pub(super) struct Reigns {
     /// Whether this node's settings make it begin a reign under each lease.
@@ -54,7 +61,6 @@ pub(super) struct Reigns {
     /// Held during a rollback, a succession of this node, and the decision about a peer.
     turn: tokio::sync::Mutex<()>,
     successions: Jobs<()>,
-    libraries: Arc<LibraryService>,
 }
 
 /// This node's reign, and the connections over which it exchanges data.
@@ -83,7 +89,7 @@ impl Rpc for ReignQuery {
 }
 
 impl Reigns {
-    pub(super) fn new(replica: &Replica, libraries: Arc<LibraryService>) -> Self {
+    pub(super) fn new(replica: &Replica) -> Self {
         let begins_reigns = replica.partition == Partition::Majority && replica.route == Route::All;
         if begins_reigns {
             replica.clock.origins.enable();
@@ -96,7 +102,6 @@ impl Reigns {
             circle: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             successions: Jobs::default(),
-            libraries,
         }
     }
 
@@ -134,7 +139,7 @@ fn incarnations_of(peers: &[Peer]) -> Vec<u64> {
 impl RoutingService {
     /// Waits until this node may exchange data with a peer, and rolls back first if the peer is in a later reign.
     /// Standings must wait for this, because they open a connection to all other requests.
-    pub(crate) async fn admit(&self, peer: &Peer) -> Result<(), PeerError> {
+    pub(crate) async fn admit(&self, peer: &Peer, others: &dyn ReignScoped) -> Result<(), PeerError> {
         if !self.reigns.is_enabled.load(SeqCst) {
             return Ok(());
         }
@@ -143,7 +148,7 @@ impl RoutingService {
             let turn = self.reigns.turn.lock().await;
             let mut admission = self.try_admit(peer, theirs.clone())?;
             if let Admission::RollBack(reign) = admission {
-                let outcome = Box::pin(self.roll_back(peer, reign)).await;
+                let outcome = Box::pin(self.roll_back(peer, reign, others)).await;
                 outcome.inspect_err(|error| tracing::warn!(peer = %peer.node(), %error, "a rollback has failed, and will be repeated"))?;
                 admission = self.try_admit(peer, theirs)?;
             }
@@ -155,10 +160,41 @@ impl RoutingService {
         Ok(())
     }
 
-    /// Must be called before this node loads data that the running cluster lacks, which a rollback would discard.
-    pub(crate) async fn leave_reign(&self) {
+    /// Returns the reign that this node is in.
+    pub(crate) fn reign(&self) -> Option<Reign> {
+        self.reigns.circle.lock().state.reign.clone()
+    }
+
+    /// Returns the reign whose whole state this node has.
+    pub(crate) fn complete_reign(&self) -> Option<Reign> {
+        let status = self.reign_status();
+        if status.has_data { status.reign } else { None }
+    }
+
+    /// Must be called before this node loads a snapshot that the running cluster lacks, and which a rollback would
+    /// discard. The snapshot has the flush watermark `flushed`. Call [`handle_loaded`](Self::handle_loaded) afterwards.
+    pub(crate) async fn prepare_to_load(
+        &self,
+        reign: Option<Reign>,
+        flushed: Stamp,
+        others: &dyn ReignScoped,
+    ) -> Result<(), PeerError> {
         let _turn = self.reigns.turn.lock().await;
-        self.circle().state.become_stranger();
+        let origins = {
+            let mut circle = self.circle();
+            let Some(origins) = circle.state.handle_snapshot(reign) else { return Ok(()) };
+            self.narrow_circle(&mut circle, &[]);
+            origins
+        };
+        // This node has no keys yet, but its peers may have sent it an unanswered flush.
+        self.await_quiet().await?;
+        Rollback::new(&self.peers.replica, flushed, &origins).apply();
+        others.forget_reign(&origins);
+        Ok(())
+    }
+
+    pub(crate) fn handle_loaded(&self) {
+        self.circle().state.handle_loaded();
     }
 
     fn has_admitted(&self, peer: &Peer) -> bool {
@@ -187,6 +223,10 @@ impl RoutingService {
                 if circle.state.reign.replace(reign.clone()).is_some() {
                     self.narrow_circle(&mut circle, &[]);
                 }
+            }
+            Admission::Leave => {
+                circle.state.become_stranger();
+                return Ok(Admission::Wait);
             }
             Admission::Admit | Admission::AdmitStranger => {}
         }

@@ -1,25 +1,27 @@
-//! Fetches the keys in which this node differs from a member of a later reign, and then replaces them all at once.
+//! Fetches the keys in which this node differs from a member of a later reign, and replaces them.
 //!
-//! Sync cannot do this, because it merges. Nothing changes before everything has arrived, so a node whose source fails
-//! still has all answered writes of its own reign.
+//! Sync cannot do this, because it merges. A key changes only once the source's entry has arrived, so a node whose
+//! source fails still has all answered writes of its own reign. Large differences are replaced in parts, and the node is
+//! no source for others until the last one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::{Position, Replica as _};
-use rumour_crdt::{Cell, Entry, Stamp};
+use rumour_crdt::{ActorId, Cell, Entry, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused, codec};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::state::{Reign, ReignId};
-use super::{RoutingService, STEP_TIMEOUT};
+use super::{ReignScoped, RoutingService, STEP_TIMEOUT};
 use crate::base::lite::is_lite;
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
-use crate::replica::Differences;
+use crate::replica::Rollback;
 use crate::services::forwarding::{INLINE_BYTES_LIMIT, Payload};
 use crate::store::{Copies, Found, Store, VersionItem, WriteOrigins as _};
 
@@ -89,25 +91,27 @@ fn versions_from(store: &Store, slots: &SlotSet, from: Position) -> impl Iterato
     listed.flat_map(move |slot| store.versions(slot, if slot == from.slot { from.hash } else { 0 }, 0))
 }
 
-/// Compares a peer's reply with the same range of this store. Adds the local keys that differ to `differences`, as if
-/// the peer lacked them, and returns the positions at which it has another version.
+/// The positions of one page at which this node and its source differ, in order.
+struct Differences {
+    /// The source lacks this node's version.
+    ours: VecDeque<Position>,
+    /// This node lacks the source's version.
+    theirs: Vec<Position>,
+}
+
+/// Compares a peer's reply with the same range of this store.
 fn compare_page(
     store: &Store,
     request: &ReignVersions,
-    mut theirs: Vec<VersionItem>,
+    theirs: &[VersionItem],
     next: Option<Position>,
-    differences: &mut Differences,
-) -> Vec<Position> {
+) -> Differences {
     let ours = versions_from(store, &request.slots, request.from);
     let ours = Vec::from_iter(ours.take_while(|item| next.is_none_or(|next| item.at < next)));
-    for item in ours.iter().filter(|item| theirs.binary_search(item).is_err()) {
-        // With no room for entries, the store returns only their keys.
-        if let Found::TooLarge(keys) = store.entries_at(item.at, 0, 0, &mut Copies::default()) {
-            differences.extend(keys.into_iter().map(|key| (key, None)));
-        }
-    }
-    theirs.retain(|item| ours.binary_search(item).is_err());
-    theirs.into_iter().map(|item| item.at).collect()
+    let only_in = |own: &[VersionItem], other: &[VersionItem]| {
+        Vec::from_iter(own.iter().filter(|item| other.binary_search(item).is_err()).map(|item| item.at))
+    };
+    Differences { ours: only_in(&ours, theirs).into(), theirs: only_in(theirs, &ours) }
 }
 
 /// Encodes the entries at the first few positions. Also returns the number of those positions.
@@ -134,23 +138,33 @@ fn encode_entries(store: &Store, positions: &[Position]) -> Result<(usize, Bytes
 
 impl RoutingService {
     /// Takes back the routed writes that `source` lacks, and enters its reign. No peer may be admitted meanwhile.
-    pub(super) async fn roll_back(&self, source: &Peer, reign: Reign) -> Result<(), PeerError> {
+    pub(super) async fn roll_back(
+        &self,
+        source: &Peer,
+        reign: Reign,
+        others: &dyn ReignScoped,
+    ) -> Result<(), PeerError> {
         let replica = &self.peers.replica;
         self.await_quiet().await?;
+        let began = Instant::now();
         let digests = ReignDigests(reign.id).transfer(source, STEP_TIMEOUT).await?;
         self.peers.advance_clock_past(reign.id.began.max(digests.flushed.time))?;
 
-        // After an eviction, the absence of a key does not show that its write was unanswered.
-        if !digests.has_evicted && !replica.store.has_evicted_keys() {
-            let differences = self.fetch_differences(source, reign.id, &digests).await?;
-            let keys = differences.len();
-            let origins = self.circle().state.primaries_until(&reign);
-            worker::occupy(|| replica.roll_back(source.node(), digests.flushed, differences, &origins));
-            self.reigns.libraries.undo(&|stamp| origins.is_routed(stamp));
-            tracing::info!(peer = %source.node(), keys, "the primary has changed without this node: adopted the new primary's state");
-            self.peers.trace_progress(format_args!("rolled back {keys} keys to those of {}", source.node()));
+        let origins = self.circle().state.primaries_until(&reign);
+        let mut rollback = Rollback::new(replica, digests.flushed, &origins);
+        if !replica.is_lite() {
+            self.fetch_differences(source, reign.id, &digests, &mut rollback).await?;
         }
-        self.circle().state.reign = Some(reign);
+        let keys = worker::occupy(|| rollback.finish(source.node()));
+        others.forget_reign(&origins);
+        self.circle().state.handle_rollback(reign);
+
+        tracing::info!(peer = %source.node(), keys, "the primary has changed without this node: adopted the new primary's state");
+        self.peers.trace_progress(format_args!("rolled back {keys} keys to those of {}", source.node()));
+        if let Some(observer) = &self.peers.observer {
+            let actor = ActorId::new(source.info().incarnation);
+            observer.rolled_back(&replica.node, actor, began, &|stamp| origins.is_routed(stamp));
+        }
         Ok(())
     }
 
@@ -159,58 +173,118 @@ impl RoutingService {
         source: &Peer,
         reign: ReignId,
         theirs: &Digests,
-    ) -> Result<Differences, PeerError> {
-        let replica = &self.peers.replica;
-        let mut differences = Differences::new();
-        let ours = digests_of(&replica.store);
+        rollback: &mut Rollback<'_>,
+    ) -> Result<(), PeerError> {
+        let store = &self.peers.replica.store;
+        let ours = digests_of(store);
         let slots: SlotSet =
             (0..SLOTS as u16).filter(|slot| ours.get(slot) != theirs.slots.get(slot)).collect();
-        if slots.is_empty() || replica.is_lite() {
-            return Ok(differences);
+        if slots.is_empty() {
+            return Ok(());
+        }
+        if theirs.has_evicted {
+            rollback.expect_evictions(slots.clone());
         }
 
         let mut request = ReignVersions { reign, slots, from: Position { slot: 0, hash: 0 } };
         loop {
             let (versions, next) = request.transfer(source, STEP_TIMEOUT).await?;
-            let wanted =
-                worker::occupy(|| compare_page(&replica.store, &request, versions, next, &mut differences));
-            self.fetch_entries(source, reign, &wanted, &mut differences).await?;
+            let differences = worker::occupy(|| compare_page(store, &request, &versions, next));
+            self.fetch_page(source, reign, differences, rollback).await?;
             match next {
-                None => return Ok(differences),
+                None => return Ok(()),
                 Some(next) if next > request.from => request.from = next,
                 Some(_) => return Err(PeerError::Protocol(NO_PROGRESS)),
             }
         }
     }
 
-    async fn fetch_entries(
+    async fn fetch_page(
         &self,
         source: &Peer,
         reign: ReignId,
-        mut wanted: &[Position],
-        differences: &mut Differences,
+        Differences { mut ours, theirs }: Differences,
+        rollback: &mut Rollback<'_>,
     ) -> Result<(), PeerError> {
+        let mut wanted = &theirs[..];
         while !wanted.is_empty() {
             let request =
                 ReignEntries { reign, positions: wanted[..wanted.len().min(POSITIONS_LIMIT)].to_vec() };
             let (count, payload) = request.transfer(source, STEP_TIMEOUT).await?;
-            wanted = wanted.get(count..).filter(|_| count > 0).ok_or(PeerError::Protocol(NO_PROGRESS))?;
+            if !(1..=wanted.len()).contains(&count) {
+                return Err(PeerError::Protocol(NO_PROGRESS));
+            }
+            let last = wanted[count - 1];
+            wanted = &wanted[count..];
             let bytes = self.forwarding.unpack(payload, source).await?;
-            worker::occupy(|| self.decode_entries(&bytes, differences))?;
+            worker::occupy(|| {
+                while let Some(at) = ours.pop_front_if(|at| *at <= last) {
+                    rollback.stage_absence(at);
+                }
+                self.stage_entries(&bytes, rollback)
+            })?;
+            self.apply_if_full(rollback);
+        }
+        for at in ours {
+            rollback.stage_absence(at);
+            self.apply_if_full(rollback);
         }
         Ok(())
     }
 
-    fn decode_entries(&self, bytes: &[u8], differences: &mut Differences) -> Result<(), PeerError> {
+    fn stage_entries(&self, bytes: &[u8], rollback: &mut Rollback<'_>) -> Result<(), PeerError> {
         for encoded in codec::decode_large::<Vec<&[u8]>>(bytes)? {
             let (key, entry): (Bytes, Entry) = codec::decode_large(encoded)?;
             if entry.is_delta() || entry.is_patch() {
                 return Err(PeerError::Protocol("a rollback needs whole keys"));
             }
             self.peers.replica.clock.observe_entry(&entry).map_err(|_| PeerError::ClockAhead)?;
-            differences.insert(key, Some(entry));
+            rollback.stage(key, Some(entry), encoded.len());
         }
         Ok(())
+    }
+
+    fn apply_if_full(&self, rollback: &mut Rollback<'_>) {
+        if rollback.is_full() {
+            self.circle().state.handle_partial_rollback();
+            worker::occupy(|| rollback.apply());
+        }
+    }
+
+    /// Drops what this service knows of the writes of an earlier reign. The pattern names every field, so that the author
+    /// of a new one must decide whether it outlasts a rollback.
+    pub(crate) fn forget_reign(&self) {
+        let Self {
+            receipts,
+            barrier,
+            // The leases and the connections decide these.
+            state: _,
+            view: _,
+            reigns: _,
+            availability: _,
+            disruptions: _,
+            links: _,
+            majority_round_trip_us: _,
+            is_active: _,
+            is_needed: _,
+            has_resigned: _,
+            // These are tasks, counters and other services.
+            refreshing: _,
+            wake: _,
+            changed: _,
+            sessions: _,
+            probes: _,
+            heartbeats: _,
+            releases: _,
+            writes: _,
+            counts: _,
+            peers: _,
+            sync: _,
+            forwarding: _,
+            invalidation: _,
+        } = self;
+        receipts.forget_all();
+        barrier.forget_deliveries();
     }
 
     /// Reads the store for a peer that rolls back, unless this node ceases to have the state of `reign`.

@@ -20,9 +20,9 @@ pub(super) struct ReignId {
     pub(super) primary: u64,
 }
 
-/// The period of one lease.
+/// The period of one lease. Snapshots store it, so its encoding is fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Reign {
+pub(crate) struct Reign {
     pub(super) id: ReignId,
     lineage: Lineage,
     /// The number of recoveries from a lost majority.
@@ -57,7 +57,23 @@ pub(super) enum Admission {
     /// This node is still joining, and takes the peer's reign.
     Adopt(Reign),
     RollBack(Reign),
+    /// The peer's later reign may lack the snapshot that this node has loaded, so this node becomes a stranger.
+    Leave,
     Wait,
+}
+
+/// How far a node has the state of its reign.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Holding {
+    /// It is a source for others once it has all slots.
+    #[default]
+    Replicated,
+    /// A rollback has replaced only some of its keys.
+    Mixed,
+    /// It is loading a snapshot of the reign.
+    Loading,
+    /// It has loaded that snapshot, and is a source even before it is a member.
+    Loaded,
 }
 
 #[derive(Default)]
@@ -66,9 +82,17 @@ pub(super) struct ReignState {
     /// The reign that is being prepared. No peer is admitted meanwhile.
     pub(super) sealed_for: Option<Reign>,
     has_had_data: bool,
+    holding: Holding,
+    /// The reign that this node has left because it may lack answered writes. It can still have unanswered ones.
+    left: Option<Reign>,
 }
 
 impl Reign {
+    /// Returns whether this reign has inherited the answered writes of an earlier one.
+    pub(crate) fn succeeds(&self, other: &Self) -> bool {
+        self.is_related_to(other) && self.id > other.id
+    }
+
     fn is_related_to(&self, other: &Self) -> bool {
         self.lineage == other.lineage && self.first == other.first
     }
@@ -78,7 +102,12 @@ impl ReignState {
     pub(super) fn status(&self, has_data: bool) -> ReignStatus {
         // Such a node adopts no reign, so the primary must take it for a stranger even while it gains slots.
         let is_stranger = self.reign.is_none() && self.has_had_data;
-        ReignStatus { reign: self.reign.clone(), has_data: has_data || is_stranger }
+        let is_source = match self.holding {
+            Holding::Replicated => has_data,
+            Holding::Mixed | Holding::Loading => false,
+            Holding::Loaded => true,
+        };
+        ReignStatus { reign: self.reign.clone(), has_data: is_source || is_stranger }
     }
 
     /// `has_source` says whether this node is connected to an admitted peer that has data.
@@ -89,10 +118,15 @@ impl ReignState {
         let Some(their_reign) = theirs.reign else {
             return if theirs.has_data { Admission::AdmitStranger } else { Admission::Admit };
         };
+        if self.left.as_ref().is_some_and(|left| their_reign.succeeds(left)) {
+            return if theirs.has_data { Admission::RollBack(their_reign) } else { Admission::Wait };
+        }
+        let has_snapshot = matches!(self.holding, Holding::Loading | Holding::Loaded);
         let needs_source = !self.has_had_data && !has_source && theirs.has_data;
         let related = self.reign.as_ref().filter(|own| own.is_related_to(&their_reign));
         match related.map(|own| own.id.cmp(&their_reign.id)) {
             Some(Ordering::Equal) => Admission::Admit,
+            Some(Ordering::Less) if has_snapshot => Admission::Leave,
             Some(Ordering::Less) if theirs.has_data => Admission::RollBack(their_reign),
             _ if needs_source || self.reign.is_none() && !self.has_had_data => Admission::Adopt(their_reign),
             Some(_) => Admission::Wait,
@@ -104,7 +138,44 @@ impl ReignState {
     /// while it joined. It may then lack answered writes, which nobody must roll back.
     pub(super) fn handle_data(&mut self, has_source: bool) -> bool {
         let is_first_time = !std::mem::replace(&mut self.has_had_data, true);
-        is_first_time && !has_source && self.reign.take().is_some()
+        let leaves = is_first_time && !has_source && self.reign.is_some();
+        if leaves {
+            self.left = self.reign.take();
+        }
+        leaves
+    }
+
+    /// Records that a rollback has begun to replace keys, before it has them all.
+    pub(super) fn handle_partial_rollback(&mut self) {
+        self.holding = Holding::Mixed;
+    }
+
+    /// Records that this node has the state of `reign`.
+    pub(super) fn handle_rollback(&mut self, reign: Reign) {
+        self.reign = Some(reign);
+        self.holding = Holding::Replicated;
+        self.left = None;
+    }
+
+    /// Records that this node is about to load a snapshot of a reign. If that changes its reign, it must disconnect its
+    /// peers and undo the writes of the returned primaries.
+    pub(super) fn handle_snapshot(&mut self, reign: Option<Reign>) -> Option<PastPrimaries> {
+        let Some(reign) = reign else {
+            self.become_stranger();
+            return None;
+        };
+        let primaries = self.primaries_until(&reign);
+        let is_same = self.reign.as_ref() == Some(&reign);
+        self.reign = Some(reign);
+        self.has_had_data = true;
+        self.holding = Holding::Loading;
+        (!is_same).then_some(primaries)
+    }
+
+    pub(super) fn handle_loaded(&mut self) {
+        if self.holding == Holding::Loading {
+            self.holding = Holding::Loaded;
+        }
     }
 
     /// Records that this node gets data which its reign lacks. It neither adopts a reign nor rolls back until a
@@ -112,6 +183,7 @@ impl ReignState {
     pub(super) fn become_stranger(&mut self) {
         self.reign = None;
         self.has_had_data = true;
+        self.holding = Holding::Replicated;
     }
 
     /// Returns the latest reign that other nodes may have entered, as far as this one knows.
@@ -153,13 +225,15 @@ impl ReignState {
         let is_prepared = self.is_sealed_for(id);
         if is_prepared {
             self.reign = self.sealed_for.take();
+            self.holding = Holding::Replicated;
+            self.left = None;
         }
         is_prepared
     }
 
     /// Returns the primaries whose writes a rollback to `target` may take back.
     pub(super) fn primaries_until(&self, target: &Reign) -> PastPrimaries {
-        let reigns = self.reign.iter().chain([target]);
+        let reigns = self.reign.iter().chain(&self.left).chain([target]);
         PastPrimaries(reigns.flat_map(|reign| &reign.primaries).copied().collect())
     }
 }

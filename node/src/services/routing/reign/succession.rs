@@ -207,8 +207,7 @@ impl RoutingService {
             }
             peers.push(peer);
         }
-        // Nothing is rolled back once keys were evicted, and the digests then always differ.
-        if !differs || self.peers.replica.store.has_evicted_keys() {
+        if !differs {
             return peers;
         }
 
