@@ -163,6 +163,11 @@ impl RestoreBarrier {
         self.reported = self.reported.take().max(Some((began_ms, node.clone())));
     }
 
+    /// Stops waiting for the snapshot that began at this time, because one from a later reign supersedes it.
+    pub(crate) fn handle_superseded(&mut self, began_ms: u64) {
+        self.reported.take_if(|(reported_ms, _)| *reported_ms == began_ms);
+    }
+
     /// Stops waiting for a node. Returns whether it was awaited.
     pub(crate) fn forget(&mut self, node: &NodeId) -> bool {
         let has_reported = self.reported.take_if(|(_, reporter)| reporter == node).is_some();

@@ -198,6 +198,16 @@ fn snapshot_of_a_stopping_node_rules_out_earlier_ones_and_an_empty_start() {
 }
 
 #[test]
+fn superseded_snapshot_of_a_stopping_node_is_not_awaited() {
+    let mut barrier = RestoreBarrier::default();
+    barrier.handle_report(&name(3), 2_000);
+    barrier.handle_superseded(1_500);
+    assert_eq!(seconds_to_load(&mut barrier, &manifest(7, 1_000), &[1, 2, 3]), None);
+    barrier.handle_superseded(2_000);
+    assert_eq!(seconds_to_load(&mut barrier, &manifest(7, 1_000), &[1, 2, 3]), Some(0));
+}
+
+#[test]
 fn all_nodes_load_a_slot_from_the_same_writer() {
     let holders = (1..=3).map(|node| (name(node), BTreeSet::from([node]))).collect();
     let located = Located { manifest: at_stop(false), holders };

@@ -1,11 +1,8 @@
 //! Tests that nothing of a replaced primary survives outside its keys, and that other features do not change that.
 
 use std::num::NonZeroUsize;
-use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use rumour::snapshot::SnapshotSettings;
 use rumour::{NamespaceSettings, NodeBuilder, Partition, Route};
 use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut};
@@ -14,11 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::deposed::{
     FAILOVER, HEALING, SECOND, assert_everywhere, by_role, call, heal, leave_unanswered, read, send,
 };
-use crate::memory_storage::MemoryStorage;
-use crate::{first_or_all, output_of};
+use crate::output_of;
 
 /// Runs a script under the preset, with further `settings`. The script also gets the nodes [by role](by_role).
-fn simulate<F: Future<Output = ()> + 'static>(
+pub(crate) fn simulate<F: Future<Output = ()> + 'static>(
     nodes: usize,
     settings: impl Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync + 'static,
     script: impl FnOnce(Cluster, Vec<usize>) -> F + Send + 'static,
@@ -35,13 +31,13 @@ fn simulate<F: Future<Output = ()> + 'static>(
 }
 
 /// Leaves a flush unanswered at the primary, after `minority` was cut off with it.
-async fn flush_in_minority(cluster: &Cluster, minority: &[usize], majority: &[usize]) {
+pub(crate) async fn flush_in_minority(cluster: &Cluster, minority: &[usize], majority: &[usize]) {
     call(cluster, minority[0], "MSET a 1 b 2; SELECT 1; SET c 3").await;
     cluster.cut(Cut::BothWays, minority, majority);
     leave_unanswered(cluster, minority[0], "FLUSHALL").await;
 }
 
-async fn assert_flush_is_undone(cluster: &Cluster) {
+pub(crate) async fn assert_flush_is_undone(cluster: &Cluster) {
     assert_everywhere(cluster, "EXISTS a b successor; SELECT 1; EXISTS c", ":3 +OK :1").await;
 }
 
@@ -62,83 +58,6 @@ fn node_that_starts_in_the_minority_does_not_bring_its_flush() {
             assert_flush_is_undone(&cluster).await;
         },
     );
-}
-
-/// When the replaced primary stops, in relation to the majority.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PrimaryStop {
-    /// It is connected again just in time to receive their goodbyes.
-    AsTheyExit(Duration),
-    /// It stops as they start again.
-    AtTheirStart(Duration),
-    Never,
-}
-
-async fn restart_after_flush(cluster: Cluster, nodes: Vec<usize>, stop: PrimaryStop) {
-    let primary = nodes[0];
-    flush_in_minority(&cluster, &nodes[..1], &nodes[1..]).await;
-    sleep(FAILOVER).await;
-    call(&cluster, nodes[1], "SET successor 1").await;
-
-    let stop_majority = join_all(nodes[1..].iter().map(|node| cluster.stop(*node)));
-    let stop_primary = async {
-        if let PrimaryStop::AsTheyExit(delay) = stop {
-            sleep(delay).await;
-            cluster.heal();
-            sleep(2 * SECOND).await;
-            // The stop fails if the node takes no snapshot.
-            let _ = cluster.stop(primary).await;
-        }
-    };
-    join(stop_majority, stop_primary).await;
-    cluster.heal();
-    for node in &nodes[1..] {
-        cluster.start(*node).await.unwrap();
-    }
-    if let PrimaryStop::AtTheirStart(delay) = stop {
-        sleep(delay).await;
-        let _ = cluster.stop(primary).await;
-    }
-    if stop != PrimaryStop::Never {
-        cluster.start(primary).await.unwrap();
-    }
-
-    sleep(2 * HEALING).await;
-    assert_eq!(cluster.running().len(), 3, "{stop:?}");
-    assert_eq!(call(&cluster, primary, "EXISTS a b successor").await, ":3\r\n", "{stop:?}");
-    assert_flush_is_undone(&cluster).await;
-}
-
-fn assert_snapshots_keep_the_answered_writes(stop: PrimaryStop) {
-    for count in first_or_all([3, 1]) {
-        let locations = Vec::from_iter((0..count).map(|_| Arc::new(MemoryStorage::default())));
-        simulate(
-            3,
-            move |node, builder| {
-                builder.snapshots(SnapshotSettings::in_storage(locations[node % count].clone()))
-            },
-            move |cluster, nodes| restart_after_flush(cluster, nodes, stop),
-        );
-    }
-}
-
-#[test]
-fn survivor_rolls_back_to_the_snapshot_of_its_successor() {
-    assert_snapshots_keep_the_answered_writes(PrimaryStop::Never);
-}
-
-#[test]
-fn replaced_primary_that_stops_last_does_not_supersede_the_snapshot_of_its_successor() {
-    for delay_ms in first_or_all([50, 0, 20, 150, 400, 1_000]) {
-        assert_snapshots_keep_the_answered_writes(PrimaryStop::AtTheirStart(Duration::from_millis(delay_ms)));
-    }
-}
-
-#[test]
-fn replaced_primary_that_sees_the_majority_exit_does_not_supersede_its_snapshot() {
-    for delay_ms in first_or_all([0, 100, 500, 1_000]) {
-        assert_snapshots_keep_the_answered_writes(PrimaryStop::AsTheyExit(Duration::from_millis(delay_ms)));
-    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod contract;
 mod crdt_values;
 mod departed;
 mod deposed;
+mod deposed_snapshots;
 mod deposed_state;
 mod determinism;
 mod evicted;

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use crate::base::execution_lock::ExecutionLock;
-#[cfg(feature = "redis")]
 use crate::base::route::Route;
 use crate::caching::tracked_keys::{Notices, Reason};
 use crate::engine::Engine;

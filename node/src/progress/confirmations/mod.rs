@@ -126,6 +126,9 @@ impl Confirmations {
                 confirmed_until = confirmed_until.min(until);
             }
         }
+        if self.is_joining || self.owners.is_empty() {
+            self.settled.handle_start(clock);
+        }
         self.settled.handle_sample(confirmed_until, clock, self.notice_delay);
     }
 
@@ -400,17 +403,20 @@ impl Confirmations {
         holders
             .filter(move |(actor, owner)| {
                 is_any_behind && (is_behind(actor) || owner.was_gaining(slot, time))
-                    || is_unrouted && owner.may_have_missed(slot, time) && !self.was_known(owner, slot)
+                    || is_unrouted
+                        && owner.may_have_missed(slot, time)
+                        && !self.was_known(owner, slot, writer)
             })
             .map(|(actor, _)| *actor)
     }
 
-    /// Whether the writers have sent an owner the writes to a slot, although it is new to this joining node. They have
-    /// if it had the slot in the previous configuration, and they had all caught up with that.
-    fn was_known(&self, owner: &Owner, slot: u16) -> bool {
+    /// Whether a writer has sent an owner its writes to a slot, although the owner is new to this joining node. It has
+    /// if the owner had the slot in the previous configuration, and the writer had caught up with that.
+    fn was_known(&self, owner: &Owner, slot: u16, writer: ActorId) -> bool {
         let was_member =
             |writer: &ActorId| self.owners.get(writer).is_some_and(|writer| writer.progress.was_complete);
-        self.is_joining && !self.has_adopted && owner.has_kept(slot) && self.received.keys().all(was_member)
+        let mut writers = self.received.keys().filter(|known| writer == ANY_WRITER || writer == **known);
+        self.is_joining && !self.has_adopted && owner.has_kept(slot) && writers.all(was_member)
     }
 
     /// Whether an owner has merged a write, or copied it when it gained the slot.

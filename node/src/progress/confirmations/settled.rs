@@ -14,7 +14,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct SettledTime {
-    ripe: Hlc,
+    current: Hlc,
     /// The samples that are too recent, oldest first.
     waiting: VecDeque<Sample>,
 }
@@ -27,28 +27,32 @@ struct Sample {
 
 impl SettledTime {
     pub(super) fn get(&self) -> Hlc {
-        self.ripe
+        self.current
     }
 
     pub(super) fn is_sample_due(&self, clock: Hlc) -> bool {
         self.waiting.back().map_or(clock.millis() > 0, |last| later(last.taken_at, SAMPLE_INTERVAL) <= clock)
     }
 
+    /// Records that this node has no entries yet. The earlier writes reach it as copies, and the owners that it copies
+    /// from answer for them. Has no effect after the first sample.
+    pub(super) fn handle_start(&mut self, clock: Hlc) {
+        if self.waiting.is_empty() {
+            self.current = clock;
+        }
+    }
+
     /// Records that every entry up to `confirmed_until` is confirmed now. The sample counts after `delay`.
     pub(super) fn handle_sample(&mut self, confirmed_until: Hlc, clock: Hlc, delay: Duration) {
-        if self.waiting.is_empty() {
-            // The earlier writes reach this node as copies, and the owners that it copies from answer for them.
-            self.ripe = clock;
-        }
         while let Some(sample) = self.waiting.pop_front_if(|sample| later(sample.taken_at, delay) <= clock) {
-            self.ripe = sample.confirmed_until;
+            self.current = sample.confirmed_until;
         }
         self.waiting.push_back(Sample { taken_at: clock, confirmed_until: confirmed_until.min(clock) });
     }
 
-    /// Handles a write that has arrived since the samples were taken, so that they do not speak for it.
+    /// Handles a write that has arrived since the samples were taken, and that they therefore do not cover.
     pub(super) fn handle_late_write(&mut self, just_before: Hlc) {
-        self.ripe = self.ripe.min(just_before);
+        self.current = self.current.min(just_before);
         for sample in &mut self.waiting {
             sample.confirmed_until = sample.confirmed_until.min(just_before);
         }
@@ -68,6 +72,7 @@ mod tests {
     #[test]
     fn sample_counts_after_the_delay_and_never_covers_a_later_arrival() {
         let mut settled = SettledTime::default();
+        settled.handle_start(at(10));
         let sample = |settled: &mut SettledTime, second| {
             settled.handle_sample(at(second - 1), at(second), DELAY);
             settled.get()

@@ -211,6 +211,8 @@ fn joining_node_trusts_the_owners_that_had_the_slot_before() {
     let progress = OwnerProgress { informed_at: at(80), was_complete: true, ..OwnerProgress::default() };
     confirmations.set_progress(WRITER, progress);
     assert!(!lacks(&confirmations));
+    confirmations.note_received(NEW, at(100));
+    assert!(!lacks(&confirmations), "another writer's missed moves do not concern this write");
     confirmations.note_adopted(at(40), at(110));
     assert!(lacks(&confirmations), "no writer has sent it the foreign copies");
 }

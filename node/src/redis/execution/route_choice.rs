@@ -32,6 +32,7 @@ pub(super) fn routed_slot(
             || command.has(flag::FLUSHES) && session.routes_any() && session.engine.routing().needs_majority()
             // Only the primary knows which of the keys may still be rolled back.
             || command.reads_keyspace()
+                && !session.server.lists_own_keys
                 && session.route_of(b"") == Route::All
                 && session.engine.routing().needs_majority()
     };

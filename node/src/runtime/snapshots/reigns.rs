@@ -1,7 +1,6 @@
 //! Keeps the unanswered writes of a replaced primary from returning through snapshots.
 //!
-//! Each writer stores its [reign](Reign) beside its parts. Of two snapshots, that of the later reign counts as the later
-//! one, whenever it was taken.
+//! Each writer stores its [reign](Reign) beside its parts. A snapshot from a later reign wins, whenever it was taken.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +53,11 @@ impl Runtime {
             }
         }
         for (node, reign) in &reigns {
-            if reigns.values().any(|other| other.succeeds(reign)) {
-                states.insert((*node).clone(), State::Waits(None));
+            if reigns.values().any(|other| other.succeeds(reign))
+                && let Some(State::Waits(Some(hidden))) = states.insert((*node).clone(), State::Waits(None))
+                && let Some(snapshots) = &self.snapshots
+            {
+                snapshots.start.lock().barrier.handle_superseded(hidden.began_ms);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Loads the latest snapshot before a join, if all survivors of the running cluster have missed its data.
 //!
-//! Survivors of an earlier reign then roll back to it. Otherwise sync merges both, as after a partition. An older snapshot is never loaded, because the survivors may have
-//! removed the tombstones of the keys that were deleted since.
+//! Survivors of an earlier reign then roll back to it. Otherwise sync merges both, as after a partition. An older
+//! snapshot is never loaded, because the survivors may have removed the tombstones of the keys that were deleted since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,9 +66,19 @@ impl Runtime {
             tracing::warn!(%error, "joining without knowing whether this node has a later snapshot");
         }
         self.update_own_state(&self.parties(), states).await;
-        let Some(manifest) = plan::latest(states) else { return Ok(true) };
-        let is_loaded = snapshots.start.lock().merging.as_ref().is_some_and(|merging| merging.is_loaded);
-        if is_loaded || !plan::may_survivors_lack(manifest, states) {
+        let merging = snapshots.start.lock().merging.as_ref().map(|merging| (merging.id, merging.is_loaded));
+        let manifest = match (plan::latest(states), merging) {
+            (_, Some((_, true))) | (None, None) => return Ok(true),
+            (None, Some((id, false))) => {
+                return Err(SnapshotError::Unavailable(format!(
+                    "this node has loaded only a part of snapshot {}: start a node that has it, or restart this \
+                     node to continue without it",
+                    id.number
+                )));
+            }
+            (Some(manifest), _) => manifest,
+        };
+        if !plan::may_survivors_lack(manifest, states) {
             return Ok(true);
         }
 
@@ -134,10 +144,11 @@ impl Runtime {
         );
         let routing = &self.services.routing;
         self.replica.clock.resume_after(manifest.until());
-        routing
-            .prepare_to_load(reign, manifest.flushed(), &self.services)
-            .await
-            .map_err(SnapshotError::unavailable)?;
+        if let Err(error) = routing.prepare_to_load(reign, manifest.flushed(), &self.services).await {
+            // The node is in the snapshot's reign now, and may still hold a flush of an earlier one.
+            self.start_again("this node cannot prepare to load its snapshot");
+            return Err(SnapshotError::unavailable(error));
+        }
         let loaded = self.load_files(manifest, readings, true).await;
         snapshots.status.lock().progress = None;
         loaded?;

@@ -106,7 +106,7 @@ impl PortionWriter {
             runtime.sync_until(&clocks).await?;
         }
         // The cut may belong to a later reign, which has all answered writes of this one.
-        if let Some(reign) = runtime.services.routing.complete_reign() {
+        if let Some(reign) = runtime.services.routing.reign() {
             snapshots.archive.write_reign(self.id, &runtime.me.node, &reign).await?;
         }
         let mut cut = self.make_cut(&runtime, &slots).await?;

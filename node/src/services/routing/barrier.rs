@@ -42,6 +42,7 @@ impl BarrierState {
 impl RoutingService {
     /// Returns whether any key may show a change that the majority which this node asks for lacks, although no log
     /// holds that key.
+    #[cfg(feature = "redis")]
     #[inline]
     pub(crate) fn may_outrun_majority(&self) -> bool {
         let replica = &self.peers.replica;
@@ -54,6 +55,7 @@ impl RoutingService {
     }
 
     /// Waits until every write that this node has shown so far is in the logs, which the barrier waits for.
+    #[cfg(feature = "redis")]
     pub(crate) async fn await_logged(&self) {
         self.peers.replica.await_logged().await;
     }

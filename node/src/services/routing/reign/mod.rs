@@ -160,15 +160,9 @@ impl RoutingService {
         Ok(())
     }
 
-    /// Returns the reign that this node is in.
+    /// Returns the reign whose unanswered writes this node may hold.
     pub(crate) fn reign(&self) -> Option<Reign> {
-        self.reigns.circle.lock().state.reign.clone()
-    }
-
-    /// Returns the reign whose whole state this node has.
-    pub(crate) fn complete_reign(&self) -> Option<Reign> {
-        let status = self.reign_status();
-        if status.has_data { status.reign } else { None }
+        self.circle().state.reign_of_data().cloned()
     }
 
     /// Must be called before this node loads a snapshot that the running cluster lacks, and which a rollback would

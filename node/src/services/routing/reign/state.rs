@@ -186,6 +186,11 @@ impl ReignState {
         self.holding = Holding::Replicated;
     }
 
+    /// Returns the reign that this node's data stems from. It stays the same until a rollback is complete.
+    pub(super) fn reign_of_data(&self) -> Option<&Reign> {
+        self.reign.as_ref().or(self.left.as_ref())
+    }
+
     /// Returns the latest reign that other nodes may have entered, as far as this one knows.
     pub(super) fn latest(&self) -> Option<&Reign> {
         self.sealed_for.as_ref().or(self.reign.as_ref())
