@@ -124,7 +124,9 @@ impl<'a> Rollback<'a> {
         let members = Vec::from_iter(configured.into_iter().flatten().map(|member| member.node));
         let due_ms = replica.clock.due_ms();
         for (key, entry) in replica.fanout.logged_writes(source, &members, replica.store.actor()) {
-            if replica.store.may_replay(&key, &entry, self.origins) {
+            if replica.store.may_replay(&key, &entry, self.origins)
+                && let Some(entry) = replica.store.discard_if_evicted(&key, entry, due_ms)
+            {
                 replica.apply_observed(&key, entry, due_ms, Delivery::FromLog);
             }
         }

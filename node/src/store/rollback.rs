@@ -5,8 +5,10 @@ use std::cell::Cell;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Dot, Entry, Hlc, Stamp};
 
+use super::apply::{Delivery, Located};
+use super::layout::shard::Shard;
 use super::{SHARDS, SLOTS_PER_SHARD, Store, apply_flush};
-use crate::progress::ANY_WRITER;
+use crate::progress::{ANY_WRITER, Doubt};
 
 /// Recognises the writes that a primary has executed for routed commands.
 pub(crate) trait WriteOrigins: Sync {
@@ -96,6 +98,10 @@ impl Store {
             self.hide_incoming(key, entry, true);
         }
         theirs.take_if(|entry| !apply_flush(key, entry, shard.flushed()));
+        let at = Located { slot, hash, key };
+        if let Some(outdated) = theirs.take_if(|entry| self.lacks_evicted_write(&shard, at, entry)) {
+            return self.discard(&mut shard, at, outdated, now_ms, Delivery::FromLog);
+        }
 
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         slot.change = Some((ANY_WRITER, self.floor_time()));
@@ -119,6 +125,35 @@ impl Store {
             }
         });
         self.compared.renew_baseline(hash);
+    }
+
+    /// Returns whether the successor's entry may lack a write that this node has evicted, and that an owner never got.
+    fn lacks_evicted_write(&self, shard: &Shard, at: Located<'_>, entry: &Entry) -> bool {
+        let is_missing = |doubt: &Doubt| {
+            !doubt.lacking.is_empty() && doubt.write.may_be_missing_from(entry.stamp().time, entry.version())
+        };
+        self.may_have_evicted_later(shard, at, entry)
+            && self.doubts(shard, at.slot, at.hash).iter().any(is_missing)
+    }
+
+    /// Returns whether this node lacks a key, and may have evicted a state that `entry` does not replace.
+    fn may_have_evicted_later(&self, shard: &Shard, at: Located<'_>, entry: &Entry) -> bool {
+        shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_none()
+            && self.has_horizon(shard, at.slot, at.key)
+            && self.may_evict(at.key, || entry.expiry().at_ms.is_some())
+            && !self.is_after_losses(shard, at, entry)
+    }
+
+    /// Returns a logged write, unless its key may have been evicted. The write then counts as evicted too.
+    pub(crate) fn discard_if_evicted(&self, key: &[u8], write: Entry, now_ms: u64) -> Option<Entry> {
+        let (slot, hash) = self.locate(key);
+        let at = Located { slot, hash, key };
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if !self.may_have_evicted_later(&shard, at, &write) {
+            return Some(write);
+        }
+        self.discard(&mut shard, at, write, now_ms, Delivery::FromLog);
+        None
     }
 
     /// Returns whether a logged write is unrouted, and does not build on a value or an expiry that was rolled back.

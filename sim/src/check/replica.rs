@@ -17,6 +17,8 @@ pub(crate) struct Replica {
     entries: BTreeMap<Bytes, Entry>,
     /// When each key was last stored or removed, apart from flushes.
     changed: BTreeMap<Bytes, Instant>,
+    /// The tombstones that the node has dropped early, for lack of memory.
+    forced: BTreeMap<Bytes, Entry>,
     flushed: Stamp,
     actor: Option<ActorId>,
     expired: u64,
@@ -30,6 +32,7 @@ impl Replica {
         Self {
             entries: BTreeMap::new(),
             changed: BTreeMap::new(),
+            forced: BTreeMap::new(),
             flushed: Stamp::ZERO,
             actor: None,
             expired: 0,
@@ -197,6 +200,11 @@ impl Replica {
         after.map_or(Ok(()), |after| self.store(key, after))
     }
 
+    /// Returns the tombstone of a key, if the node has dropped it early.
+    pub(crate) fn take_forced(&mut self, key: &[u8]) -> Option<Entry> {
+        self.forced.remove(key)
+    }
+
     /// Lowers the flush watermark, and returns the former one.
     pub(crate) fn undo_flush(&mut self, watermark: Stamp) -> Stamp {
         std::mem::replace(&mut self.flushed, watermark)
@@ -205,6 +213,9 @@ impl Replica {
     /// Records the removal of a record.
     pub(crate) fn remove(&mut self, key: &[u8], entry: &Entry, why: Removal) -> Checked {
         self.removals.count(why);
+        if why == Removal::Forced {
+            self.forced.insert(Bytes::copy_from_slice(key), entry.clone());
+        }
         let known = self.take(key);
         let same = known.as_ref().map(Face::of) == Some(Face::of(entry));
         require(same, "every change is reported to the observer", || {

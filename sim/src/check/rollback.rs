@@ -94,7 +94,9 @@ impl Rollback<'_> {
 
     /// An invalidation that only this node knows may have removed the source's value.
     fn contains(&self, own: &Entry, theirs: &Entry) -> bool {
-        !self.is_live(theirs) || !self.is_live(own) || !Entry::merge(&mut own.clone(), theirs).changed
+        let mut merged = own.clone();
+        let _ = Entry::merge(&mut merged, theirs);
+        !self.is_live(theirs) || !self.is_live(own) || merged.version() == own.version()
     }
 
     fn adds_routed(&self, own: &Entry, theirs: Option<&Entry>) -> bool {

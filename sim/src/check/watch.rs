@@ -428,6 +428,11 @@ impl Observer for Watch {
         if let Some(before) = before.filter(|before| undoes_routed(before, after, is_routed)) {
             self.ledger.lock().undo(key, before);
         }
+        // Without its tombstone, a node cannot tell whether a delete was routed, so the successor's state wins.
+        let forced = self.seen.lock().replica.take_forced(key);
+        if let Some(tombstone) = forced {
+            self.ledger.lock().undo(key, &tombstone);
+        }
         if let Some(after) = after {
             self.report(self.ledger.lock().recognise(key, after));
         }

@@ -24,8 +24,8 @@ const KEYS: u64 = 80_000;
 const COUNTERS: u64 = 300;
 /// The client sends 600 commands a second: in each tick, this many new values and as many increments.
 const WRITES_PER_TICK: u64 = 15;
-/// The time in which the watermark passes a write, so that its eviction causes no debt.
-const WATERMARK_DELAY: Duration = Duration::from_secs(120);
+/// The eviction of a write causes no debt if all owners had it a few seconds before a move.
+const REST: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(50);
 
 /// The cost of all rounds.
@@ -37,7 +37,7 @@ struct Cost {
 }
 
 pub(crate) fn after_rest(setup: &Setup) -> Result<Vec<Row>> {
-    compare(setup, WATERMARK_DELAY)
+    compare(setup, REST)
 }
 
 pub(crate) fn after_flood(setup: &Setup) -> Result<Vec<Row>> {

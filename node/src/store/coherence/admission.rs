@@ -46,7 +46,12 @@ impl Store {
     }
 
     /// Whether an entry for an absent key began after everything that this node has lost of the key.
-    fn is_after_losses(&self, shard: &Shard, Located { slot, hash, .. }: Located<'_>, entry: &Entry) -> bool {
+    pub(in crate::store) fn is_after_losses(
+        &self,
+        shard: &Shard,
+        Located { slot, hash, .. }: Located<'_>,
+        entry: &Entry,
+    ) -> bool {
         let is_since_recall =
             |pin: &mut Pin| pin.absent_since.is_some_and(|asked| entry.newest().time > asked);
         entry.stamp().time > shard.recent.horizon(slot) || self.pins.with(hash, is_since_recall) == Some(true)
