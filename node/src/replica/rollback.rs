@@ -103,7 +103,8 @@ impl<'a> Rollback<'a> {
             replica.on_change(&key, ChangeCause::Peer { newest: None, is_silent: false });
             self.restored_keys += 1;
         }
-        self.staged_bytes = 0;
+        // The allocator may not reuse the memory of the replaced values, if another thread has allocated it.
+        store.growth().spend(std::mem::take(&mut self.staged_bytes));
         store.keep_within_limit();
     }
 

@@ -42,7 +42,7 @@ impl Growth {
     }
 
     #[inline]
-    pub(super) fn spend(&self, bytes: usize) {
+    pub(crate) fn spend(&self, bytes: usize) {
         if self.bytes_left.load(Relaxed) == UNLIMITED {
             return;
         }

@@ -208,6 +208,7 @@ impl RoutingService {
     ) -> Result<(), PeerError> {
         let mut wanted = &theirs[..];
         while !wanted.is_empty() {
+            self.peers.replica.await_growth().await;
             let request =
                 ReignEntries { reign, positions: wanted[..wanted.len().min(POSITIONS_LIMIT)].to_vec() };
             let (count, payload) = request.transfer(source, STEP_TIMEOUT).await?;
