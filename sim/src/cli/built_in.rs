@@ -7,11 +7,10 @@ use rumour_sim::explain::{Explanation, explain};
 use rumour_sim::features::{Coverage, Features};
 use rumour_sim::report::Report;
 use rumour_sim::runner::{RunError, Settings};
-use rumour_sim::scenario::{self, Scenario};
+use rumour_sim::scenario::Scenario;
 use rumour_sim::sweep::{Failure, Progress, SweepReport, SweepSettings, sweep_with_features};
-use serde::Serialize;
 
-use super::output::{complain, print_json, repeated, say};
+use super::output::{complain, print_json, program, repeated, say};
 use super::progress::Bar;
 use super::{Common, ExplainArguments, RunArguments, SweepArguments, VIOLATED, refuse};
 
@@ -41,24 +40,6 @@ fn settings(arguments: &RunArguments) -> Settings {
         wall_budget: wall_budget(common),
         trace_file: trace.clone(),
         ..Settings::new(*seed)
-    }
-}
-
-pub(super) fn list(json: bool) {
-    #[derive(Serialize)]
-    struct Line {
-        name: &'static str,
-        nodes: usize,
-        summary: &'static str,
-    }
-    let lines =
-        scenario::all().iter().map(|s| Line { name: s.name, nodes: s.nodes_default, summary: s.summary });
-    if json {
-        print_json(&lines.collect::<Vec<_>>());
-        return;
-    }
-    for Line { name, nodes, summary } in lines {
-        say!("{name:<12} {nodes:>3} nodes  {summary}");
     }
 }
 
@@ -215,9 +196,4 @@ fn advise(replay: &str) {
     if let Some(run) = replay.strip_prefix("replay ").and_then(|run| run.split(" --expect-hash").next()) {
         complain!("explain with: {program} explain {run}");
     }
-}
-
-/// Returns the name that this program was invoked with, so that printed commands can be pasted.
-fn program() -> String {
-    std::env::args().next().unwrap_or_else(|| "rumour-sim".to_owned())
 }

@@ -2,6 +2,7 @@
 
 mod built_in;
 mod files;
+mod list;
 mod manual;
 mod output;
 mod progress;
@@ -34,11 +35,14 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Lists the built-in scenarios.
+    /// Lists the example scenario files. Piped output lists the built-in scenarios instead.
     List {
-        /// Print JSON.
+        /// Print the built-in scenarios as JSON.
         #[arg(long)]
         json: bool,
+        /// List the example files, and then the built-in scenarios, which test rumour itself.
+        #[arg(long, conflicts_with = "json")]
+        all: bool,
     },
     /// Runs one seed of a scenario file or a built-in scenario.
     Run {
@@ -72,7 +76,7 @@ enum Target {
 
 #[derive(Debug, Args)]
 struct Common {
-    /// A scenario file (TOML), or the name of a built-in scenario as printed by `rumour-sim list`.
+    /// A scenario file (TOML), or the name of a built-in scenario as printed by `rumour-sim list --all`.
     #[arg(value_parser = parse_scenario)]
     scenario: Target,
     /// Number of nodes of a built-in scenario. Each has its own default.
@@ -101,8 +105,8 @@ struct Output {
 struct RunArguments {
     #[command(flatten)]
     common: Common,
-    /// The seed.
-    #[arg(long)]
+    /// The seed, which determines every random choice of the run.
+    #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
     excerpt: Excerpt,
@@ -169,8 +173,8 @@ impl Arguments {
     /// Runs the command and returns its exit code. Exits the process on a usage error.
     pub(crate) fn execute(self) -> ExitCode {
         let done = match self.command {
-            Command::List { json } => {
-                built_in::list(json);
+            Command::List { json, all } => {
+                list::list(json, all);
                 Ok(ExitCode::SUCCESS)
             }
             Command::Run { arguments, fail_fast: false } => run(&arguments, None),
@@ -221,8 +225,8 @@ fn refuse(problem: impl Display) -> ! {
 }
 
 fn parse_scenario(name: &str) -> Result<Target, String> {
-    let names = || scenario::all().iter().map(|scenario| scenario.name);
-    match (scenario::find(name), closest(name, names())) {
+    let names = scenario::all().iter().map(|scenario| scenario.name);
+    match (scenario::find(name), closest(name, names)) {
         (Some(_), _) if !cfg!(feature = "scripts") => Err(
             "built-in scenarios need the full simulator: `cargo run --profile quick -p rumour-sim -- ...`"
                 .to_owned(),
@@ -230,9 +234,7 @@ fn parse_scenario(name: &str) -> Result<Target, String> {
         (Some(scenario), _) => Ok(Target::BuiltIn(scenario)),
         _ if name.contains(['.', '/']) || Path::new(name).is_file() => Ok(Target::File(name.into())),
         (None, Some(meant)) => Err(format!("no such file or built-in scenario: did you mean `{meant}`?")),
-        (None, None) => {
-            Err(format!("no such file; the built-in scenarios are: {}", Vec::from_iter(names()).join(", ")))
-        }
+        (None, None) => Err("no such file or built-in scenario: see `rumour-sim list --all`".to_owned()),
     }
 }
 

@@ -34,3 +34,8 @@ pub(super) fn repeated(hash: &str, expected: &str) -> bool {
     }
     same
 }
+
+/// Returns the name that this program was invoked with, so that printed commands can be pasted.
+pub(super) fn program() -> String {
+    std::env::args().next().unwrap_or_else(|| "rumour-sim".to_owned())
+}

@@ -15,6 +15,11 @@ use super::timeline::Timeline;
 use crate::report::seconds;
 use crate::runner::Outcome;
 
+/// `rumour conflicts` prints "concurrent writes lost", so a reader expects to find these writes in `lost_writes`.
+/// No line begins with the name of a figure, because scripts find the rows of the table that way.
+const ABOUT_CONFLICTS: &str = "Conflicts are concurrent writes lost to a later write, as `rumour conflicts` reports them.\n\
+    They are not in lost_writes, which counts acknowledged writes that are gone although no write replaced them.";
+
 /// What a run that came to its end has measured.
 #[derive(Debug, Default)]
 pub(super) struct Measured {
@@ -142,9 +147,19 @@ impl Answers {
     }
 }
 
+/// Returns how conflicts differ from lost writes, if one of the runs had conflicts and shows both figures.
+pub(super) fn conflict_note<'a>(runs: impl IntoIterator<Item = &'a Answers>) -> Option<&'static str> {
+    let needs_note =
+        |run: &Answers| run.figure("conflicts") > Some(0.0) && run.figure("lost_writes").is_some();
+    runs.into_iter().any(needs_note).then_some(ABOUT_CONFLICTS)
+}
+
 impl fmt::Display for Answers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n{}\n\n{}", self.plan.name, self.headline(), self.table())?;
+        if let Some(note) = conflict_note([self]) {
+            writeln!(f, "{note}")?;
+        }
         self.remarks().iter().try_for_each(|remark| writeln!(f, "{remark}"))?;
         for Verdict { expected, found, met } in self.verdicts() {
             writeln!(f, "{:<6} {expected} (found {found})", if met { "met" } else { "MISSED" })?;

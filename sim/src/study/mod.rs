@@ -91,6 +91,11 @@ impl Study {
         Self { progress: Arc::new(progress), ..self }
     }
 
+    /// Returns the scenario's `name`, or the name of its file if it has none.
+    pub fn name(&self) -> &str {
+        &self.plan.name
+    }
+
     /// Returns the settings of the nodes that have no effect in a simulation, such as addresses and certificates.
     pub fn ignored_settings(&self) -> impl Iterator<Item = &str> {
         self.plan.ignored.iter().map(String::as_str)

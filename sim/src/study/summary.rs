@@ -7,7 +7,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::answers::{Answers, Pairs, json_number};
+use super::answers::{Answers, Pairs, conflict_note, json_number};
 use super::figures::{FIGURES, Figure};
 use super::plan::Plan;
 use super::table::{NOT_MODELLED, Table};
@@ -90,6 +90,9 @@ impl fmt::Display for Summary {
             rows.push(vec![figure.name.to_owned(), lowest, median, highest]);
         }
         writeln!(f, "{}\n{} runs\n\n{}", self.plan.name, self.runs.len(), Table(rows))?;
+        if let Some(note) = conflict_note(&self.runs) {
+            writeln!(f, "{note}")?;
+        }
         self.write_verdicts(f)?;
         f.write_str(NOT_MODELLED)
     }
@@ -141,6 +144,9 @@ impl fmt::Display for Comparison {
             first.runs.len(),
             Table(rows)
         )?;
+        if let Some(note) = conflict_note(first.runs.iter().chain(&second.runs)) {
+            writeln!(f, "{note}")?;
+        }
         for (label, summary) in [("A", first), ("B", second)] {
             if summary.runs.iter().any(|run| !run.passed() || !run.verdicts().is_empty()) {
                 writeln!(f, "{label}:")?;

@@ -1,7 +1,10 @@
 //! Tests the command line as a script sees it: exit codes, JSON on standard output, everything else on
 //! standard error.
 
+use std::path::Path;
 use std::process::{Command, Output};
+
+const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 fn rumour_sim(arguments: &str) -> Output {
     Command::new(env!("CARGO_BIN_EXE_rumour-sim")).args(arguments.split_whitespace()).output().unwrap()
@@ -19,14 +22,68 @@ fn errors(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert_eq!(code(&output), 0, "{}", errors(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 #[test]
-fn lists_the_scenarios() {
+fn piped_list_has_one_line_for_each_built_in_scenario() {
     let listed = json(&rumour_sim("list --json"));
     let names: Vec<_> =
         listed.as_array().unwrap().iter().map(|line| line["name"].as_str().unwrap()).collect();
-    let plain = String::from_utf8(rumour_sim("list").stdout).unwrap();
+    let plain = printed(Command::new(env!("CARGO_BIN_EXE_rumour-sim")).arg("list").current_dir(CHECKOUT));
     assert!(names.contains(&"network"), "{names:?}");
-    assert!(names.iter().all(|name| plain.contains(name)), "{plain}");
+    assert_eq!(Vec::from_iter(plain.lines().map(|line| line.split(' ').next().unwrap())), names);
+}
+
+#[test]
+#[ignore = "needs the script program of util-linux"]
+fn list_at_a_terminal_shows_only_the_example_files() {
+    let line = format!("exec '{}' list", env!("CARGO_BIN_EXE_rumour-sim"));
+    let screen = printed(Command::new("script").args(["-qec", &line, "/dev/null"]).current_dir(CHECKOUT));
+    assert!(screen.contains("sim/scenarios/partition.toml") && screen.contains("list --all"), "{screen}");
+    assert!(!screen.contains("swarm"), "{screen}");
+}
+
+#[test]
+fn list_all_shows_the_example_files_before_the_built_in_scenarios() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rumour-sim"));
+    let listed = printed(command.args(["list", "--all"]).current_dir(CHECKOUT));
+    let built_in = printed(Command::new(env!("CARGO_BIN_EXE_rumour-sim")).arg("list"));
+    let examples = listed.strip_suffix(built_in.as_str()).unwrap();
+    assert!(examples.contains("What does a partition do to my clients?"), "{examples}");
+    for file in std::fs::read_dir(Path::new(CHECKOUT).join("sim/scenarios")).unwrap() {
+        let path = format!("sim/scenarios/{}", file.unwrap().file_name().display());
+        assert!(examples.contains(&path), "{path} in {examples}");
+    }
+}
+
+#[test]
+fn list_finds_the_example_files_of_a_release_archive() {
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("sim-archive-{}", std::process::id()));
+    let program = root.join("bin/rumour-sim");
+    std::fs::create_dir_all(root.join("bin")).unwrap();
+    // A symbolic link would resolve to the original, and a fresh copy can fail to start with "text file busy".
+    std::fs::hard_link(env!("CARGO_BIN_EXE_rumour-sim"), &program).unwrap();
+    let list = || printed(Command::new(&program).args(["list", "--all"]).current_dir(&root));
+    let without_files = list();
+
+    let example = root.join("share/doc/rumour/scenarios/small.toml");
+    std::fs::create_dir_all(example.parent().unwrap()).unwrap();
+    std::fs::write(&example, "name = 'One node'\nduration = '1s'\n[[nodes]]").unwrap();
+    let with_file = list();
+    std::fs::remove_dir_all(&root).unwrap();
+    assert!(without_files.starts_with("No example files"), "{without_files}");
+    assert!(with_file.contains("share/doc/rumour/scenarios/small.toml  One node"), "{with_file}");
+}
+
+#[test]
+fn seed_defaults_to_1() {
+    let output = rumour_sim("run network --nodes 4 --json");
+    assert_eq!(code(&output), 0, "{}", errors(&output));
+    assert_eq!(json(&output)["seed"], 1);
 }
 
 #[test]
@@ -69,7 +126,8 @@ fn wrong_usage_is_exit_code_2() {
         "",
         "run",
         "run nonsense --seed 1",
-        "run network",
+        "run network --seed x",
+        "list --all --json",
         "run network --seed 1 --nodes 2",
         "sweep network --seeds 5..5",
         "sweep network --seeds 5",
@@ -80,7 +138,10 @@ fn wrong_usage_is_exit_code_2() {
         assert_eq!(code(&output), 2, "`{arguments}`: {}", errors(&output));
         assert!(output.stdout.is_empty() && !output.stderr.is_empty());
     }
-    assert!(errors(&rumour_sim("run nonsense --seed 1")).contains("network"), "it should name the scenarios");
+    assert!(
+        errors(&rumour_sim("run nonsense --seed 1")).contains("list --all"),
+        "it should point to the list"
+    );
 }
 
 #[test]

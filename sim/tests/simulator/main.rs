@@ -34,6 +34,7 @@ mod pause;
 mod pipelines;
 mod quorums;
 mod read_modify_write;
+mod report;
 mod runner;
 mod scenario_files;
 mod scenarios;

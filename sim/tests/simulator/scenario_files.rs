@@ -143,7 +143,7 @@ fn a_seed_determines_the_run_whether_or_not_it_is_recorded() {
 #[test]
 fn the_queue_of_the_guide_loses_no_job() {
     let answers = file_passes(include_str!("../../scenarios/queue.toml"));
-    assert!(answers.html().contains("Delay of jobs"));
+    assert!(answers.html().contains("<b>Delay of jobs</b>"));
     assert!(!answers.to_string().contains("double_holders"), "{answers}");
     let json = serde_json::to_value(&answers).unwrap();
     assert_eq!(json["workloads"]["emails"]["lost_jobs"], 0);

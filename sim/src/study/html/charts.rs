@@ -105,8 +105,12 @@ const CHARTS: [Chart; 11] = [
 pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
     let axis = Axis(plan.duration);
     let interval = Unit::Milliseconds.show(Some(timeline.interval_ms as f64));
-    markup.leaf("p", &[], format_args!("Each step is an interval of {interval}. Faults are shaded."));
-    for chart in CHARTS.iter().filter(|chart| plan.measures(chart.topic) && chart.has_values(timeline)) {
+    let measured = CHARTS.iter().filter(|chart| plan.measures(chart.topic) && chart.has_values(timeline));
+    let (empty, drawn): (Vec<&Chart>, Vec<&Chart>) = measured.partition(|chart| chart.is_empty(timeline));
+    if !drawn.is_empty() {
+        markup.leaf("p", &[], format_args!("Each step is an interval of {interval}. Faults are shaded."));
+    }
+    for chart in drawn {
         markup.element("figure", &[], |markup| {
             markup.element("figcaption", &[], |markup| {
                 markup.leaf("b", &[], chart.title);
@@ -115,9 +119,29 @@ pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
             chart.draw(markup, axis, timeline);
         });
     }
+    if !empty.is_empty() {
+        let describe =
+            |chart: &Chart| format!("{} at {}", chart.title, chart.unit.show(Some(chart.baseline())));
+        let listed = Vec::from_iter(empty.into_iter().map(describe)).join(", ");
+        markup.leaf(
+            "p",
+            &[],
+            format_args!("Charts that would show only a flat line are left out: {listed}."),
+        );
+    }
 }
 
 impl Chart {
+    /// Returns the value of an interval in which there is nothing to see.
+    fn baseline(&self) -> f64 {
+        if self.unit == Unit::Share { 1.0 } else { 0.0 }
+    }
+
+    fn is_empty(&self, timeline: &Timeline) -> bool {
+        let mut values = self.series.iter().flat_map(|(_, of)| timeline.intervals.iter().filter_map(of));
+        values.all(|value| value.total_cmp(&self.baseline()).is_eq())
+    }
+
     fn has_values(&self, timeline: &Timeline) -> bool {
         self.series.iter().any(|(_, of)| timeline.intervals.iter().any(|interval| of(interval).is_some()))
     }

@@ -7,7 +7,7 @@ mod markup;
 mod space_time;
 
 use self::markup::Markup;
-use super::answers::{Answers, Verdict};
+use super::answers::{Answers, Verdict, conflict_note};
 use super::table::{NOT_MODELLED, Table};
 
 const HEAD: &str = concat!(
@@ -47,6 +47,9 @@ impl Answers {
             }
             section(markup, "Figures", |markup| {
                 markup.element("div", &[("class", &"scroll")], |markup| table(markup, &self.table()));
+                if let Some(note) = conflict_note([self]) {
+                    markup.leaf("p", &[], note);
+                }
                 self.remarks().into_iter().for_each(|remark| markup.leaf("p", &[], remark));
             });
         });
