@@ -259,7 +259,8 @@ impl Node {
         self.engine().snapshotter()?.restore(options).await
     }
 
-    /// Removes the node from the cluster permanently and stops it.
+    /// Removes the node from the cluster permanently and stops it. If routes share the node as an `Arc<Node>`, end
+    /// their server first, and then get the node back with [`Arc::into_inner`](std::sync::Arc::into_inner).
     ///
     /// The node first hands its keys over to their new owners, and keeps serving until they have them. It
     /// gives up after 30 s without progress. It then refuses reads and writes, waits at most 20 s for its

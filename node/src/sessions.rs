@@ -33,7 +33,7 @@ const MARKER_MARGIN: Duration = Duration::from_secs(300);
 /// session's id, so whoever lists them cannot take over a session.
 ///
 /// Only `create` makes a session. `save` does nothing for a session that was deleted, has expired or was evicted,
-/// so a slow request cannot undo a logout.
+/// so a slow request cannot undo a logout. In front of another store, use [`refilling`](Self::refilling).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -52,6 +52,7 @@ pub struct CacheStore {
     /// Both handles take whole keys, and have the store's consistency level.
     sessions: TypedCache<SortedRecord>,
     cache: Cache,
+    is_refilling: bool,
 }
 
 /// A [`Record`] with its data in a fixed order. A renewal then changes only the end of the stored value, and only that
@@ -74,7 +75,7 @@ impl CacheStore {
     #[must_use]
     pub fn with_prefix(cache: &Cache, prefix: impl Into<String>) -> Self {
         let cache = cache.with(Consistency::Quorum);
-        Self { prefix: prefix.into(), sessions: cache.typed(""), cache }
+        Self { prefix: prefix.into(), sessions: cache.typed(""), cache, is_refilling: false }
     }
 
     /// Uses another consistency level. At [`One`](Consistency::One), sessions also work without a majority, but
@@ -83,6 +84,13 @@ impl CacheStore {
     pub fn consistency(self, levels: impl Into<Levels>) -> Self {
         let cache = self.cache.with(levels);
         Self { sessions: cache.typed(""), cache, ..self }
+    }
+
+    /// Lets `save` store a session that the cache lacks, as `tower_sessions::CachingSessionStore` requires of its cache.
+    /// A logout still wins against a later save, for the session's lifetime or until its record is evicted.
+    #[must_use]
+    pub fn refilling(self) -> Self {
+        Self { is_refilling: true, ..self }
     }
 
     fn time_left(&self, record: &Record) -> Option<Duration> {
@@ -149,7 +157,8 @@ impl SessionStore for CacheStore {
 
     async fn save(&self, record: &Record) -> Result<()> {
         let Some(ttl) = self.time_left(record) else { return self.delete(&record.id).await };
-        let is_written = self.write(record, ttl)?.if_present().await.map_err(failure)?;
+        let write = self.write(record, ttl)?;
+        let is_written = if self.is_refilling { write } else { write.if_present() }.await.map_err(failure)?;
         if is_written && self.has_marker(&record.id).await? {
             self.remove(&record.id).await?;
         }

@@ -47,7 +47,7 @@ impl Cache {
     /// cache.set_many([("a", "1"), ("b", "2")]).await?;
     /// let values = cache.get_many(["a", "b", "c"]).await?;
     /// assert_eq!(values, [Some("1".into()), Some("2".into()), None]);
-    /// assert_eq!(cache.remove_many(["a", "c"]).await?, 1);
+    /// assert_eq!(cache.delete_many(["a", "c"]).await?, 1);
     /// # Ok(())
     /// # }
     /// ```
@@ -149,11 +149,23 @@ impl Cache {
         }
     }
 
+    /// Calls [`delete_many`](Self::delete_many).
+    ///
+    /// # Errors
+    /// Fails like `delete_many`.
+    #[deprecated(note = "renamed to `delete_many`")]
+    pub async fn remove_many<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<usize, CacheError> {
+        self.delete_many(keys).await
+    }
+
     /// Deletes several keys of any type, and returns how many of them existed.
     ///
     /// # Errors
     /// Fails with a [`CacheError`] if any key cannot be deleted. Other keys may still have been deleted.
-    pub async fn remove_many<K: AsRef<[u8]>>(
+    pub async fn delete_many<K: AsRef<[u8]>>(
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<usize, CacheError> {

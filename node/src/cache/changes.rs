@@ -73,7 +73,13 @@ impl Cache {
 }
 
 impl Changes {
-    /// Waits for the next change. Cancel-safe.
+    /// Waits for the next change, or returns `None` once the node has stopped. Cancel-safe.
+    pub async fn recv(&mut self) -> Option<Notice> {
+        self.engine.clone().until_stopped(self.next_notice()).await
+    }
+
+    /// Waits for the next change. Cancel-safe. It never returns after the node has stopped, unlike
+    /// [`recv`](Self::recv).
     pub async fn next(&mut self) -> Change {
         self.next_notice().await.change
     }

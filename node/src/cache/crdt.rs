@@ -5,12 +5,14 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use crdts::{CmRDT, CvRDT, VClock};
+use crdts::{CmRDT, CvRDT, Dot, VClock};
+use futures_util::FutureExt;
 use rumour_transport::codec;
 
 use super::Cache;
 use super::call::{Query, Update};
 use crate::caching::namespace::Counted;
+use crate::caching::update_turns::CallerGuard;
 use crate::codec::{Bincode, CodecError, Decode, Encode};
 use crate::engine::Sibling;
 use crate::error::CacheError;
@@ -27,7 +29,8 @@ const ATTEMPTS_LIMIT: usize = 16;
 /// **Concurrent use:** the updates of one node run one after the other, and those of several nodes are merged by the
 /// rules of `T`. If an update is later than a delete that has not reached it, its whole state survives the delete.
 ///
-/// Each actor stays in the value, at about 20 bytes, until the key ends. A node takes a new actor after a delete, an
+/// Each actor stays in the value, at about 20 bytes, until the key ends, even if `T` does not use actors.
+/// A node takes a new actor after a delete, an
 /// eviction, a lost write or a restart, and may do so once it has updated 131,072 other keys. Its table of actors
 /// takes up to about 10 MB outside the memory limit. A state that cannot be decoded is never overwritten by an
 /// update.
@@ -59,6 +62,32 @@ struct State<T> {
     value: T,
 }
 
+/// One attempt to store a state. If it were cancelled, its outcome would be unknown, and the next update would need a new
+/// actor.
+struct Write {
+    cache: Cache,
+    key: Bytes,
+    last: Option<Dot<u64>>,
+    next: Dot<u64>,
+    caller: CallerGuard,
+}
+
+impl Write {
+    /// Returns the current siblings if the state was refused, and gives the caller its turn back.
+    async fn send(self, update: Update<'static>) -> (Result<Option<Vec<Sibling>>, CacheError>, CallerGuard) {
+        let actors = self.cache.engine.crdt_actors();
+        // Record the update first, because a write that is unconfirmed may still take effect.
+        actors.record(&self.key, self.next);
+        let outcome: Result<Option<Vec<Sibling>>, CacheError> = self.cache.update(&self.key, update).await;
+        if matches!(outcome, Ok(Some(_)) | Err(CacheError::OutOfMemory | CacheError::KeyFull { .. }))
+            && let Some(last) = self.last
+        {
+            actors.record(&self.key, last);
+        }
+        (outcome, self.caller)
+    }
+}
+
 impl Cache {
     /// Returns a handle to the [`Crdt`] stored at `key`, without reading or writing it.
     pub fn crdt<T>(&self, key: impl AsRef<[u8]>) -> Crdt<'_, T> {
@@ -85,15 +114,17 @@ impl<T: CvRDT, C: Encode<T> + Decode<T>> Crdt<'_, T, C> {
     }
 
     /// Calls `change` with the merged state and an actor, stores the new state, and returns the result of `change`.
-    /// A missing key starts as `T::default()`, and an existing one keeps its expiry.
+    /// A missing key starts as `T::default()`, and an existing one keeps its expiry. To set one, call
+    /// [`cache.expire(key, ttl)`](Cache::expire) afterwards.
     ///
     /// Use the actor only within that call. `change` runs again on the current state if the key was deleted or has
     /// expired meanwhile, or has gained 64 concurrent states. If the future is dropped, the update is stored once or
     /// not at all.
     ///
     /// # Errors
-    /// [`CacheError::Unencodable`], [`CacheError::Contended`], and the errors of [`get`](Self::get) and
-    /// [`Cache::set`]. Nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
+    /// [`CacheError::Unencodable`], [`CacheError::Contended`], [`CacheError::UpdateBlocked`], and the errors of
+    /// [`get`](Self::get) and [`Cache::set`].
+    /// Nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn update<R>(&self, change: impl FnMut(&mut T, u64) -> R) -> Result<R, CacheError>
     where
         T: Default,
@@ -111,7 +142,7 @@ impl<T: CvRDT, C: Encode<T> + Decode<T>> Crdt<'_, T, C> {
         mut change: impl FnMut(&mut T, u64) -> R,
     ) -> Result<R, CacheError> {
         let actors = self.cache.engine.crdt_actors();
-        let _caller = self.cache.engine.update_turns().enter(&self.key).await;
+        let mut caller = self.cache.await_earlier_updates(&self.key).await?;
         let last = actors.last_update(&self.key);
         let mut siblings: Vec<Sibling> = self.cache.query(&self.key, Query::Siblings).await?;
 
@@ -126,16 +157,11 @@ impl<T: CvRDT, C: Encode<T> + Decode<T>> Crdt<'_, T, C> {
                 .map_err(|error| CacheError::Unencodable { problem: error.to_string() })?;
             self.cache.engine.limits().check_value(stored.len())?;
 
-            // Record the update first, because a write that is cancelled or unconfirmed may still take effect.
-            actors.record(&self.key, next);
             let read = siblings.iter().map(|(stamp, _)| *stamp).collect();
-            let outcome: Result<Option<Vec<Sibling>>, CacheError> =
-                self.cache.update(&self.key, Update::ReplaceSiblings(read, stored)).await;
-            if matches!(outcome, Ok(Some(_)) | Err(CacheError::OutOfMemory | CacheError::KeyFull { .. }))
-                && let Some(last) = last
-            {
-                actors.record(&self.key, last);
-            }
+            let update = Update::ReplaceSiblings(read, stored);
+            let write = Write { cache: self.cache.clone(), key: self.key.clone(), last, next, caller };
+            let outcome;
+            (outcome, caller) = self.cache.finish_if_dropped(write.send(update).boxed()).await;
             let Some(current) = outcome? else { return Ok(result) };
             siblings = current;
         }

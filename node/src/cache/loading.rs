@@ -3,9 +3,11 @@
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use super::Cache;
 use super::access::basis;
@@ -13,6 +15,8 @@ use super::load_steps::Step;
 use crate::caching::loads::{Keep, Lifetime, LoadOutcome};
 use crate::engine::{LoadTurn, tags_of};
 use crate::error::{CacheError, LoadError};
+
+pub(super) const PANICKED: &str = "the loader panicked";
 
 /// The result of a load: a value, or the absence of one. Convert either into it: `"v".into()`,
 /// `None::<String>.into()`.
@@ -105,7 +109,7 @@ loaded_from!(Bytes, Vec<u8>, String, &'static str, &'static [u8]);
 impl Cache {
     /// Returns the value of a key, calling `load` to fetch it if it is missing. Concurrent callers on any
     /// node wait for that load and share its result, so a thousand readers of an expired value cause one
-    /// load.
+    /// load. For a borrowed key, write `cache.key(id).get_with(load)`.
     ///
     /// The key's [namespace](crate::NamespaceSettings::load_within) must allow loading, as the default namespace
     /// does after [`Node::local`](crate::Node::local) and `Node::from_env`. `None` means that
@@ -120,7 +124,7 @@ impl Cache {
     /// owner is reachable. If it becomes unreachable, or the loading node becomes suspect, a second load may start.
     ///
     /// A value that is too large to be stored is returned to the caller that loaded it, and each waiting caller
-    /// then loads for itself. For a borrowed key, use [`key`](Self::key).
+    /// then loads for itself.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -250,6 +254,14 @@ impl Cache {
 /// Adapts a loader that cannot fail to `get_with`.
 pub(super) async fn never_failing<L>(load: impl Future<Output = L>) -> Result<L, Infallible> {
     Ok(load.await)
+}
+
+/// Turns the panic of a loader into its error. A task has no caller that the panic could reach.
+pub(super) async fn catching_panic<L, E: Display, F: Future<Output = Result<L, E>>>(
+    load: impl FnOnce() -> F,
+) -> Result<L, String> {
+    let loaded = AssertUnwindSafe(async { load().await.map_err(|error| error.to_string()) }).catch_unwind();
+    loaded.await.unwrap_or_else(|_| Err(PANICKED.to_owned()))
 }
 
 /// Moves the error of a load into `kept`, and leaves its message for the callers that wait.

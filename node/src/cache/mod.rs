@@ -8,6 +8,7 @@ mod call;
 mod changes;
 mod counter;
 mod crdt;
+mod finish_if_dropped;
 #[cfg(doctest)]
 mod future_depth;
 mod hyperloglog;
@@ -68,6 +69,16 @@ pub use warm::{WarmRequest, Warmed};
 /// A handle for reading and writing the cluster's keys, returned by [`Node::cache`](crate::Node::cache).
 ///
 /// A clone is cheap and uses the same cache, so each task may have its own.
+///
+/// | task | common calls | further calls |
+/// | --- | --- | --- |
+/// | read and write | [`get`](Self::get), [`set`](Self::set), [`delete`](Self::delete) | [`get_many`](Self::get_many), [`set_many`](Self::set_many), [`delete_many`](Self::delete_many), [`get_versioned`](Self::get_versioned), [`keys`](Self::keys), [`flush`](Self::flush) |
+/// | load what is missing | [`get_with`](Self::get_with) | [`get_or_compute`](Self::get_or_compute), [`try_get_with`](Self::try_get_with), [`get_or_refresh`](Self::get_or_refresh), [`get_many_with`](Self::get_many_with) |
+/// | store your own types | [`typed`](Self::typed) | [`crdt`](Self::crdt) |
+/// | expire and invalidate | [`expire`](Self::expire), [`invalidate_tag`](Self::invalidate_tag) | [`persist`](Self::persist), [`ttl`](Self::ttl), [`changes`](Self::changes) |
+/// | count and collect | [`counter`](Self::counter) | [`map`](Self::map), [`set_of`](Self::set_of), [`sorted_set`](Self::sorted_set), [`list`](Self::list), [`hyperloglog`](Self::hyperloglog), [`values`](Self::values) |
+/// | coordinate | [`lock`](Self::lock) | [`elect`](Self::elect), [`register`](Self::register), [`publish`](Self::publish), [`subscribe`](Self::subscribe) |
+/// | choose the guarantees | [`with`](Self::with) | [`routed`](Self::routed), [`load_when_unavailable`](Self::load_when_unavailable) |
 ///
 /// A key has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB) and a value at most
 /// [`max_value_size`](crate::NodeBuilder::max_value_size) (8 MiB by default). One key holds one type of value. [`set`](Self::set) and
@@ -218,7 +229,7 @@ impl Cache {
     }
 
     /// Sets the value of a key: `cache.set("k", "v").ttl(Duration::from_secs(60)).await?`. Replaces the
-    /// previous value, whatever its type, and its expiry.
+    /// previous value, whatever its type, and its expiry. For a borrowed key, write `cache.key(id).set("v")`.
     ///
     /// Awaiting the request returns whether the value was written. An unconditional write always returns
     /// `true`.
@@ -270,37 +281,44 @@ impl Cache {
     }
 
     /// Returns a handle to the [`Counter`] stored at `key`, without reading or writing it.
+    /// For a borrowed key, write `cache.key(id).counter()`.
     pub fn counter(&self, key: impl Into<Bytes>) -> Counter<'_> {
         Counter::new(self, key.into())
     }
 
     /// Returns a handle to the set stored at `key`, without reading or writing it. See [`SetOf`].
+    /// For a borrowed key, write `cache.key(id).set_of()`.
     pub fn set_of(&self, key: impl Into<Bytes>) -> SetOf<'_> {
         SetOf::new(self, key.into())
     }
 
     /// Returns a handle to the [`Map`] stored at `key`, without reading or writing it.
+    /// For a borrowed key, write `cache.key(id).map()`.
     pub fn map(&self, key: impl Into<Bytes>) -> Map<'_> {
         Map::new(self, key.into())
     }
 
     /// Returns a handle to the [`SortedSet`] stored at `key`, without reading or writing it.
+    /// For a borrowed key, write `cache.key(id).sorted_set()`.
     pub fn sorted_set(&self, key: impl Into<Bytes>) -> SortedSet<'_> {
         SortedSet::new(self, key.into())
     }
 
     /// Returns a handle to the [`HyperLogLog`] stored at `key`, without reading or writing it.
+    /// For a borrowed key, write `cache.key(id).hyperloglog()`.
     pub fn hyperloglog(&self, key: impl Into<Bytes>) -> HyperLogLog<'_> {
         HyperLogLog::new(self, key.into())
     }
 
     /// Returns a handle to the [`List`] stored at `key`, without reading or writing it.
+    /// For a borrowed key, write `cache.key(id).list()`.
     pub fn list(&self, key: impl Into<Bytes>) -> List<'_> {
         List::new(self, key.into())
     }
 
     /// Returns a handle to the multi-value register stored at `key`, without reading or writing it. See
     /// [`Values`].
+    /// For a borrowed key, write `cache.key(id).values()`.
     pub fn values(&self, key: impl Into<Bytes>) -> Values<'_> {
         Values::new(self, key.into())
     }

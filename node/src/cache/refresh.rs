@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::access::prepare;
 use super::call::Call;
 use super::load_steps::{Load, LoadResult, Plan, Step, Target};
+use super::loading::{PANICKED, catching_panic};
 use super::{Cache, Loaded};
 use crate::engine::{Access, Intent, PinGuard};
 use crate::error::CacheError;
@@ -28,7 +29,7 @@ impl Cache {
     /// The soft timeout limits the wait for the loader, not the round trips to the key's owners.
     ///
     /// # Errors
-    /// Fails like `get_with`, and with [`CacheError::LoadFailed`] if the task panics.
+    /// Fails like `get_with`. A panic of `load` counts as its error.
     pub async fn get_or_refresh<F, L, E>(
         &self,
         key: impl Into<Bytes>,
@@ -46,7 +47,7 @@ impl Cache {
             Plan::Load(target) => target,
         };
         let complete = move |own: Load| async move {
-            let loaded = own.run(load()).await.map(Into::into);
+            let loaded = own.run(catching_panic(load)).await.map(Into::into);
             own.finish(loaded).await
         };
         self.load_in_background(target, pin, |_, stored| Ok(stored), complete).await
@@ -143,7 +144,7 @@ impl Cache {
         self.engine.spawn(async move { _ = sender.send(load.await) });
         receiver.await.unwrap_or_else(|_| {
             self.engine.check_serving()?;
-            Err(CacheError::LoadFailed { reason: "the loader panicked".to_owned() })
+            Err(CacheError::LoadFailed { reason: PANICKED.to_owned() })
         })
     }
 }

@@ -235,7 +235,7 @@ async fn key_statistics_are_counted_per_namespace() {
     cache.get_many(["user:2", "user:3", "x"]).await.unwrap();
     cache.map("user:4").get("f").await.unwrap();
     cache.counter("user:5").add(1).await.unwrap();
-    assert_eq!(cache.remove_many(["user:1", "user:3"]).await, Ok(1));
+    assert_eq!(cache.delete_many(["user:1", "user:3"]).await, Ok(1));
     let users = cache.namespace("user:");
     let stats = users.stats();
     assert_eq!(
@@ -260,7 +260,7 @@ async fn a_value_of_another_type_counts_as_missing() {
     assert_eq!(numbers.get_many(["1", "2", "3", "4"]).await, Ok(vec![Some(1), Some(2), None, None]));
     let stats = cache.namespace("n:").stats();
     assert_eq!((stats.lookups, stats.hits, stats.misses, stats.undecodable), (4, 2, 2, 1));
-    assert_eq!(numbers.remove_many(["1", "3"]).await, Ok(2));
+    assert_eq!(numbers.delete_many(["1", "3"]).await, Ok(2));
     let maps = cache.typed::<std::collections::BTreeMap<Vec<u8>, u8>>("m:");
     let problem = maps.set("1", &[(vec![1], 1)].into()).err();
     assert!(matches!(problem, Some(CacheError::Unencodable { .. })), "{problem:?}");

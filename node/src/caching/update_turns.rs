@@ -6,17 +6,20 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of keys with a queue at one primary. Callers of further keys do not wait.
 const KEYS_LIMIT: usize = 65_536;
 const LEASE_LIMIT: Duration = Duration::from_secs(30);
+/// How long callers wait behind one caller of their node. A queue that moves may take longer.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The queues of one node, by the hash of their key. No other lock is taken under these.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(crate) struct UpdateTurns {
 #[derive(Default)]
 struct Callers {
     count: usize,
+    /// When the latest caller got its turn.
+    moved_at: Option<Instant>,
     /// Holds the time at which a caller last gave up waiting for a primary.
     lock: Arc<AsyncMutex<Option<Instant>>>,
 }
@@ -51,8 +56,8 @@ pub(crate) struct CallerGuard {
 }
 
 impl UpdateTurns {
-    /// Waits for the earlier callers of this node.
-    pub(crate) async fn enter(self: &Arc<Self>, key: &[u8]) -> CallerGuard {
+    /// Waits for the earlier callers of this node. Returns `None` if one of them keeps its turn for too long.
+    pub(crate) async fn enter(self: &Arc<Self>, key: &[u8]) -> Option<CallerGuard> {
         let hash = xxh3_64(key);
         let lock = {
             let mut all = self.callers.lock();
@@ -62,8 +67,19 @@ impl UpdateTurns {
         };
         // The guard exists during the wait, so that a cancelled caller leaves too.
         let mut guard = CallerGuard { turns: self.clone(), hash, held: None };
-        guard.held = Some(lock.lock_owned().await);
-        guard
+        let mut turn = pin!(lock.lock_owned());
+        let mut since = Instant::now();
+        while guard.held.is_none() {
+            guard.held = timeout_at(since + HOLDER_TIMEOUT, &mut turn).await.ok();
+            let mut all = self.callers.lock();
+            let moved_at = &mut all.entry(hash).or_default().moved_at;
+            match *moved_at {
+                _ if guard.held.is_some() => *moved_at = Some(Instant::now()),
+                Some(moved_at) if moved_at > since => since = moved_at,
+                _ => return None,
+            }
+        }
+        Some(guard)
     }
 
     /// Queues a node, or renews its place, for `lease`. Returns the number of nodes ahead of it.

@@ -137,7 +137,7 @@ impl<T: DeserializeOwned> Decode<T> for Bincode {
 
     #[inline]
     fn decode(&self, bytes: &[u8]) -> Result<T, CodecError> {
-        Ok(rumour_transport::codec::decode(bytes)?)
+        Ok(rumour_transport::codec::decode_dense(bytes)?)
     }
 }
 

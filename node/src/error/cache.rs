@@ -284,6 +284,15 @@ pub enum CacheError {
     /// [`TypedCache::compute`](crate::TypedCache::compute) found a value of a later schema version.
     #[error("the value has a later schema version: update it from the newer release, or set or remove it")]
     NewerValue,
+    /// The closure of another update at this node has held the key for 30 s. Nothing was changed.
+    #[error(
+        "another update of the key {key:?} has run for 30 s: keep the closures of updates short, and update no \
+         keys inside them"
+    )]
+    UpdateBlocked {
+        /// The start of the key.
+        key: String,
+    },
 }
 
 impl CacheError {

@@ -116,7 +116,7 @@ async fn one_call_that_removes_many_absent_keys_evicts_no_live_key() {
 
     // Together, these tombstones would take more than the whole memory.
     let absent = (0..25_000).map(|key| format!("{key:0150}"));
-    assert_eq!(cache.remove_many(absent).await, Ok(0));
+    assert_eq!(cache.delete_many(absent).await, Ok(0));
     let engine = nodes[0].engine();
     assert_eq!((0..LIVE).filter(|key| engine.exists(format!("live:{key}").as_bytes())).count(), LIVE);
 }

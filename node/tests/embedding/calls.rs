@@ -58,7 +58,7 @@ async fn transcript(cache: &Cache, tag: &str) -> Vec<String> {
 
     let batch = ["x", "none", "map", "y"].map(key);
     record!(cache.set_many([(key("x"), "1"), (key("y"), "2"), (key("x"), "3")]), cache.get_many(&batch));
-    record!(cache.remove_many(&batch), cache.delete(&text), cache.delete(&text));
+    record!(cache.delete_many(&batch), cache.delete(&text), cache.delete(&text));
 
     let after = cache.namespace(tag).stats();
     lines.push(format!(

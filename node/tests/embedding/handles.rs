@@ -38,7 +38,7 @@ async fn typed_keys_may_be_integers() -> Outcome {
     assert_eq!(names.get_or_compute(2, async || "bob".to_owned()).await?.as_deref(), Some("bob"));
     assert_eq!(names.get_many(&ids).await?[0], Some(ada.clone()));
     assert_eq!(node.cache().typed("name:").get("1").await?, Some(ada));
-    assert!(names.remove(1).await?);
+    assert!(names.delete(1).await?);
     Ok(())
 }
 

@@ -459,3 +459,21 @@ async fn typed_load_tags_also_invalidate_negative_results() {
         assert_eq!(get(value).await, value);
     }
 }
+
+#[tokio::test]
+async fn readers_get_the_stale_value_if_a_background_loader_panics() {
+    async fn broken() -> Result<String, Infallible> {
+        panic!("the loader is broken")
+    }
+
+    let nodes = cluster_with(1, |users| users.stale_for(PATIENCE).stale_wait(Duration::from_secs(1))).await;
+    let cache = nodes[0].cache();
+    let brief = async || Loaded::from("\"ada\"").ttl(Duration::from_millis(50));
+    for key in ["user:1", "user:2"] {
+        cache.get_or_compute(key, brief).await.unwrap();
+        eventually(async || cache.get(key).await == Ok(None)).await;
+    }
+
+    assert_eq!(cache.get_or_refresh("user:1", broken).await, Ok(Some("\"ada\"".into())));
+    assert_eq!(cache.typed::<String>("user:").get_or_refresh("2", broken).await, Ok(Some("ada".to_owned())));
+}

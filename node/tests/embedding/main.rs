@@ -8,10 +8,12 @@ mod crdt_values;
 mod handles;
 #[cfg(all(feature = "admin", feature = "sessions", feature = "tower"))]
 mod layers;
+mod library_crdts;
 mod lists;
 mod loading;
 mod locks;
 mod module_layers;
+mod natural_guesses;
 mod pubsub;
 mod read_modify_write;
 mod released_api;

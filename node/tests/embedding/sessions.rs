@@ -7,7 +7,7 @@ use rumour::sessions::CacheStore;
 use rumour::{Cache, Consistency, EvictionPolicy, Node, NodeBuilder, Ttl};
 use time::OffsetDateTime;
 use tower_sessions::session::{Id, Record};
-use tower_sessions::{Session, SessionStore};
+use tower_sessions::{CachingSessionStore, Session, SessionStore};
 
 use super::{cluster, eventually};
 
@@ -119,5 +119,23 @@ async fn full_cache_accepts_a_logout() {
         let _ = cache.set(format!("filler:{number}"), vec![0; 1_000]).await;
     }
     store.delete(&Id(1)).await.unwrap();
+    assert_eq!(store.load(&Id(1)).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn caching_store_refills_an_evicted_session_but_not_one_that_has_ended() {
+    let node = Node::local().await.unwrap();
+    let cache = node.cache();
+    let front = CacheStore::new(&cache).refilling();
+    let store = CachingSessionStore::new(front.clone(), CacheStore::with_prefix(&cache, "database:"));
+    let mut session = record(&cache, 1, DAY);
+    store.create(&mut session).await.unwrap();
+
+    assert_eq!(cache.delete(KEY_OF_ID_1).await, Ok(true));
+    assert_eq!(store.load(&Id(1)).await.unwrap().as_ref(), Some(&session));
+    assert_eq!(front.load(&Id(1)).await.unwrap().as_ref(), Some(&session));
+
+    store.delete(&Id(1)).await.unwrap();
+    store.save(&session).await.unwrap();
     assert_eq!(store.load(&Id(1)).await.unwrap(), None);
 }

@@ -131,3 +131,12 @@ async fn handle_may_outlive_the_data_that_its_type_borrows() {
     let name = String::from("ada");
     assert_eq!(names.set("1", &name.as_str()).unwrap().await, Ok(true));
 }
+
+/// The decoder's limit counts each number at its full width, which here exceeds the size of a frame.
+#[tokio::test]
+async fn bincode_reads_back_millions_of_small_numbers() {
+    let node = Node::local().await.unwrap();
+    let lists = node.cache().typed::<Vec<u128>>("").codec(Bincode);
+    lists.set("k", &vec![7; 1_100_000]).unwrap().await.unwrap();
+    assert_eq!(lists.get("k").await.unwrap().map(|list| list.len()), Some(1_100_000));
+}

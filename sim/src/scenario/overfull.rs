@@ -69,7 +69,7 @@ async fn fill_and_delete(cluster: &Cluster, cache: &Cache, cut: Duration) -> Res
     sleep(Duration::from_millis(100)).await;
     cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
     cache.invalidate_prefix(DOOMED[0]).await?;
-    cache.remove_many(&DOOMED[1..]).await?;
+    cache.delete_many(&DOOMED[1..]).await?;
     pass(cluster, cut).await;
     cluster.join_sides();
     Ok(())

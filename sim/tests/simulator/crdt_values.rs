@@ -227,3 +227,29 @@ fn update_after_a_cancelled_one_survives() {
         history.check(&cluster).await;
     });
 }
+
+#[test]
+fn cancelled_updates_add_no_actors() {
+    check_seeds(simulation(), async |cluster| {
+        sleep(FOUNDING).await;
+        for node in NODES {
+            let cache = cluster.cache(node).unwrap().with(Consistency::All);
+            let handle = cache.crdt::<Counter>(COUNTER);
+            let changed = Notify::new();
+            let mut actors = BTreeSet::new();
+            for _ in 0..5 {
+                let count = |counter: &mut Counter, actor: u64| {
+                    counter.apply(counter.inc(actor));
+                    actors.insert(actor);
+                    changed.notify_one();
+                };
+                tokio::select! {
+                    biased;
+                    () = changed.notified() => {}
+                    result = handle.update(count) => panic!("the update was not cancelled: {result:?}"),
+                }
+            }
+            assert_eq!(actors.len(), 1, "node {node}");
+        }
+    });
+}

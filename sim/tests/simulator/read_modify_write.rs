@@ -221,3 +221,39 @@ fn update_replaces_a_concurrent_set_unless_the_set_is_routed() {
         ));
     }
 }
+
+#[test]
+fn closures_that_update_each_other_s_key_time_out_and_name_it() {
+    output_of(simulation(1, 1, Route::Local).run(|cluster| async move {
+        let counts = &handles(&cluster).await[0];
+        let errors = &Cell::new(Vec::new());
+        let update_within = async |outer: &str, inner: &'static str| {
+            let decide = async |_: Option<usize>| {
+                sleep(SECOND).await;
+                let error = counts.update(inner, None, |_| 1).await.err();
+                errors.set([errors.take(), Vec::from_iter(error)].concat());
+                Op::Keep
+            };
+            counts.compute(outer, decide).await.unwrap();
+        };
+
+        timeout(60 * SECOND, join(update_within("a", "b"), update_within("b", "a"))).await.unwrap();
+
+        let message = errors.take()[0].to_string();
+        assert!(message.contains("\"count:a\"") || message.contains("\"count:b\""), "{message}");
+        assert_eq!(counts.update("a", None, |_| 2).await, Ok(2));
+    }));
+}
+
+#[test]
+fn long_queue_of_slow_updates_does_not_time_out() {
+    output_of(simulation(1, 1, Route::Local).run(|cluster| async move {
+        let counts = &handles(&cluster).await[0];
+        let slowly = async |count: Option<usize>| {
+            sleep(20 * SECOND).await;
+            Op::Put(count.unwrap() + 1)
+        };
+        let results = join_all((0..4).map(|_| counts.compute("key", slowly))).await;
+        assert_eq!(results, Vec::from_iter((1..=4).map(|count| Ok(Computed::Stored(count)))));
+    }));
+}

@@ -53,8 +53,8 @@ fn both_releases_hit_during_a_rollout_and_see_every_invalidation() {
         let new = Release::new(&caches, 2);
         for row in 0..5 {
             match row {
-                1 => drop(old.handles[0].remove("1").await.unwrap()),
-                2 => drop(new.handles[1].remove("1").await.unwrap()),
+                1 => drop(old.handles[0].delete("1").await.unwrap()),
+                2 => drop(new.handles[1].delete("1").await.unwrap()),
                 3 => drop(new.handles[2].set("1", &7).unwrap().await.unwrap()),
                 _ => caches[3].invalidate_tag("tag of 1").await.unwrap(),
             }

@@ -141,7 +141,7 @@ fn worker_replicates_no_write_that_one_owner_can_execute() {
             worker.set(key, "1").tags(["tag"]).await.unwrap();
             worker.set_many([(key, "2"), ("other", "3")]).await.unwrap();
             assert_eq!(worker.counter(key).add(1).await, Ok(3));
-            assert_eq!(worker.remove_many([key, "other"]).await, Ok(2));
+            assert_eq!(worker.delete_many([key, "other"]).await, Ok(2));
             assert_forwarded("the Rust API");
         }
     }));

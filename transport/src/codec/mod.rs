@@ -79,7 +79,28 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > MAX_BODY_BYTES {
         return Err(CodecError::TooLarge { limit: MAX_BODY_BYTES });
     }
-    let (value, consumed) = bincode::serde::decode_from_slice(bytes, CONFIG)
+    decode_with(bytes, CONFIG)
+}
+
+/// Like [`decode`], but accepts everything that [`encode`] produces. The limit of `decode` counts each integer at its full
+/// width, so it refuses millions of small ones.
+///
+/// # Errors
+/// Returns an error for invalid input.
+pub fn decode_dense<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    const WIDEST_INTEGER: usize = size_of::<u128>();
+    if (MAX_BODY_BYTES / WIDEST_INTEGER..=MAX_BODY_BYTES).contains(&bytes.len()) {
+        decode_with(bytes, CONFIG.with_limit::<{ MAX_BODY_BYTES * WIDEST_INTEGER }>())
+    } else {
+        decode(bytes)
+    }
+}
+
+fn decode_with<T: DeserializeOwned>(
+    bytes: &[u8],
+    config: impl bincode::config::Config,
+) -> Result<T, CodecError> {
+    let (value, consumed) = bincode::serde::decode_from_slice(bytes, config)
         .map_err(|error| CodecError::Decode(error.to_string()))?;
     match bytes.len() - consumed {
         0 => Ok(value),

@@ -22,6 +22,8 @@ use crate::error::CacheError;
 /// How long the primary keeps the place of a silent node, unless that node has asked for more.
 const LEASE: Duration = Duration::from_secs(1);
 const POLL_PAUSE_LIMIT: Duration = Duration::from_millis(100);
+/// The length to which an error shortens a key.
+const SHOWN_KEY_BYTES: usize = 128;
 
 type Digest = [u8; 16];
 
@@ -99,6 +101,18 @@ impl TryFrom<Reply> for ReadReply {
     }
 }
 
+impl Cache {
+    /// Waits for the updates of a key that began earlier at this node.
+    pub(in crate::cache) async fn await_earlier_updates(
+        &self,
+        key: &[u8],
+    ) -> Result<CallerGuard, CacheError> {
+        self.engine.update_turns().enter(key).await.ok_or_else(|| CacheError::UpdateBlocked {
+            key: String::from_utf8_lossy(&key[..key.len().min(SHOWN_KEY_BYTES)]).into_owned(),
+        })
+    }
+}
+
 /// The attempts of one caller, each a `read` and then a `write`. Dropping it releases the caller's places.
 pub(in crate::cache) struct Turn<'a> {
     cache: &'a Cache,
@@ -115,7 +129,7 @@ impl<'a> Turn<'a> {
     /// otherwise wait for one in sequence.
     pub(in crate::cache) async fn enter(cache: &'a Cache, key: &'a [u8]) -> Result<Self, CacheError> {
         let began = Instant::now();
-        let caller = cache.engine.update_turns().enter(key).await;
+        let caller = cache.await_earlier_updates(key).await?;
         if caller.had_no_primary_since(began) {
             return Err(CacheError::NoPrimary);
         }

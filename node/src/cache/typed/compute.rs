@@ -3,6 +3,8 @@
 use std::future::ready;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+
 use super::{TypedCache, TypedKey};
 use crate::cache::call::Turn;
 use crate::codec::envelope::Unusable;
@@ -63,9 +65,13 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
 
     /// Reads a value, and atomically makes the change that `decide` returns for it. The value keeps its tags.
     ///
+    /// `decide` may run several times, so it borrows what it uses: write `async |value| …` without `move`. To move an
+    /// `Arc` into it, write `move |value| { let shared = shared.clone(); async move { … } }`. If it can fail, use
+    /// [`try_compute`](Self::try_compute).
+    ///
     /// The key's primary orders these calls under every [route](crate::Route), so none is lost while all nodes are
     /// connected. `decide` runs at this node, and runs again if the value has changed meanwhile. Other calls for the key
-    /// wait for it, so it must not make one itself. It gets `None` for a value that is not cached or does not decode.
+    /// wait for it for up to 30 s, so it must not make one itself. It gets `None` for a value that is not cached or does not decode.
     ///
     /// Other nodes wait for the first attempt for about a second, and the call gives up after 32 attempts. Nothing is
     /// loaded from a source, and keys that are written to one are refused.
@@ -83,25 +89,47 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     /// ```
     ///
     /// # Errors
-    /// [`CacheError::NoPrimary`], [`CacheError::Contended`], [`CacheError::NewerValue`], and the errors of a conditional
-    /// [`set`](Self::set). After [`CacheError::Unconfirmed`], or if the future is dropped, the change may have been made.
+    /// [`CacheError::NoPrimary`], [`CacheError::Contended`], [`CacheError::UpdateBlocked`],
+    /// [`CacheError::NewerValue`], and the errors of a conditional [`set`](Self::set).
+    /// After [`CacheError::Unconfirmed`], or if the future is dropped, the change may have been made.
     pub async fn compute<F: Future<Output = Op<T>>>(
         &self,
         key: impl TypedKey<K>,
         mut decide: impl FnMut(Option<T>) -> F,
     ) -> Result<Computed<T>, CacheError> {
+        self.try_compute(key, |present| decide(present).map(Ok)).await
+    }
+
+    /// Like [`compute`](Self::compute), for a closure that can fail. Its error changes nothing.
+    ///
+    /// ```
+    /// use rumour::cache::Op;
+    ///
+    /// async fn raise(prices: &rumour::TypedCache<u32>, by: &str) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let add = async |price: Option<u32>| Ok(Op::Put(price.unwrap_or(0) + by.parse::<u32>()?));
+    ///     prices.try_compute("tea", add).await.map(drop)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// The error of `decide`, or one of those of `compute`.
+    pub async fn try_compute<F: Future<Output = Result<Op<T>, E>>, E: From<CacheError>>(
+        &self,
+        key: impl TypedKey<K>,
+        mut decide: impl FnMut(Option<T>) -> F,
+    ) -> Result<Computed<T>, E> {
         let key = self.full(key);
         self.cache.engine.check_call(&key, Access::Write)?;
         let mut turn = Turn::enter(&self.cache, &key).await?;
         for _ in 0..ATTEMPTS_LIMIT {
             let read = turn.read().await?;
             let present = self.decode_for_update(&key, read.as_deref())?;
-            let (value, ttl) = match decide(present).await {
+            let (value, ttl) = match decide(present).await? {
                 Op::Put(value) => (Some(value), None),
                 Op::PutFor(value, ttl) => (Some(value), Some(ttl)),
                 Op::Remove if read.is_some() => (None, None),
                 Op::Remove | Op::Keep => {
-                    return self.decode_for_update(&key, read.as_deref()).map(Computed::Unchanged);
+                    return Ok(Computed::Unchanged(self.decode_for_update(&key, read.as_deref())?));
                 }
             };
 
@@ -115,7 +143,7 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
             let removed = self.decode_for_update(&key, read.as_deref())?;
             return Ok(removed.map_or(Computed::Unchanged(None), Computed::Removed));
         }
-        Err(CacheError::Contended)
+        Err(CacheError::Contended.into())
     }
 
     fn decode_for_update(&self, key: &[u8], stored: Option<&[u8]>) -> Result<Option<T>, CacheError> {

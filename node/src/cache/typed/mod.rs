@@ -6,6 +6,7 @@ mod keys;
 mod load_many;
 mod newer;
 mod refresh;
+mod removal;
 mod versioned;
 
 use std::fmt::{self, Display};
@@ -113,23 +114,10 @@ impl<T, C, K> TypedCache<T, C, K> {
         Self { cache: self.cache.with(levels), ..self.clone() }
     }
 
-    /// Deletes a value, and returns whether there was one.
-    ///
-    /// # Errors
-    /// Fails like [`Cache::delete`].
-    pub async fn remove(&self, key: impl TypedKey<K>) -> Result<bool, CacheError> {
-        self.cache.delete(self.full(key)).await
-    }
-
-    /// Deletes several values, and returns how many of them existed.
-    ///
-    /// # Errors
-    /// Fails like [`Cache::remove_many`].
-    pub async fn remove_many<Q: TypedKey<K>>(
-        &self,
-        keys: impl IntoIterator<Item = Q>,
-    ) -> Result<usize, CacheError> {
-        self.cache.remove_many(keys.into_iter().map(|key| self.full(key))).await
+    /// Returns a copy of this handle whose calls follow the route of their key. See [`Cache::routed`].
+    #[must_use]
+    pub fn routed(&self) -> Self {
+        Self { cache: self.cache.routed(), ..self.clone() }
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use super::{TypedCache, TypedKey};
 use crate::cache::Loaded;
 use crate::cache::load_steps::{Load, Plan};
+use crate::cache::loading::catching_panic;
 use crate::codec::{Decode, Encode};
 use crate::error::CacheError;
 
@@ -48,7 +49,9 @@ impl<T: Send + 'static, C: Encode<T> + Decode<T> + Send + Sync + 'static, K: 'st
             Plan::Load(target) => target,
         };
         let typed = self.clone();
-        let complete = move |own: Load| async move { typed.complete_load(&key, own, load(), options).await };
+        let complete = move |own: Load| async move {
+            typed.complete_load(&key, own, catching_panic(load), options).await
+        };
         self.cache
             .load_in_background(target, pin, |key, stored| self.decode_loaded(key, stored), complete)
             .await

@@ -3,12 +3,16 @@
 mod conflict;
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
+use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use serde::{Serialize, Serializer};
 use tokio::sync::broadcast;
+use tokio_util::sync::ReusableBoxFuture;
 
 use crate::cluster::configuration::BlockReason;
 pub use crate::cluster::configuration::ConfigurationChange;
@@ -293,20 +297,35 @@ impl EventLog {
 /// ```
 #[derive(Debug)]
 pub struct Events {
-    receiver: broadcast::Receiver<Event>,
+    receiving: ReusableBoxFuture<'static, (Option<Event>, broadcast::Receiver<Event>)>,
 }
 
 impl Events {
     pub(crate) fn new(receiver: broadcast::Receiver<Event>) -> Self {
-        Self { receiver }
+        Self { receiving: ReusableBoxFuture::new(receive(receiver)) }
     }
 
     /// Waits for the next event. Returns `None` once the node has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Option<Event> {
-        match self.receiver.recv().await {
-            Ok(event) => Some(event),
-            Err(broadcast::error::RecvError::Lagged(missed)) => Some(Event::Lagged { missed }),
-            Err(broadcast::error::RecvError::Closed) => None,
-        }
+        StreamExt::next(self).await
     }
+}
+
+impl Stream for Events {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        let (event, receiver) = ready!(self.receiving.poll(context));
+        self.receiving.set(receive(receiver));
+        Poll::Ready(event)
+    }
+}
+
+async fn receive(mut receiver: broadcast::Receiver<Event>) -> (Option<Event>, broadcast::Receiver<Event>) {
+    let event = match receiver.recv().await {
+        Ok(event) => Some(event),
+        Err(broadcast::error::RecvError::Lagged(missed)) => Some(Event::Lagged { missed }),
+        Err(broadcast::error::RecvError::Closed) => None,
+    };
+    (event, receiver)
 }

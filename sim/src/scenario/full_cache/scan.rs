@@ -186,7 +186,7 @@ impl Trial<'_> {
     async fn check_deletion(&self) -> Result<(), Setback> {
         let cluster = self.cluster;
         let listed = self.check_complete(SCANNER, NODES).await?;
-        cache_of(cluster, SCANNER)?.remove_many(&listed).await?;
+        cache_of(cluster, SCANNER)?.delete_many(&listed).await?;
         sleep(SPREAD).await;
         for node in 0..NODES {
             let readable = cache_of(cluster, node)?.get_many(&self.keys).await?.iter().flatten().count();

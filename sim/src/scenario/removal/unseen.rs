@@ -54,7 +54,7 @@ const DELETES: [[&str; 2]; 16] = [
     ["SET K v", "BITOP OR K K-other"],
     ["DEL K;SET K v", "DEL K"],
     ["SET K v", "rust delete"],
-    ["SET K v", "rust remove_many"],
+    ["SET K v", "rust delete_many"],
     ["INCR K", "rust reset"],
     ["SET K v", "rust expire_now"],
 ];
@@ -248,7 +248,7 @@ impl Race<'_> {
 async fn call_method(cache: &Cache, method: &str, key: &str) -> Result<(), Failed> {
     match method {
         "delete" => _ = cache.delete(key).await?,
-        "remove_many" => _ = cache.remove_many([key]).await?,
+        "delete_many" => _ = cache.delete_many([key]).await?,
         "reset" => cache.counter(key.to_owned()).reset().await?,
         "expire_now" => _ = cache.expire(key, Duration::ZERO).await?,
         "expire" => _ = cache.expire(key, TTL).await?,

@@ -25,6 +25,7 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
             "TypedCache::get_many_with",
             "TypedCache::get_many_with_options",
             "TypedCache::compute",
+            "TypedCache::try_compute",
             "TypedCache::update",
             "WarmRequest",
         ],
@@ -60,6 +61,7 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
             "InvalidateRequest",
             "Changes::next",
             "Changes::next_notice",
+            "Changes::recv",
             "KeyStream::try_next",
         ],
         reason: "the call names no key",
@@ -68,7 +70,13 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
         names: &["Cache::publish", "CacheKey::publish", "Subscription::recv"],
         reason: "channels are not keys",
     },
+    FORMER_NAMES,
 ];
+
+pub(super) const FORMER_NAMES: Exception = Exception {
+    names: &["Cache::remove_many", "TypedCache::remove", "TypedCache::remove_many"],
+    reason: "the call is a former name of another one",
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const WAIT: Duration = Duration::from_secs(1);
@@ -100,7 +108,7 @@ pub(super) fn keys() -> Vec<Sample> {
         }),
         call!("Cache::get_many", Reply, "@string", |cache, key, _| cache.get_many([key]).await),
         call!("Cache::delete", Nothing, "@victim", |cache, key, _| cache.delete(key).await),
-        call!("Cache::remove_many", Nothing, "@victim", |cache, key, _| cache.remove_many([key]).await),
+        call!("Cache::delete_many", Nothing, "@victim", |cache, key, _| cache.delete_many([key]).await),
         call!("Cache::expire", Nothing, "@hash", |cache, key, _| cache.expire(key, DAY).await),
         call!("Cache::persist", Nothing, "EXPIRE @hash 90000 => @hash", |cache, key, _| {
             cache.persist(key).await
@@ -118,11 +126,14 @@ pub(super) fn keys() -> Vec<Sample> {
             cache.set(key, "v").if_present().await
         }),
         call!("SetManyRequest", Nothing, "@victim", |cache, key, _| cache.set_many([(key, "v")]).await),
-        call!("TypedCache::remove", Nothing, "@victim", |cache, key, _| {
-            cache.typed::<u8>("").remove(key).await
+        call!("TypedCache::delete", Nothing, "@victim", |cache, key, _| {
+            cache.typed::<u8>("").delete(key).await
         }),
-        call!("TypedCache::remove_many", Nothing, "@victim", |cache, key, _| {
-            cache.typed::<u8>("").remove_many([key]).await
+        call!("TypedCache::expire", Nothing, "@string", |cache, key, _| {
+            cache.typed::<u8>("").expire(key, DAY).await
+        }),
+        call!("TypedCache::delete_many", Nothing, "@victim", |cache, key, _| {
+            cache.typed::<u8>("").delete_many([key]).await
         }),
     ]
 }

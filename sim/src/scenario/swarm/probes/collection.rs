@@ -32,7 +32,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         stage.cluster.cut(Cut::BothWays, &[away], &stage.others(away));
     }
     let (meter, began, cache) = (stage.cluster.meter(), Instant::now(), stage.cache(deleter)?);
-    cache.remove_many(deleted[1..].iter().map(|one| &one.key)).await?;
+    cache.delete_many(deleted[1..].iter().map(|one| &one.key)).await?;
     cache.invalidate_prefix(deleted[0].key.clone()).await?;
     cache.invalidate_tag("unused").await?;
     if is_away {

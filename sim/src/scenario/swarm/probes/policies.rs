@@ -118,7 +118,7 @@ impl Subject {
         sleep(Duration::from_secs(1)).await;
         require_in(RULE, "% of the other keys", self.percent_kept(&others), 100..=100)?;
         require_in(RULE, "% of its keys", self.percent_kept(&limited), 15..=35)?;
-        self.cache.remove_many(others.iter().chain(&limited)).await?;
+        self.cache.delete_many(others.iter().chain(&limited)).await?;
         Ok(())
     }
 
@@ -142,7 +142,7 @@ impl Subject {
         require(matches!(outcome, Err(CacheError::OutOfMemory)), RULE, || format!("{outcome:?}"))?;
         self.check_full()?;
         require_in(RULE, "% of the keys", self.percent_kept(&keys[..3 * QUARTER]), 100..=100)?;
-        self.cache.remove_many(&keys[..QUARTER]).await?;
+        self.cache.delete_many(&keys[..QUARTER]).await?;
         Ok(self.write(&keys[..QUARTER / 2]).await?)
     }
 }

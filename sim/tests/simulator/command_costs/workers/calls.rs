@@ -119,6 +119,9 @@ fn typed_values() -> Vec<Sample> {
         shown!("TypedCache::compute", "@typed", |cache, key| {
             with_number(&cache, &key).await.compute(key, async |_| Op::Remove).await
         }),
+        shown!("TypedCache::try_compute", "@typed", |cache, key| {
+            with_number(&cache, &key).await.try_compute(key, async |_| Ok::<_, CacheError>(Op::Put(2))).await
+        }),
         shown!("Crdt::get", "@victim", |cache, key| cache.crdt::<GCounter<u64>>(key).get().await),
         shown!("Crdt::update", "@crdt", |cache, key| {
             let counter = cache.crdt::<GCounter<u64>>(&key);
@@ -192,6 +195,11 @@ fn without_keys() -> Vec<Sample> {
         shown!("Changes::next", "@victim", |cache, key| {
             let mut changes = follow_changes(&cache, &key).await;
             (cache.set(key, "v").await, timeout(SECOND, changes.next()).await)
+        }),
+        shown!("Changes::recv", "@victim", |cache, key| {
+            let mut changes = follow_changes(&cache, &key).await;
+            let written = cache.set(key, "v").await;
+            (written, timeout(SECOND, changes.recv()).await.map(|notice| notice.map(|notice| notice.change)))
         }),
         shown!("Changes::next_notice", "@victim", |cache, key| {
             let mut changes = follow_changes(&cache, &key).await;
