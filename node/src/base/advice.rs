@@ -1,6 +1,11 @@
-//! Formats the commands that messages recommend, so that an operator can paste them into a shell.
+//! The advice that several messages share, and its commands in a form that an operator can paste into a shell.
 
 use std::fmt::Display;
+
+/// Follows all advice that needs a restart. A node that restarts while it is cut off loses the writes that it has
+/// answered meanwhile.
+pub(crate) const ROLLING_RESTART: &str = "Restart only while all members are connected, one node at a time, \
+    and wait for `rumour health --ready` on each.";
 
 /// Returns `text` as one word of a POSIX shell.
 #[must_use]
@@ -21,6 +26,22 @@ pub(crate) fn command_for_each(command: &str, arguments: impl IntoIterator<Item 
 
 pub(crate) fn forget_each(nodes: impl IntoIterator<Item = impl Display>) -> String {
     command_for_each("rumour forget", nodes)
+}
+
+/// Returns what to do about unreachable nodes. A node cannot distinguish a dead peer from one that is cut off and
+/// holds the only copy of some writes, so the operator must check that first.
+pub(crate) fn bring_back(nodes: &[impl Display]) -> String {
+    let commands = forget_each(nodes);
+    match nodes {
+        [one] => format!(
+            "If {one} is running, fix the network and restart nothing. If it is dead, start it under the same \
+             name, with seeds. Only if it cannot be started, continue without it: {commands}."
+        ),
+        _ => format!(
+            "If those nodes are running, fix the network and restart nothing. Start those that are dead under \
+             the same names, with seeds. Forget only those that cannot be started: {commands}."
+        ),
+    }
 }
 
 #[cfg(test)]

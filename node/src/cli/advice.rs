@@ -1,5 +1,6 @@
-//! Completes the commands that a node recommends, so that they reach the node that `rumour status` has asked.
+//! Completes the commands that a node recommends, so that they reach the node that `status` or `top` has asked.
 
+use rumour::admin::Overview;
 use rumour::internals::shell_word;
 
 use super::args::AdminArgs;
@@ -44,6 +45,16 @@ impl AdminFlags {
             }
         });
         Vec::from_iter(parts).join("`")
+    }
+
+    /// Appends the flags to the commands in the verdict and the warnings.
+    pub(super) fn add_to_overview(&self, overview: &mut Overview) {
+        for text in [&mut overview.verdict.cause, &mut overview.verdict.action].into_iter().flatten() {
+            *text = self.add_to(text);
+        }
+        for warning in &mut overview.warnings {
+            warning.action = self.add_to(&warning.action);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use clap::Arg;
 use rumour::secrets;
 use rumour::settings::config_file::table_schemas;
 use rumour::settings::written::{self, Merged, Source, Written};
-use rumour::settings::{prefixes, text_file, variables};
+use rumour::settings::{prefixes, spellings, text_file, variables};
 use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
@@ -28,7 +28,9 @@ pub(super) fn print_variable_warnings() {
     }
 }
 
-fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
+fn check(settings: Merged) -> Result<(), Failure> {
+    let mut warnings = spellings::warnings(&settings);
+    let mut args = settings.args;
     let location = snapshot::existing_location(&args)?;
     // Skip the snapshot settings if the folder is missing: the node would create it, and a check must have no
     // side effects.
@@ -45,7 +47,10 @@ fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
     args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;
     location.as_deref().map_or(Ok(()), snapshot::probe)?;
-    prefixes::warnings(&args).iter().for_each(|warning| complain(&format!("warning: {warning}")));
+    warnings.extend(prefixes::warnings(&args));
+    for warning in warnings {
+        complain(&format!("warning: {warning}"));
+    }
     outln!("the settings and the files they refer to are valid")
 }
 

@@ -35,7 +35,10 @@ pub(super) fn follow_events(
             if ask.json { data } else { describe(&serde_json::from_str(&data).map_err(Failure::failed)?) }
         )?;
     }
-    Err(Failure::failed(format!("{}/api/v1/{path} has ended: the node has stopped", client.address())))
+    Err(Failure::failed(format!(
+        "{}/api/v1/{path} has ended: the node has stopped, or the connection was lost",
+        client.address()
+    )))
 }
 
 /// Formats an event as its time, its type and its remaining fields as `name=value`.

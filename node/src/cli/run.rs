@@ -6,9 +6,9 @@ use rumour::redis::{RedisDoor, Shutdown};
 use rumour::settings::credentials::CredentialFiles;
 use rumour::settings::node_builder::{builder, name, warn_about_settings};
 use rumour::settings::ports::{self, ClientPorts};
-use rumour::settings::variables;
 use rumour::settings::watched_files::WatchedFiles;
 use rumour::settings::written::{Merged, Written};
+use rumour::settings::{spellings, variables};
 use rumour::{Credentials, NodeBuilder, NodeError};
 
 use super::args::RunArgs;
@@ -83,6 +83,7 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
                 .map_err(|failure| Failure::Failed(failure.into_text()))?;
         signals::notify_ready();
         warn_about_settings(args);
+        spellings::log_warnings(&settings);
         warn_about_open_files(args);
         args.replicas.into_iter().for_each(|replicas| server.compare_replicas(replicas));
         let mut watched: WatchedFiles<'_> = watched;

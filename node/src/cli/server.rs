@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use rumour::admin::LeaveDesk;
 use rumour::placement::Replicas;
 use rumour::redis::{LimitsHandle, RedisDoor, Shutdown};
-use rumour::settings::bound_ports::BoundPorts;
+use rumour::settings::bound_ports::{BoundPorts, name_listen_setting};
 use rumour::settings::ports::ClientPorts;
 use rumour::{Node, NodeBuilder, NodeError};
 use tokio::task::JoinSet;
@@ -39,7 +39,7 @@ impl Server {
     ) -> Result<Self, Failure> {
         let ports = BoundPorts::bind(doors, empower).await?;
         let redis_limits = ports.redis_limits();
-        let node = node.launch().await?;
+        let node = node.launch().await.map_err(|error| name_listen_setting(error, "--listen"))?;
         node.engine().extend_status(|status| {
             status
                 .refused

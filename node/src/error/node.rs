@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use rumour_transport::NodeId;
 
 use super::CacheError;
-use crate::base::advice::forget_each;
+use crate::base::advice::bring_back;
 use crate::cluster::membership::MemberState;
 use crate::snapshot::SnapshotError;
 
@@ -31,8 +31,8 @@ pub enum NotReady {
     CatchingUp,
     /// The node does not know of any cluster.
     #[error(
-        "this node has not joined a cluster: it is connected to no seed that belongs to one (to found \
-         a cluster, start the first node without seeds, or all nodes with --bootstrap-expect)"
+        "this node has not joined a cluster: it is connected to no seed that belongs to one (only if no \
+         cluster is running yet, start the first node without seeds, or all nodes with --bootstrap-expect)"
     )]
     NoCluster,
     /// The group that keeps locks is about to make this node a voter.
@@ -40,10 +40,10 @@ pub enum NotReady {
     NoVoter,
     /// The node has a new name, and cannot reach some members. Stopping another node could cost the majority.
     #[error(
-        "this node is new, and waits for the unreachable members {}: a majority removes them within a minute; \
-         if this lasts, restart them, or forget each one that is lost: {}",
+        "this node is new, and waits for the unreachable members {}: a majority removes them within a minute, \
+         so act only if this lasts. {}",
         Vec::from_iter(.nodes.iter().map(NodeId::as_str)).join(", "),
-        forget_each(.nodes)
+        bring_back(.nodes).trim_end_matches('.')
     )]
     MembersDown {
         /// The members' names.
@@ -64,10 +64,9 @@ pub enum NotReady {
     },
     /// The node knows no cluster, and waits for [silent seeds](crate::Status::silent_seeds).
     #[error(
-        "this node waits for {}, which may have the cluster's data, for up to --accept-loss-after: start or reconnect \
-         them, or continue without their data with {}",
+        "this node waits for {}, which may have the cluster's data, for up to --accept-loss-after. {}",
         .seeds.join(", "),
-        forget_each(.seeds)
+        bring_back(.seeds).trim_end_matches('.')
     )]
     SilentSeeds {
         /// The addresses of the seeds, or their names if a snapshot lists them.
@@ -80,12 +79,12 @@ pub enum NotReady {
 #[non_exhaustive]
 pub enum ForgetError {
     /// The member is this node itself.
-    #[error("this node cannot forget itself; stop it instead, and it leaves gracefully")]
+    #[error("this node cannot forget itself; to take it out, run `rumour leave` on it")]
     Myself,
     /// The member may be alive.
     #[error(
-        "{node} is {state}, and only a node that is down can be forgotten; if it is running, stop it and it \
-         leaves by itself; if it is lost, try again in a few seconds"
+        "{node} is {state}, and only a node that is down can be forgotten; if it is running, run `rumour leave` \
+         on it while it is connected to the others; if it is dead, try again in a few seconds"
     )]
     Alive {
         /// The member's name.
@@ -100,7 +99,10 @@ pub enum ForgetError {
     #[error("this node has stopped")]
     Stopped,
     /// This node does not wait for such a seed.
-    #[error("this node does not wait for the seed {0:?}; `rumour status` shows what it waits for")]
+    #[error(
+        "this node does not wait for the seed {0:?}; to forget a member, give its name, as `rumour status` \
+         lists it"
+    )]
     UnknownSeed(String),
 }
 

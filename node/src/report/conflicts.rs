@@ -101,8 +101,8 @@ impl ConflictLog {
                     "edits of a string, such as APPEND or SETBIT, were lost in the namespace {namespace}, because \
                      several nodes changed it at once"
                 ),
-                "Set --route decisions on all nodes, or that route for the namespace. \
-                 `rumour conflicts --follow` shows the keys.",
+                "Set --route decisions on all nodes, or --route all if clients also SET these keys. A namespace \
+                 can have its own route. `rumour conflicts --follow` on that node shows further conflicts.",
             )
         })
     }

@@ -1,5 +1,7 @@
 //! Binds and serves the Redis, admin and metrics ports.
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,9 +11,10 @@ use tokio_util::sync::CancellationToken;
 use super::SettingsError;
 use super::args::RedisKeys;
 use super::ports::{AdminSetup, ClientPorts, RedisSetup};
-use crate::admin::{AdminDoor, LeaveDesk};
+use crate::admin::{AdminDoor, AdminError, LeaveDesk};
 use crate::engine::Engine;
-use crate::redis::{LimitsHandle, RedisDoor, RedisStats};
+use crate::error::NodeError;
+use crate::redis::{LimitsHandle, RedisDoor, RedisError, RedisStats};
 
 /// Ports that are bound before their node starts, so that a port in use is reported before anything runs.
 pub struct BoundPorts {
@@ -30,6 +33,7 @@ impl BoundPorts {
         let mut metrics = None;
         if let Some(setup) = doors.redis {
             let RedisSetup {
+                flag,
                 config,
                 keys,
                 clients,
@@ -42,9 +46,13 @@ impl BoundPorts {
                 scripts,
                 buffers,
             } = setup;
-            let mut door = empower(RedisDoor::bind(config).await.map_err(SettingsError::failed)?);
+            let bound = RedisDoor::bind(config).await;
+            let mut door = empower(bound.map_err(|error| redis_failure(flag, error))?);
             if let Some((addr, master)) = sentinel {
-                door = door.bind_sentinel(addr, master).await.map_err(SettingsError::failed)?;
+                door = door
+                    .bind_sentinel(addr, master)
+                    .await
+                    .map_err(|error| redis_failure("--sentinel", error))?;
             }
             if let Some(users) = sentinel_users {
                 door = door.for_sentinel_users(users);
@@ -60,13 +68,12 @@ impl BoundPorts {
                 .fold(users.into_iter().fold(door, RedisDoor::for_users), RedisDoor::encrypted);
             redis = Some(if keys == RedisKeys::Node { door.telling_own_keys() } else { door });
         }
-        if let Some(AdminSetup { addr, tokens, hosts, tls }) = doors.admin {
-            let door =
-                AdminDoor::bind(addr).await.map_err(SettingsError::failed)?.asking_for(tokens).named(hosts);
+        if let Some(AdminSetup { flag, addr, tokens, hosts, tls }) = doors.admin {
+            let door = bind_http(flag, addr).await?.asking_for(tokens).named(hosts);
             admin = Some(tls.into_iter().fold(door, AdminDoor::encrypted));
         }
         if let Some(addr) = doors.metrics {
-            metrics = Some(AdminDoor::bind(addr).await.map_err(SettingsError::failed)?.for_monitoring());
+            metrics = Some(bind_http("--metrics", addr).await?.for_monitoring());
         }
         Ok(Self { redis, http: admin.into_iter().chain(metrics).collect() })
     }
@@ -90,6 +97,35 @@ impl BoundPorts {
         }
         tasks
     }
+}
+
+/// Adds the name of the setting to the error of a node that cannot bind its peer port. Returns other errors
+/// unchanged.
+#[must_use]
+pub fn name_listen_setting(error: NodeError, setting: &str) -> NodeError {
+    match error {
+        // The same variant reports unusable certificates.
+        NodeError::Transport(text) if text.starts_with("cannot listen") => {
+            NodeError::Transport(format!("{setting}: {text}"))
+        }
+        other => other,
+    }
+}
+
+async fn bind_http(flag: &str, addr: SocketAddr) -> Result<AdminDoor, SettingsError> {
+    AdminDoor::bind(addr).await.map_err(|error| {
+        let AdminError::Listen { source, .. } = error;
+        cannot_bind(flag, addr, &source)
+    })
+}
+
+fn redis_failure(flag: &str, error: RedisError) -> SettingsError {
+    let RedisError::Listen { addr, source } = error;
+    cannot_bind(flag, addr, &source)
+}
+
+fn cannot_bind(flag: &str, addr: SocketAddr, cause: &io::Error) -> SettingsError {
+    SettingsError::failed(format!("{flag}: cannot bind TCP {addr}: {cause}; choose another address or port"))
 }
 
 /// Adds the Redis port's refusal counters to the node's status.

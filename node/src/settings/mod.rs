@@ -12,6 +12,7 @@ pub mod config_file;
 #[doc(hidden)]
 pub mod credentials;
 mod error;
+mod help;
 #[doc(hidden)]
 pub mod node_builder;
 #[doc(hidden)]
@@ -23,7 +24,10 @@ pub mod preset;
 #[doc(hidden)]
 pub mod sources;
 #[doc(hidden)]
+pub mod spellings;
+#[doc(hidden)]
 pub mod text_file;
+mod values;
 #[doc(hidden)]
 pub mod variables;
 #[doc(hidden)]
@@ -42,7 +46,7 @@ use crate::config::Credentials;
 use crate::error::NodeError;
 use crate::node::Node;
 use args::RunArgs;
-use bound_ports::BoundPorts;
+use bound_ports::{BoundPorts, name_listen_setting};
 use credentials::CredentialFiles;
 #[doc(hidden)]
 pub use error::SettingsError;
@@ -109,7 +113,9 @@ impl Settings {
     }
 
     fn read(variable: impl Fn(&OsStr) -> Option<OsString>, host: &OsStr) -> Result<Self, SettingsError> {
-        let mut args = Written::in_variables(variable)?.complete()?.args;
+        let settings = Written::in_variables(variable)?.complete()?;
+        spellings::log_warnings(&settings);
+        let mut args = settings.args;
         args.name.get_or_insert_with(|| name_of_host(&host.to_string_lossy()));
         let files = CredentialFiles::of(&args)?;
         let mut watched = WatchedFiles::default();
@@ -134,7 +140,7 @@ impl Settings {
     pub async fn launch(self) -> Result<Node, NodeError> {
         let Self { node, ports, mut watched, credentials: (files, credentials) } = self;
         let ports = BoundPorts::bind(ports, |redis| redis).await?;
-        let node = node.launch().await?;
+        let node = node.launch().await.map_err(|error| name_listen_setting(error, "RUMOUR_LISTEN"))?;
         let peers = &node.runtime.peers;
         let runtime = Arc::downgrade(&node.runtime);
         ports.serve(&node.engine(), &peers.stop, None).detach_all();

@@ -1,16 +1,15 @@
 //! Turns the settings into a node builder.
 
+use std::net::Ipv4Addr;
+
 use super::args::RunArgs;
-use super::{SettingsError, prefixes, text_file};
+use super::{SettingsError, prefixes, text_file, values};
 use crate::builder::NodeBuilder;
 use crate::config::Tuning;
 use crate::node::Node;
 use crate::report::status::warnings::no_memory_limit;
 use crate::snapshot::SnapshotSettings;
 use crate::store::disk::DiskSettings;
-
-/// A memory limit below this probably lacks its unit.
-const MEMORY_MIN: u64 = 100_000;
 
 pub fn name(args: &RunArgs) -> Result<&str, SettingsError> {
     let name = args.name.as_deref();
@@ -21,7 +20,7 @@ pub fn name(args: &RunArgs) -> Result<&str, SettingsError> {
 pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
     let mut node = self_contained(args).name(name(args)?);
     if let Some(listen) = &args.listen {
-        node = node.listen(listen);
+        node = node.listen(values::with_host(listen, Ipv4Addr::UNSPECIFIED));
     }
     if let Some(advertise) = &args.advertise {
         node = node.advertise(advertise);
@@ -48,7 +47,10 @@ pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
     for source in &args.sources {
         node = node.source(&source.namespace, source.open()?);
     }
-    Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
+    for seed in values::entries(&args.seeds) {
+        node = node.seed(values::with_host(&seed, Ipv4Addr::LOCALHOST));
+    }
+    Ok(node)
 }
 
 /// Returns a builder with the settings that refer to nothing outside the node: no addresses, files or servers.
@@ -167,7 +169,7 @@ fn no_snapshot_location() -> SettingsError {
 }
 
 /// Logs warnings about valid but probably unintended settings: secrets readable by others, odd prefixes in
-/// buckets, and a missing or tiny memory limit.
+/// buckets, and a missing memory limit.
 pub fn warn_about_settings(args: &RunArgs) {
     let secrets = [
         (&args.key_file, "the cluster key"),
@@ -190,11 +192,5 @@ pub fn warn_about_settings(args: &RunArgs) {
     if args.max_memory.is_none_or(|limit| limit.as_u64() == 0) {
         let warning = no_memory_limit();
         tracing::warn!("{}. {}", warning.cause, warning.action);
-    }
-    if let Some(limit) = args.max_memory.filter(|limit| limit.as_u64() < MEMORY_MIN) {
-        tracing::warn!(
-            max_memory = %limit,
-            "the memory limit is too small for almost any key: a unit may be missing, as in 512mb"
-        );
     }
 }

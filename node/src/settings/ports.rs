@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,12 +12,15 @@ use rand::rngs::SmallRng;
 
 use super::args::{RedisKeys, RunArgs};
 use super::watched_files::WatchedFiles;
-use super::{SettingsError, text_file};
+use super::{SettingsError, text_file, values};
 use crate::admin::AdminTokens;
 use crate::door::{ClientLimits, DoorTls, TlsPem};
 use crate::redis::{
     BufferLimits, MasterName, OutputBufferLimit, Password, RedisConfig, ScriptLimits, Users, UsersFile,
 };
+
+/// The flag that moves the ports of `rumour demo`.
+const DEMO_FLAG: &str = "--base-port";
 
 #[derive(Default)]
 pub struct ClientPorts {
@@ -27,6 +30,8 @@ pub struct ClientPorts {
 }
 
 pub struct RedisSetup {
+    /// The flag to change if the address cannot be bound.
+    pub flag: &'static str,
     pub config: RedisConfig,
     pub keys: RedisKeys,
     pub clients: RedisKeys,
@@ -41,6 +46,8 @@ pub struct RedisSetup {
 }
 
 pub struct AdminSetup {
+    /// The flag to change if the address cannot be bound.
+    pub flag: &'static str,
     pub addr: SocketAddr,
     pub tokens: AdminTokens,
     pub hosts: Vec<String>,
@@ -48,10 +55,11 @@ pub struct AdminSetup {
 }
 
 impl RedisSetup {
-    /// Returns a setup without authentication or TLS.
+    /// Returns a setup for the demo, without authentication or TLS.
     pub fn at(addr: SocketAddr) -> Self {
         let config = RedisConfig { addr, ..RedisConfig::default() };
         Self {
+            flag: DEMO_FLAG,
             limits: ClientLimits::new(config.max_clients),
             config,
             keys: RedisKeys::Cluster,
@@ -73,6 +81,7 @@ impl RedisSetup {
         watched: &mut WatchedFiles<'_>,
     ) -> Result<Self, SettingsError> {
         Ok(Self {
+            flag: "--redis",
             config: RedisConfig { addr, advertise: args.redis_advertise.clone(), ..RedisConfig::default() },
             keys: args.redis_keys.unwrap_or(RedisKeys::Cluster),
             clients: args.redis_clients.unwrap_or(RedisKeys::Node),
@@ -94,15 +103,16 @@ impl RedisSetup {
 }
 
 impl AdminSetup {
-    /// Returns a setup without authentication or TLS.
+    /// Returns a setup for the demo, without authentication or TLS.
     pub fn at(addr: SocketAddr) -> Self {
-        Self { addr, tokens: AdminTokens::default(), hosts: Vec::new(), tls: None }
+        Self { flag: DEMO_FLAG, addr, tokens: AdminTokens::default(), hosts: Vec::new(), tls: None }
     }
 
     fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, SettingsError> {
         let files = [&args.admin_cert_file, &args.admin_cert_key_file, &args.admin_ca_file];
         let tls = tls("admin", "admin certificate", files, watched)?;
-        Ok(Self { addr, tokens: tokens(args, watched)?, hosts: args.admin_hosts.clone(), tls })
+        let hosts = values::entries(&args.admin_hosts);
+        Ok(Self { flag: "--admin", addr, tokens: tokens(args, watched)?, hosts, tls })
     }
 }
 
@@ -144,18 +154,19 @@ fn sentinel_address(args: &RunArgs, redis: Option<SocketAddr>) -> Result<Option<
     }
 }
 
-/// Parses the listen address of a port. Returns `None` for `off`.
+/// Parses the listen address of a port. Returns `None` for `off`. A bare port is on loopback, so that it exposes
+/// nothing by accident.
 fn address(name: &str, text: &str) -> Result<Option<SocketAddr>, SettingsError> {
     if text.eq_ignore_ascii_case("off") {
         return Ok(None);
     }
     let wrong = |_| {
         SettingsError::usage(format!(
-            "--{name} {text:?}: expected an address such as 127.0.0.1:6379 or [::1]:6379; \"off\" disables \
-             the port"
+            "--{name} {text:?}: expected a port, or an address such as 127.0.0.1:6379 or [::1]:6379; \"off\" \
+             disables the port"
         ))
     };
-    text.parse().map(Some).map_err(wrong)
+    values::with_host(text, Ipv4Addr::LOCALHOST).parse().map(Some).map_err(wrong)
 }
 
 pub fn limits(args: &RunArgs) -> ClientLimits {

@@ -69,7 +69,9 @@ async fn errors_name_the_variable() {
     for (variable, value, expected) in [
         ("RUMOUR_MAX_MEMORY", "much", "RUMOUR_MAX_MEMORY is invalid: expected a number of bytes"),
         ("RUMOUR_KEY_FILE", "", "to every node with RUMOUR_KEY_FILE"),
-        ("RUMOUR_REDIS", "6379", "RUMOUR_REDIS \"6379\": expected an address"),
+        ("RUMOUR_REDIS", "0", "RUMOUR_REDIS \"0\": expected a port"),
+        ("RUMOUR_REDIS_RATE", "0", "RUMOUR_REDIS_RATE is invalid: expected a whole number of at least 1"),
+        ("RUMOUR_KEY_FILE", "cluster.key\n", "the path begins or ends with whitespace"),
         ("RUMOUR_CERT_FILE", "a.pem", "all of RUMOUR_CERT_FILE, RUMOUR_CERT_KEY_FILE and"),
     ] {
         let error = folder.read("host", &[(variable, value)]).unwrap_err().to_string();
@@ -78,7 +80,9 @@ async fn errors_name_the_variable() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let settings =
         folder.read("host", &[("RUMOUR_ADMIN", &taken.local_addr().unwrap().to_string())]).unwrap();
-    assert!(matches!(settings.start().await, Err(NodeError::Config(text)) if text.contains("cannot bind")));
+    assert!(
+        matches!(settings.start().await, Err(NodeError::Config(text)) if text.contains("RUMOUR_ADMIN: cannot bind"))
+    );
 }
 
 #[test]
@@ -101,6 +105,8 @@ fn sentinel_port_of_the_preset_follows_the_redis_port() {
     };
     for (redis, given, expected) in [
         ("0.0.0.0:6379", "", Some("0.0.0.0:26379")),
+        ("6380", "", Some("127.0.0.1:26380")),
+        ("6380", "5000", Some("127.0.0.1:5000")),
         ("[::1]:6380", "", Some("[::1]:26380")),
         ("127.0.0.1:0", "", Some("127.0.0.1:0")),
         ("127.0.0.1:50000", "127.0.0.1:5000", Some("127.0.0.1:5000")),

@@ -23,7 +23,12 @@ pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
             )
         })
     };
-    let note = || text::look_alike_note(&path.to_string_lossy());
+    let note = || {
+        let name = path.to_string_lossy();
+        let spaces =
+            if name.trim().len() < name.len() { "; the path begins or ends with whitespace" } else { "" };
+        format!("{spaces}{}", text::look_alike_note(&name))
+    };
     let bytes = std::fs::read(path).map_err(|error| failed(&format_args!("{error}{}", note())))?;
     decode(&bytes).map_err(|line| if is_der(&bytes) {
 failed(&"it is binary (DER or PKCS #12), not PEM: convert a certificate with `openssl x509 -inform der`, a key with `openssl pkey -inform der`, a bundle with `openssl pkcs12 -nodes`")

@@ -95,8 +95,9 @@ fn running_cluster_adopts_the_preset_in_a_rolling_restart() {
     write_keys(nodes[0].addr(), 0..KEYS, "x");
     for at in 0..3 {
         if at == 2 {
-            nodes[0]
-                .wait_status(PATIENCE, |status| status["warnings"].to_string().contains("Restart c with"));
+            nodes[0].wait_status(PATIENCE, |status| {
+                status["warnings"].to_string().contains("--replicas all on c.")
+            });
             assert_eq!(nodes[0].status()["configuration"]["replicas"], "3");
         }
         assert_eq!(nodes[at].terminate(), Some(0));

@@ -1,7 +1,7 @@
 //! Warnings about blocked membership changes and suspended slots.
 
 use super::verdict::names;
-use crate::base::advice::forget_each;
+use crate::base::advice::{bring_back, forget_each};
 use crate::report::status::{BlockReason, Status, Warning};
 
 /// Returns a warning that states how many slots refuse quorums, which nodes they wait for, and until when.
@@ -16,7 +16,7 @@ pub(super) fn suspension(status: &Status, now_ms: u64) -> Option<Warning> {
     let missing = names(&Vec::from_iter(&suspended.missing));
     let deadline = match suspended.accept_loss_at_ms {
         Some(at_ms) => format!(
-            "Otherwise, writes that only they hold will be lost in {}",
+            "Otherwise, writes that only they hold will count as lost in {}",
             duration(at_ms.saturating_sub(now_ms))
         ),
         None => "No timeout applies".to_owned(),
@@ -24,7 +24,8 @@ pub(super) fn suspension(status: &Status, now_ms: u64) -> Option<Warning> {
     Some(Warning::new(
         format!("{slots} slots have refused quorum operations for {lasted}, waiting for {missing}"),
         format!(
-            "Reconnect those nodes without restarting them. {deadline}. To give up on a node now: {}.",
+            "If those nodes are running, reconnect them without a restart. {deadline}. Forget only those that \
+             are dead: {}.",
             forget_each(&suspended.missing)
         ),
     ))
@@ -34,17 +35,11 @@ pub(super) fn suspension(status: &Status, now_ms: u64) -> Option<Warning> {
 pub(super) fn blocker(status: &Status, now_ms: u64) -> Option<Warning> {
     let blocker = status.membership.blocked.as_ref()?;
     let (why, action) = match blocker.reason {
-        BlockReason::NoMajority => (
-            "there is no majority without",
-            format!(
-                "Start those nodes or fix the network. Forget each that is permanently lost: {}.",
-                forget_each(&blocker.nodes)
-            ),
-        ),
+        BlockReason::NoMajority => ("there is no majority without", bring_back(&blocker.nodes)),
         BlockReason::OwnersDown | BlockReason::OldVersion => (
             "slots cannot move without",
-            "Reconnect them if you can. After --rebalance-after the cluster suspends those slots and \
-             continues."
+            "If they are running, reconnect them without a restart. After --rebalance-after the cluster \
+             suspends those slots and continues."
                 .to_owned(),
         ),
         BlockReason::SlotsMoving => (

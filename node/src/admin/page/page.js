@@ -34,7 +34,7 @@
 
 const POLL_MS = 2000;
 const POLL_LIMIT_MS = 5000;
-const CHART_SPAN_MS = 15 * 60_000;
+const CHART_SPAN_MS_MAX = 15 * 60_000;
 /** Samples come every 5 s; a line across a longer pause would make figures up. */
 const SAMPLE_GAP_MS = 16_000;
 const MEMBERS_SHOWN = 8;
@@ -470,8 +470,11 @@ function summary({ field, format, idle }, samples) {
   return `${subject}${format(low)} to ${format(high)}, ${worst === low ? "lowest" : "highest"} at ${when}.`;
 }
 
-/** @param {Chart} chart @param {Sample[]} samples @param {Sample | undefined} read @param {(at_ms: number) => number} xOf */
-function figure(chart, samples, read, xOf) {
+/**
+ * @param {Chart} chart @param {Sample[]} samples @param {Sample | undefined} read
+ * @param {(at_ms: number) => number} xOf @param {number} spanMs
+ */
+function figure(chart, samples, read, xOf, spanMs) {
   const { title, field, format, least } = chart;
   const high = Math.max(0, ...valuesOf(samples, field));
   const top = ceiling(Math.max(least, high));
@@ -510,29 +513,36 @@ function figure(chart, samples, read, xOf) {
     html(
       "div",
       { class: "axis", "aria-hidden": "true" },
-      html("span", {}, "−15 min"),
+      html("span", {}, `−${age(spanMs)}`),
       html("span", {}, page.failure ? "last response" : "now"),
     ),
     html("figcaption", {}, words),
   );
 }
 
+/** Rounds up to a time that `age` shows exactly, so that the axis changes rarely. @param {number} historyMs */
+function chartSpan(historyMs) {
+  const stepMs = historyMs <= 120_000 ? 10_000 : 60_000;
+  return Math.max(1, Math.ceil(historyMs / stepMs)) * stepMs;
+}
+
 /** @param {Overview} overview */
 function showCharts(overview) {
   const endMs = Math.max(overview.at_ms, overview.samples.at(-1)?.at_ms ?? 0);
-  const startMs = endMs - CHART_SPAN_MS;
-  const samples = overview.samples.filter((sample) => sample.at_ms >= startMs);
-  const readMs = startMs + (page.pointer ?? 1) * CHART_SPAN_MS;
+  const samples = overview.samples.filter((sample) => sample.at_ms >= endMs - CHART_SPAN_MS_MAX);
+  const spanMs = chartSpan(endMs - Math.min(endMs, ...samples.map((sample) => sample.at_ms)));
+  const startMs = endMs - spanMs;
+  const readMs = startMs + (page.pointer ?? 1) * spanMs;
   /** @param {Sample} sample */
   const distance = (sample) => Math.abs(sample.at_ms - readMs);
   const [read] = samples
     .filter((sample) => distance(sample) <= SAMPLE_GAP_MS)
     .sort((a, b) => distance(a) - distance(b));
   /** @param {number} at_ms */
-  const xOf = (at_ms) => (100 * (at_ms - startMs)) / CHART_SPAN_MS;
-  show("charts", ...CHARTS.map((chart) => figure(chart, samples, read, xOf)));
+  const xOf = (at_ms) => (100 * (at_ms - startMs)) / spanMs;
+  show("charts", ...CHARTS.map((chart) => figure(chart, samples, read, xOf, spanMs)));
   const moment = html("b", {}, `values at ${CLOCK.format(read?.at_ms ?? readMs)}`);
-  show("charts-note", "all reachable nodes, ", page.pointer === null ? "last 15 minutes" : moment);
+  show("charts-note", "all reachable nodes, ", page.pointer === null ? `last ${age(spanMs)}` : moment);
 }
 
 // ---- What changed?

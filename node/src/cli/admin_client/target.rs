@@ -87,7 +87,10 @@ fn parse(origin: &str, text: &str) -> Result<Address, Failure> {
 }
 
 fn variable(key: &str) -> Option<String> {
-    std::env::var(format!("RUMOUR_{}", key.to_uppercase())).ok().filter(|value| !value.is_empty())
+    let value = std::env::var(format!("RUMOUR_{}", key.to_uppercase())).ok()?;
+    // Only a path can begin or end with a space.
+    let is_address = matches!(key, "admin" | "metrics");
+    Some(if is_address { value.trim().to_owned() } else { value }).filter(|value| !value.is_empty())
 }
 
 /// Reads the node's variables and configuration file. A bad file is skipped, because the node may have started before it was edited.

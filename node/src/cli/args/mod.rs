@@ -39,7 +39,7 @@ pub(crate) enum Command {
     /// Send Redis commands to a node: from the arguments, from standard input or at a prompt
     Cli(ClientArgs),
     /// Show the status of a running node and its cluster
-    Status(QueryArgs),
+    Status(StatusArgs),
     /// Watch the whole cluster in this terminal; prints once if the output is a pipe
     Top(QueryArgs),
     /// Exit with 0 if a node responds and with 1 otherwise; for containers and scripts
@@ -120,9 +120,9 @@ pub(crate) struct KeygenArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoArgs {
-    /// Number of nodes
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
-    pub(crate) nodes: u16,
+    /// Number of nodes to start [default: 3]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
+    pub(crate) nodes: Option<u16>,
     /// First port: node i, counted from 0, uses this plus 10 i for peers, the next port for Redis and the one
     /// after for admin. The demo accepts its commands on this TCP port
     #[arg(long, global = true, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1024..))]
@@ -174,6 +174,15 @@ pub(crate) struct QueryArgs {
     /// Print JSON; streamed output has one object per line
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    pub(crate) ask: QueryArgs,
+    /// Print the full report, with the internal counters [default in a pipe]
+    #[arg(long, short, conflicts_with = "json")]
+    pub(crate) verbose: bool,
 }
 
 #[derive(Debug, Args)]

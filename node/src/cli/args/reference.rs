@@ -15,6 +15,10 @@ Each setting of `rumour run` has a flag, an environment variable and a key in `r
 of [precedence](../running.md#settings). [Namespaces](../running.md#namespaces) and [sources](../sources.md) \
 are tables that only the file has.
 
+Whitespace around a value is ignored, except in a path from a flag or a variable. Keywords may be in upper \
+case, but in most times the unit `M` means months. Commas or spaces separate the entries of a list. \
+`rumour config check` warns about values that probably do not mean what you intend.
+
 | flag, variable and key | meaning | default |
 | --- | --- | --- |
 ";

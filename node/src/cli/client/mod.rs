@@ -29,7 +29,7 @@ pub(crate) struct ClientArgs {
     #[command(flatten)]
     node: RedisNode,
     /// Use 127.0.0.1:PORT instead of --redis
-    #[arg(long, short)]
+    #[arg(long, short, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// The database to select
     #[arg(long, short = 'n', default_value_t = 0, value_name = "N")]

@@ -24,6 +24,7 @@ use super::signals::shutdown_signal;
 use super::status::print_members;
 use super::{Failure, logging, run_nodes};
 
+const DEFAULT_NODES: u16 = 3;
 /// How long all nodes may take to see each other healthy.
 const PATIENCE: Duration = Duration::from_secs(60);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -53,11 +54,17 @@ pub(super) fn demo(args: &DemoArgs) -> Result<(), Failure> {
     // The first node uses this number only for UDP.
     let control_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, args.base_port));
     if let Some(action) = &args.action {
+        if args.nodes.is_some() {
+            return Err(Failure::usage(
+                "--nodes applies only to a new demo, and cannot change a running one",
+            ));
+        }
         return control::send(control_addr, action);
     }
 
+    let nodes = args.nodes.unwrap_or(DEFAULT_NODES);
     let ports: Vec<Ports> =
-        (0..args.nodes).map(|node| Ports::of(node, args.base_port)).collect::<Result<_, _>>()?;
+        (0..nodes).map(|node| Ports::of(node, args.base_port)).collect::<Result<_, _>>()?;
     let filter = std::env::var("RUMOUR_LOG").ok().filter(|filter| !filter.is_empty());
     let log = logging::start(filter.as_deref().unwrap_or("warn"), false)?;
     let cluster = Cluster::new(ports, log.clone());

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use super::screen::render;
 use crate::cli::Failure;
 use crate::cli::admin_client::AdminClient;
+use crate::cli::advice::AdminFlags;
 
 const REFRESH: Duration = Duration::from_secs(2);
 /// Switches to the alternate screen, hides the cursor and disables line wrapping.
@@ -32,7 +33,11 @@ pub(super) fn is_available() -> bool {
 }
 
 /// Shows the cluster until the user quits.
-pub(super) async fn watch(client: AdminClient, mut overview: Overview) -> Result<(), Failure> {
+pub(super) async fn watch(
+    client: AdminClient,
+    flags: &AdminFlags,
+    mut overview: Overview,
+) -> Result<(), Failure> {
     // The handlers come first, so that these signals cannot end the process with a changed terminal.
     let listen = |number| signal(SignalKind::from_raw(number)).map_err(Failure::failed);
     let mut shutdown = pin!(rumour::shutdown_signal().map_err(Failure::failed)?);
@@ -56,6 +61,7 @@ pub(super) async fn watch(client: AdminClient, mut overview: Overview) -> Result
             input = inputs.recv() => match input {
                 Some(Input::Answer(Ok(latest))) => {
                     overview = *latest;
+                    flags.add_to_overview(&mut overview);
                     failure = None;
                 }
                 Some(Input::Answer(Err(why))) => failure = Some(why.into_text()),

@@ -4,7 +4,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberStatus, Warning};
-use crate::base::advice::forget_each;
+use crate::base::advice::{ROLLING_RESTART, bring_back};
 use crate::cluster::membership::MemberState;
 
 /// How long a warning lasts after its cause.
@@ -59,8 +59,8 @@ pub struct RoutingStatus {
 pub(crate) fn outgrown() -> Warning {
     Warning::new(
         "the cluster has grown beyond its number of replicas, so routed keys now have different primaries",
-        "Give keys that are used together one hash tag, or choose --replicas all, which is possible only when \
-         a cluster is founded.",
+        "Give keys that are used together one hash tag, or run `rumour leave` on the added nodes, and set \
+         --replicas all on every member before you add them again.",
     )
 }
 
@@ -81,10 +81,7 @@ impl RoutingStatus {
         let down = Vec::from_iter(self.waiting_for.iter().filter(is_down));
         let check = format!("Check the load and the network of {names}.");
         let action = if self.needs_majority && !down.is_empty() {
-            format!(
-                "{check} Start those that are down. Forget only those that are lost: {}.",
-                forget_each(down)
-            )
+            format!("{check} {}", bring_back(&down))
         } else {
             check
         };
@@ -134,7 +131,7 @@ impl RoutingStatus {
             let names = listed(&self.continuing);
             warnings.push(Warning::new(
                 format!("both sides of a partition would continue, because --partition majority is not set on {names}"),
-                format!("Restart {names} with --partition majority, one at a time."),
+                format!("Set --partition majority on {names}. {ROLLING_RESTART}"),
             ));
         } else if self.partition == "majority" && !self.needs_majority {
             warnings.push(Warning::new(

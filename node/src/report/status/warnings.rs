@@ -6,7 +6,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
-use crate::base::advice::forget_each;
+use crate::base::advice::{ROLLING_RESTART, bring_back};
 use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
 use crate::cluster::configuration::{ClusterConfig, FullReplicationObstacle};
@@ -41,7 +41,10 @@ pub(crate) fn unprotected(door: &str) -> Warning {
         "redis" => "Set --redis-users-file or --redis-password-file, or bind the port to loopback.",
         _ => "Set --admin-token-file, or bind the port to loopback and use --metrics for monitoring.",
     };
-    Warning::new(format!("the {door} port accepts remote clients without authentication"), action)
+    Warning::new(
+        format!("the {door} port accepts remote clients without authentication"),
+        format!("{action} Give the clients their credentials first. {ROLLING_RESTART}"),
+    )
 }
 
 /// Returns the warning of a node that cannot connect to another running node. It names neither of them, so that the
@@ -108,8 +111,8 @@ impl Status {
         if memory.max_bytes == 0 {
             warnings.extend((!self.owns_nothing()).then(no_memory_limit));
         } else if !memory.policy.evicts_any() && memory.used_bytes > memory.max_bytes / 10 * 9 {
-            let action =
-                "Raise --max-memory, add nodes or choose another --eviction, or writes will be refused.";
+            let action = "Raise --max-memory on all nodes, delete keys or choose another --eviction, or writes \
+                          will be refused.";
             warnings.push(Warning::new("memory is over 90 % of its limit", action));
         }
         if self.snapshots.as_ref().is_some_and(|snapshots| snapshots.error.is_some()) {
@@ -122,7 +125,8 @@ impl Status {
             warnings.push(Warning::new("the snapshot location is not writable", action));
         }
         for (namespace, _) in self.sources.iter().filter(|(_, source)| source.oldest_ms > SOURCE_WAIT_MS) {
-            let action = "Check that database or bucket: `rumour status` shows its error.";
+            let action = "Fix that database or bucket: `rumour status` on that node shows its error. Stop no \
+                          node until the queue has drained.";
             warnings.push(Warning::new(
                 format!("writes have waited over a minute for the source of {namespace}"),
                 action,
@@ -130,10 +134,9 @@ impl Status {
         }
         if !self.silent_seeds.is_empty() {
             let seeds = self.silent_seeds.join(", ");
-            let commands = forget_each(&self.silent_seeds);
             warnings.push(Warning::new(
                 format!("the start waits for {seeds}, which may have the cluster's data"),
-                format!("Start or reconnect them, or continue without their data with {commands}."),
+                bring_back(&self.silent_seeds),
             ));
         }
         warnings.extend(self.locks.iter().flat_map(lock_warnings));
@@ -147,23 +150,21 @@ pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item
     let listed = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ");
     let timed_out = cluster.is_ready_by_timeout().then(|| {
         let unreachable = cluster.unreachable_members();
-        let commands = forget_each(&unreachable);
         Warning::new(
             format!("readiness no longer waits for {}", listed(&unreachable)),
-            format!("Stop no further node. Restart those members, or forget each lost one: {commands}."),
+            format!("Stop no further node. {}", bring_back(&unreachable)),
         )
     });
     let not_full = cluster.full_replication_obstacle().map(|obstacle| {
         let action = match obstacle {
             FullReplicationObstacle::TooManyMembers => {
-                "Take nodes out until there are no more members than replicas, or found a new cluster."
-                    .to_owned()
+                "Run `rumour leave` on nodes until there are no more members than replicas.".to_owned()
             }
             FullReplicationObstacle::Members(nodes) if nodes.is_empty() => {
                 "Wait until all members are up, and no node is joining.".to_owned()
             }
             FullReplicationObstacle::Members(nodes) => {
-                format!("Restart {} with that setting, one at a time.", listed(&nodes))
+                format!("Set --replicas all on {}. {ROLLING_RESTART}", listed(&nodes))
             }
         };
         Warning::new("--replicas all is not in effect, because the cluster has not adopted it", action)
@@ -174,14 +175,10 @@ pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item
 fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
     let mut warnings = Vec::new();
     if locks.leaderless_ms > LEADERLESS_MS {
-        let action = match Vec::from_iter(locks.unreachable.iter().map(NodeId::as_str)).join(", ") {
-            nodes if nodes.is_empty() => {
-                "Check the network between the voters that `rumour locks` lists.".to_owned()
-            }
-            nodes => {
-                let commands = forget_each(&locks.unreachable);
-                format!("Restart or reconnect {nodes}. Forget each node that is lost: {commands}.")
-            }
+        let action = if locks.unreachable.is_empty() {
+            "Check the network between the voters that `rumour locks` lists.".to_owned()
+        } else {
+            bring_back(&locks.unreachable)
         };
         warnings.push(Warning::new(
             "locks and strong keys are unavailable, because their group has no leader",
@@ -213,7 +210,7 @@ fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
         );
         warnings.push(Warning::new(
             cause,
-            "Give all nodes the same strong namespaces, and restart those that differ.",
+            format!("Give all nodes the same strong namespaces. {ROLLING_RESTART}"),
         ));
     }
     warnings
@@ -222,10 +219,21 @@ fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::NotReady;
 
     #[test]
     fn warning_suggests_memory_limit_from_cgroup() {
         assert!(no_memory_limit_within(Some(1 << 30)).action.starts_with("Set --max-memory 614mib,"));
         assert!(no_memory_limit_within(None).action.ends_with("such as 60%."));
+    }
+
+    #[test]
+    fn readiness_advises_no_restart_of_a_running_node() {
+        let members = NotReady::MembersDown { nodes: vec!["c".parse().unwrap()] };
+        let seeds = NotReady::SilentSeeds { seeds: vec!["c".to_owned()] };
+        for text in [members.to_string(), seeds.to_string()] {
+            assert!(text.contains("If c is running, fix the network and restart nothing."), "{text}");
+            assert!(text.ends_with("`rumour forget c`"), "{text}");
+        }
     }
 }

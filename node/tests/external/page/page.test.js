@@ -46,6 +46,23 @@ test("a healthy cluster says so, and its charts show what clients do", () =>
     assert.doesNotMatch(await page.locator("main").innerText(), /undefined|NaN|null|\[object/);
   }));
 
+test("the charts span the history that exists, up to 15 minutes", () =>
+  visit(browser, nodes[0].url, async (page) => {
+    const overview = await (await fetch(`${nodes[0].url}api/v1/overview`)).json();
+    const idle = { ops_per_s: 0, errors_per_s: 0, hit_ratio: null, p50_s: null, p99_s: null, lag_s: 0 };
+    const sample = (_, at) => ({ ...idle, memory_bytes: 0, at_ms: overview.at_ms - 5000 * at });
+    const history = (length) => Array.from({ length }, sample).reverse();
+    overview.samples = history(7);
+    await page.route("**/overview", (route) => route.fulfill({ json: overview }));
+    await sees(page, ".axis", /−30\ss/);
+    await page.locator('.trace[d^="M0"]').first().waitFor({ state: "attached" });
+    overview.samples = history(400);
+    await sees(page, "#charts-note", /last 15\smin/);
+    overview.samples = [];
+    await sees(page, "figcaption", "No samples yet.");
+    await sees(page, ".axis", /−10\ss/);
+  }));
+
 test("a hostile zone stays text, and a phone scrolls only the table sideways", () =>
   visit(browser, nodes[0].url, async (page) => {
     await page.setViewportSize({ width: 360, height: 740 });

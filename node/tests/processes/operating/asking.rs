@@ -144,6 +144,10 @@ fn status_and_top_agree_while_a_member_is_down() {
     wait_agreement(&dir, &nodes[0], "healthy", "");
     nodes[2].kill();
     let status = wait_agreement(&dir, &nodes[0], "degraded", "c is unreachable");
+    let top = output(&dir, &format!("top --admin http://{}", local(nodes[0].spec.admin())));
+    for text in [&status, &top] {
+        assert!(text.contains("restart nothing") && text.contains("`rumour forget c --admin="), "{text}");
+    }
     let members = output(&dir, &format!("members --admin http://{}", local(nodes[0].spec.admin())));
     for text in [status, members] {
         assert!(text.lines().any(|line| line == "c: unreachable"), "{text}");

@@ -4,6 +4,7 @@ mod asking;
 mod collector;
 mod inspection;
 mod otlp;
+mod status;
 mod top;
 
 use serde_json::Value;

@@ -12,7 +12,7 @@ use crate::support::{PATIENCE, Process, Spec, TempDir, local, rumour, send_signa
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
 /// Returns the user's side and the program's side of a new terminal.
-fn open_terminal() -> (File, File) {
+pub(super) fn open_terminal() -> (File, File) {
     let user = pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
     pty::unlockpt(&user).unwrap();
     rustix::io::ioctl_fionbio(&user, true).unwrap();
@@ -22,14 +22,15 @@ fn open_terminal() -> (File, File) {
     (user.into(), program.into())
 }
 
+/// Reads from the terminal until `text` appears, and returns what it has read.
 #[track_caller]
-fn wait_text(mut user: &File, text: &str) {
+pub(super) fn wait_text(mut user: &File, text: &str) -> String {
     let mut bytes = Vec::new();
     wait_for(text, PATIENCE, || {
         assert_eq!(user.read_to_end(&mut bytes).unwrap_err().kind(), ErrorKind::WouldBlock);
         let screen = String::from_utf8_lossy(&bytes);
-        if screen.contains(text) { Ok(()) } else { Err(format!("{screen:?}")) }
-    });
+        if screen.contains(text) { Ok(screen.into_owned()) } else { Err(format!("{screen:?}")) }
+    })
 }
 
 #[test]

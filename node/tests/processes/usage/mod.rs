@@ -1,7 +1,9 @@
 //! Tests that usage errors and failures are each reported in one line, with distinct exit codes.
 
+mod help;
 mod redis_files;
 mod secrets;
+mod spellings;
 mod text_files;
 mod variables;
 
@@ -29,11 +31,15 @@ fn a_node_without_a_key_says_how_to_make_one() {
 fn a_port_in_use_is_named() {
     let spec = Spec::keyed(&TempDir::new(), "a");
     let udp = UdpSocket::bind(local(spec.peer())).expect("a free port");
-    assert_contains(&one_line(&spec.run(), FAILED), &["UDP", &local(spec.peer()).to_string()]);
+    assert_contains(&one_line(&spec.run(), FAILED), &["--listen: ", "UDP", &local(spec.peer()).to_string()]);
     drop(udp);
-    for port in [spec.redis(), spec.admin()] {
+    for (flag, port) in [("--redis: ", spec.redis()), ("--admin: ", spec.admin())] {
         let _held = TcpListener::bind(local(port)).expect("a free port");
-        assert_contains(&one_line(&spec.run(), FAILED), &[&local(port).to_string()]);
+        assert_contains(&one_line(&spec.run(), FAILED), &[flag, &local(port).to_string()]);
+    }
+    for flag in ["--sentinel", "--metrics"] {
+        let line = one_line(&spec.clone().with(flag, &spec.redis().to_string()).run(), FAILED);
+        assert_contains(&line, &[flag, "cannot bind"]);
     }
 }
 
@@ -60,11 +66,12 @@ fn invalid_settings_are_reported_with_their_value() {
         ("--listen", "here"),
         ("--listen", "127.0.0.1"),
         ("--listen", "127.0.0.1:65536"),
-        ("--redis", "6379"),
+        ("--redis", "0"),
         ("--admin", "localhost"),
         ("--seed", "10.0.0.1"),
         ("--seed", "10.0.0.1:0x"),
         ("--seed", ":7400"),
+        ("--seed", ""),
         ("--advertise", "0.0.0.0:7400"),
         ("--name", ""),
         ("--name", "UPPER"),
@@ -98,6 +105,9 @@ fn flags_and_commands_that_do_not_exist_are_named() {
         (&["run", "--name"], "--name"),
         (&["fly"], "fly"),
         (&["demo", "--nodes", "0"], "--nodes"),
+        (&["demo", "--nodes", "5", "status"], "--nodes"),
+        (&["cli", "--port", "0", "PING"], "--port"),
+        (&["status", "--verbose", "--json"], "cannot be used with"),
         (&["demo", "--base-port", "65530"], "--base-port"),
         (&["run", "--name", "a", "--key-file", "k", "--cert-file", "c"], "--cert-file"),
         (&["run", "--key-file", "k"], "--name"),

@@ -51,7 +51,7 @@ fn keywords_in_settings_may_be_capitalised_and_names_keep_their_case() {
     let settings = printed(&dir, text.as_bytes()).unwrap();
     let values =
         [&settings["replicas"]["value"], &settings["zone"]["value"], &settings["namespaces"][0]["prefix"]];
-    assert_eq!(values, ["all", "West", "N:"]);
+    assert_eq!(values, ["ALL", "West", "N:"]);
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! Assesses the cluster's health and recommends an action to the operator.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -7,7 +10,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{History, MemberOverview, Sample};
-use crate::base::advice::{command_for_each, forget_each};
+use crate::base::advice::{self, ROLLING_RESTART, command_for_each};
 use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::membership::MemberState;
 use crate::engine::MemberPlace;
@@ -158,16 +161,7 @@ pub(super) fn judge(
     let placed = status.configuration.as_ref().map(|known| &known.members[..]).unwrap_or_default();
     let reachable = placed.iter().filter(|node| !gone.contains(node)).count();
     let spare = reachable.checked_sub(placed.len() / 2 + 1);
-    let bring_back = match gone.as_slice() {
-        [one] => format!(
-            "Restart {one}, or fix the network to it. If it is permanently lost, run `rumour forget {one}`."
-        ),
-        _ => format!(
-            "Check one of those nodes. If it is running, fix the network and restart nothing. If not, \
-             restart them. Forget only those that are permanently lost: {}.",
-            forget_each(&gone)
-        ),
-    };
+    let bring_back = advice::bring_back(&gone);
     let failing = latest.filter(|sample| sample.errors_per_s > FAILED_SHARE * sample.ops_per_s);
     let mut may_fail = slots.copies_min.saturating_sub(1);
     if status.routing.as_ref().is_some_and(|routing| routing.needs_majority) {
@@ -188,9 +182,7 @@ pub(super) fn judge(
     let outage = status.routing.as_ref().and_then(|routing| routing.outage(&status.members));
     if let Some(NotReady::SilentSeeds { seeds }) = &not_ready {
         let cause = format!("{me} waits for silent seeds that may have the data: {}", seeds.join(", "));
-        let action =
-            format!("Start or reconnect them. To continue without their data: {}.", forget_each(seeds));
-        verdict(Health::Unavailable, cause, &action)
+        verdict(Health::Unavailable, cause, &advice::bring_back(seeds))
     } else if slots.ownerless > 0 && !gone.is_empty() && status.state != MemberState::Leaving {
         let cause = format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless);
         verdict(Health::Unavailable, cause, &bring_back)
@@ -205,14 +197,13 @@ pub(super) fn judge(
     } else if let Some(Warning { cause, action }) = outage {
         verdict(Health::Unavailable, format!("At {me}, {cause}"), &action)
     } else if let Some(why) = not_ready {
-        let waiting = status.snapshots.as_ref().and_then(|snapshots| snapshots.waiting.clone());
-        let why = waiting.unwrap_or_else(|| why.to_string());
-        let action = "Check the cluster's health on another node. If this persists, see `rumour status` and \
-                      the log of this node.";
-        verdict(Health::Unavailable, format!("{me} is not ready: {why}"), action)
+        let Warning { cause, action } = explain_not_ready(status, &why);
+        verdict(Health::Unavailable, format!("{me} is not ready: {cause}"), &action)
     } else if status.configuration.is_none() {
         let cause = format!("{me} is alone and has founded no cluster, so it refuses quorum operations");
-        degraded(cause, "Start more nodes, or restart this one without seeds and --bootstrap-expect.")
+        let action = "Start the other nodes. To run a single node, omit the seeds and --bootstrap-expect; a \
+                      restart loses the data that it has now.";
+        degraded(cause, action)
     } else if let Some(Warning { cause, action }) = membership {
         degraded(cause.clone(), action)
     } else if spare.is_none() {
@@ -256,6 +247,24 @@ pub(super) fn judge(
     }
 }
 
+/// Explains why the node is not ready. The error of a seed, such as a wrong cluster key, says more than its effect.
+fn explain_not_ready(status: &Status, why: &NotReady) -> Warning {
+    let waiting = status.snapshots.as_ref().and_then(|snapshots| snapshots.waiting.clone());
+    let mut unreached = status.seeds.iter().filter(|seed| !seed.reached);
+    let failure = unreached.find_map(|seed| Some((&seed.seed, seed.error.as_ref()?)));
+    match failure {
+        Some((seed, error)) if status.configuration.is_none() && waiting.is_none() => Warning::new(
+            format!("it has not joined a cluster, and cannot connect to the seed {seed}: {error}"),
+            "Check that the seeds are running and reachable over UDP, and that this node has their cluster key \
+             and cluster name. Send it no writes until it has joined, because a restart would lose them.",
+        ),
+        _ => Warning::new(
+            waiting.unwrap_or_else(|| why.to_string()),
+            "If this persists, read the log of this node, and check the cluster's health on another one.",
+        ),
+    }
+}
+
 /// Returns the configured number of replicas, or `None` if every member holds every key.
 fn replicas(status: &Status) -> Option<usize> {
     status.configuration.as_ref()?.replicas.parse().ok()
@@ -271,7 +280,8 @@ pub(super) fn shrunk(status: &Status, changes: &[ConfigurationChange]) -> Option
     (members < before).then(|| {
         Warning::new(
             cause,
-            "Start the missing nodes, or add new ones. `rumour config-history` lists the missing nodes.",
+            "`rumour config-history` lists the missing nodes. If they are running, fix the network and restart \
+             nothing. Otherwise start them with seeds, or add new ones.",
         )
     })
 }
@@ -300,7 +310,7 @@ pub(super) fn warnings(status: &Status, history: &History) -> Vec<Warning> {
         .collect();
     if !differ.is_empty() {
         let cause = format!("{} on a different release than {}", are(&differ), status.node);
-        warnings.push(Warning::new(cause, "Finish the upgrade node by node, or roll it back."));
+        warnings.push(Warning::new(cause, format!("Finish the upgrade, or roll it back. {ROLLING_RESTART}")));
     }
     warnings
 }
@@ -318,91 +328,5 @@ pub(super) fn names(nodes: &[&NodeId]) -> String {
     match names.split_last() {
         Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
         _ => names.concat(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::engine::Engine;
-    use crate::engine::testing::engine_at;
-    use crate::report::status::{ConfigurationStatus, Figures};
-
-    #[tokio::test]
-    async fn only_a_minority_may_fail_if_routed_commands_need_a_majority() {
-        let nodes: [NodeId; 3] = ["x", "y", "z"].map(|name| name.parse().unwrap());
-        let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
-        status.routing = Some(RoutingStatus { needs_majority: true, ..RoutingStatus::default() });
-        status.configuration = Some(ConfigurationStatus {
-            number: 1,
-            generation: 1,
-            founded_ms: 1,
-            replicas: "all".to_owned(),
-            members: nodes.to_vec(),
-            is_member: true,
-            caught_up: true,
-        });
-        let verdict = |down: usize, not_ready: Option<NotReady>| {
-            // The status lists none of the three as running, so those that are retained count as stopped.
-            let mut gone = members(&status, &History::default(), |_| MemberPlace::default());
-            gone.retain(|(_, member)| nodes[..down].contains(&member.node));
-            let copies_min = 3 - down as u64;
-            let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min, moving: false };
-            judge(&status, not_ready, None, &gone, slots, Margins::default(), None)
-        };
-        assert_eq!([0, 1].map(|down| verdict(down, None).may_fail), [1, 0]);
-        let minority = verdict(2, Some(NotReady::NoMajority));
-        assert_eq!(minority.health, Health::Unavailable);
-        assert!(minority.cause.unwrap().starts_with("x and y are unreachable, so "));
-        assert!(minority.action.unwrap().ends_with("`rumour forget x`, `rumour forget y`."));
-    }
-
-    #[tokio::test]
-    async fn broken_link_of_a_worker_degrades_the_verdict_of_a_server() {
-        let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
-        let worker = serde_json::json!({
-            "node": "worker", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_fault": false,
-            "weight": 0,
-        });
-        status.members = vec![serde_json::from_value(worker).unwrap()];
-        status.configuration = Some(ConfigurationStatus {
-            number: 1,
-            generation: 1,
-            founded_ms: 1,
-            replicas: "all".to_owned(),
-            members: vec![status.node.clone()],
-            is_member: true,
-            caught_up: true,
-        });
-        let verdict = |warnings| {
-            let mut history = History::default();
-            history.add(0, [("worker".parse().unwrap(), Figures { warnings, ..Figures::default() })].into());
-            let mut members = members(&status, &history, |_| MemberPlace::default());
-            members.retain(|(_, member)| member.node != status.node);
-            let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min: 1, moving: false };
-            judge(&status, None, None, &members, slots, Margins::default(), None)
-        };
-        assert_eq!(verdict(Vec::new()).health, Health::Healthy);
-        let warned = verdict(vec![broken_link()]);
-        assert_eq!(warned.health, Health::Degraded);
-        assert_eq!(warned.cause.unwrap(), "worker is not connected to some running nodes");
-    }
-
-    #[tokio::test]
-    async fn node_that_cannot_answer_is_unavailable_and_names_the_cause() {
-        let nodes: Vec<NodeId> = vec!["far".parse().unwrap()];
-        let mut status = Engine::offline(engine_at(1, 1_000_000)).status();
-        status.routing = Some(RoutingStatus { waiting_for: nodes.clone(), ..RoutingStatus::default() });
-        let slots = Coverage { complete: 0, short: 0, ownerless: 0, copies_min: 3, moving: false };
-        let verdict = |not_ready| judge(&status, not_ready, None, &[], slots, Margins::default(), None);
-        for not_ready in [None, Some(NotReady::CatchingUp), Some(NotReady::NoPrimary { nodes })] {
-            let outage = verdict(not_ready);
-            assert_eq!(outage.health, Health::Unavailable);
-            assert!(outage.cause.unwrap().ends_with("waiting for far"));
-        }
-
-        let waiting = verdict(Some(NotReady::SilentSeeds { seeds: vec!["[::1]:7470".to_owned()] }));
-        assert_eq!(waiting.health, Health::Unavailable);
-        assert!(waiting.action.unwrap().contains("`rumour forget '[::1]:7470'`"));
     }
 }

@@ -1,0 +1,55 @@
+//! Tests that settings work as people type them.
+
+use crate::support::{Reply, Spec, TempDir, assert_contains, keygen, printed_by, rumour, wait_all_list};
+
+#[test]
+fn every_seed_of_a_list_with_spaces_is_used() {
+    let dir = TempDir::new();
+    let first = Spec::keyed(&dir, "a").serve();
+    let spec = Spec::keyed(&dir, "b");
+    // Only the second seed is another node.
+    let seeds = format!("127.0.0.1:{}, 127.0.0.1:{},\n", spec.peer(), first.spec.peer());
+    let second = spec.serve_as(|command| {
+        command.env("RUMOUR_SEEDS", &seeds);
+    });
+    wait_all_list(&[first, second], &["a healthy", "b healthy"]);
+}
+
+#[test]
+fn bare_ports_work() {
+    let dir = TempDir::new();
+    let first = Spec::keyed(&dir, "a").serve();
+    let mut spec = Spec::keyed(&dir, "b").seed(first.spec.peer());
+    for (flag, port) in [
+        ("--listen", spec.peer()),
+        ("--redis", spec.redis()),
+        ("--admin", spec.admin()),
+        ("--seed", first.spec.peer()),
+    ] {
+        spec = spec.replacing(flag, &port.to_string());
+    }
+    let second = spec.serve();
+    assert_eq!(second.say("SET k v"), Reply::ok());
+    assert_eq!(second.status()["doors"]["redis"]["addr"], format!("127.0.0.1:{}", spec.redis()));
+    wait_all_list(&[first, second], &["a healthy", "b healthy"]);
+}
+
+#[test]
+fn max_memory_of_zero_is_no_limit() {
+    let node =
+        Spec::keyed(&TempDir::new(), "a").with("--max-memory", "0").with("--near-memory", "32").serve();
+    assert_eq!(node.say("SET k v"), Reply::ok());
+    assert_eq!(node.say("GET k"), Reply::bulk("v"));
+    // A warning about the memory limit would precede this one.
+    node.wait_log("near_memory is only 32 bytes");
+    assert_eq!(node.log().matches("a unit may be missing").count(), 1, "{}", node.log());
+}
+
+#[test]
+fn check_warns_about_an_ambiguous_value() {
+    let dir = TempDir::new();
+    keygen(&dir, "cluster.key");
+    let mut check = rumour(dir.path(), &["config", "check", "--name", "a", "--key-file", "cluster.key"]);
+    let said = printed_by(check.env("RUMOUR_REBALANCE_AFTER", "5M"));
+    assert_contains(&said, &["are valid", "rebalance_after", "months"]);
+}
