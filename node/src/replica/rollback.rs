@@ -31,6 +31,7 @@ pub(crate) struct Rollback<'a> {
     staged_bytes: usize,
     /// The slots in which the successor may have evicted keys that other owners still hold.
     evicting: SlotSet,
+    has_source_evicted: bool,
     restored_keys: usize,
 }
 
@@ -45,6 +46,7 @@ impl<'a> Rollback<'a> {
             on_disk: Vec::new(),
             staged_bytes: 0,
             evicting: SlotSet::none(),
+            has_source_evicted: false,
             restored_keys: 0,
         }
     }
@@ -52,6 +54,7 @@ impl<'a> Rollback<'a> {
     /// Records that a key which the successor lacks in these slots may only have been evicted there.
     pub(crate) fn expect_evictions(&mut self, slots: SlotSet) {
         self.evicting = slots;
+        self.has_source_evicted = true;
     }
 
     /// Records that the successor lacks this node's version at a position.
@@ -99,7 +102,10 @@ impl<'a> Rollback<'a> {
         self.on_disk.drain(..).for_each(|at| store.drop_from_disk(at));
         let due_ms = replica.clock.due_ms();
         for (key, theirs) in std::mem::take(&mut self.entries) {
-            store.restore(&key, theirs, self.origins, due_ms);
+            let may_be_evicted = theirs.is_none() && self.has_source_evicted;
+            if !(may_be_evicted && store.evict_instead_of_splitting(&key, self.origins, due_ms)) {
+                store.restore(&key, theirs, self.origins, due_ms);
+            }
             replica.on_change(&key, ChangeCause::Peer { newest: None, is_silent: false });
             self.restored_keys += 1;
         }

@@ -6,6 +6,7 @@ use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Dot, Entry, Hlc, Stamp};
 
 use super::apply::{Delivery, Located};
+use super::coherence::horizon::LossCause;
 use super::layout::shard::Shard;
 use super::{SHARDS, SLOTS_PER_SHARD, Store, apply_flush};
 use crate::progress::{ANY_WRITER, Doubt};
@@ -125,6 +126,26 @@ impl Store {
             }
         });
         self.compared.renew_baseline(hash);
+    }
+
+    /// Evicts a key that the successor may have evicted, if a rollback would keep only a part of it. The other part may
+    /// have been answered. Returns whether it has.
+    pub(crate) fn evict_instead_of_splitting(
+        &self,
+        key: &[u8],
+        origins: &dyn WriteOrigins,
+        now_ms: u64,
+    ) -> bool {
+        let (slot, hash) = self.locate(key);
+        let is_split = |ours: &Entry| {
+            restored(ours, None, origins, now_ms).is_some_and(|kept| kept.version() != ours.version())
+        };
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |record, actors| {
+            record.key() == key
+                && self.may_evict(key, || record.has_expiry())
+                && record.read(actors, is_split)
+        })
     }
 
     /// Returns whether the successor's entry may lack a write that this node has evicted, and that an owner never got.
