@@ -87,7 +87,7 @@ impl CacheStore {
     }
 
     /// Lets `save` store a session that the cache lacks, as `tower_sessions::CachingSessionStore` requires of its cache.
-    /// A logout still wins against a later save, for the session's lifetime or until its record is evicted.
+    /// The store behind it then decides whether a slow request can undo a logout: it must refuse to save a deleted session.
     #[must_use]
     pub fn refilling(self) -> Self {
         Self { is_refilling: true, ..self }

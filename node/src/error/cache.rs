@@ -282,7 +282,7 @@ pub enum CacheError {
     )]
     Contended,
     /// [`TypedCache::compute`](crate::TypedCache::compute) found a value of a later schema version.
-    #[error("the value has a later schema version: update it from the newer release, or set or remove it")]
+    #[error("the value has a later schema version: update it from the newer release, or set or delete it")]
     NewerValue,
     /// The closure of another update at this node has held the key for 30 s. Nothing was changed.
     #[error(
@@ -328,6 +328,7 @@ impl CacheError {
             | Self::NoPrimary
             | Self::PrimaryLost
             | Self::Contended
+            | Self::UpdateBlocked { .. }
             | Self::SourceBehind { .. } => true,
             _ => false,
         }

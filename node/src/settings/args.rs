@@ -233,7 +233,7 @@ pub struct RunArgs {
     pub partition: Option<Partition>,
     /// The keyspace notifications to publish, in Redis's letters, such as Ex for expired keys; CONFIG SET at any
     /// node overrides it [default: none]
-    #[arg(long, env = "RUMOUR_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS", value_parser = Lenient(KeyspaceEvents::from_str))]
+    #[arg(long, env = "RUMOUR_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS", value_parser = keyspace_events)]
     pub notify_keyspace_events: Option<KeyspaceEvents>,
     /// The longest lease of a lock of the Rust API, from 1s to 1h; a new cluster grants none for that long
     /// [default: 60s]
@@ -349,4 +349,9 @@ fn share(text: &str) -> Result<f64, String> {
         .ok()
         .filter(|share| (0.0..=1.0).contains(share))
         .ok_or_else(|| "expected a number from 0 to 1, such as 0.01".to_owned())
+}
+
+/// These letters are case-sensitive, so only whitespace is ignored.
+fn keyspace_events(text: &str) -> Result<KeyspaceEvents, <KeyspaceEvents as FromStr>::Err> {
+    text.trim().parse()
 }

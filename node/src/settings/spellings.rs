@@ -106,7 +106,7 @@ mod tests {
             ("--rebalance-after=5M", "months"),
             ("--snapshots=saved\n", "whitespace"),
             ("--zone=\"west\"", "quote"),
-            ("--notify-keyspace-events=EX", "publishes nothing"),
+            ("--notify-keyspace-events=ex", "publishes nothing"),
         ] {
             let said = warnings_for(flag);
             assert!(said.len() == 1 && said[0].contains(expected), "{flag}: {said:?}");

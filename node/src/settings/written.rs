@@ -184,14 +184,17 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
         }
         other => Ok(other.to_string().into()),
     };
-    let values: Vec<OsString> = match value.as_array().filter(|_| is_list(arg)) {
+    let values = match value.as_array().filter(|_| is_list(arg)) {
         Some(values) => values.iter().map(text).collect::<Result<_, _>>()?,
         None => vec![text(value)?],
     };
+    let parse = |values: Vec<OsString>| {
+        Written([(key.to_owned(), (values.clone(), Source::File))].into()).parse().map(|_| values)
+    };
+    // Try the original case before lower case: names and paths are case-sensitive, and `1M` is not `1m`.
+    let lower = values.iter().map(|value| value.to_ascii_lowercase()).collect();
     let note = crate::base::text::look_alike_note(&values.join("".as_ref()).to_string_lossy());
-    let one = Written([(key.to_owned(), (values.clone(), Source::File))].into());
-    one.parse().map_err(|why| format!("{key} is invalid: {why}{note}"))?;
-    Ok(values)
+    parse(values).or_else(|why| parse(lower).map_err(|_| format!("{key} is invalid: {why}{note}")))
 }
 
 #[cfg(test)]

@@ -552,6 +552,7 @@ fn doors_and_streams_pass_through_catch_unwind() {
     fn takes<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     takes::<rumour_transport::FrameSender>();
     takes::<rumour_transport::FrameReceiver>();
+    takes::<Events>();
     takes::<rumour::admin::AdminDoor>();
     takes::<rumour::redis::RedisDoor>();
 }

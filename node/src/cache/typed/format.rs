@@ -61,7 +61,7 @@ impl<T, C, K> TypedCache<T, C, K> {
     /// A value of an older version is [migrated](Self::migrate), or else is a miss that a load replaces. A value of a
     /// newer version is a miss too. For five minutes after it was written, [`get_with`](Self::get_with) leaves it
     /// and caches its own value under a second key. Later loads replace it, so that a rollback leaves nothing behind.
-    /// [`set`](Self::set) and [`remove`](Self::remove) apply to values of any version.
+    /// [`set`](Self::set) and [`delete`](Self::delete) apply to values of any version.
     ///
     /// The second key ends like `#v1@…`, and appears in listings. In a namespace with a source there is no second
     /// key, so the loader runs each time.

@@ -55,9 +55,7 @@ pub(super) fn demo(args: &DemoArgs) -> Result<(), Failure> {
     let control_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, args.base_port));
     if let Some(action) = &args.action {
         if args.nodes.is_some() {
-            return Err(Failure::usage(
-                "--nodes applies only to a new demo, and cannot change a running one",
-            ));
+            super::output::complain("--nodes is ignored, because it applies only to a new demo");
         }
         return control::send(control_addr, action);
     }

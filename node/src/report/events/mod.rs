@@ -3,6 +3,7 @@
 mod conflict;
 
 use std::collections::VecDeque;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -299,6 +300,10 @@ impl EventLog {
 pub struct Events {
     receiving: ReusableBoxFuture<'static, (Option<Event>, broadcast::Receiver<Event>)>,
 }
+
+// Earlier releases had these traits. The future holds only a receiver, which has them.
+impl UnwindSafe for Events {}
+impl RefUnwindSafe for Events {}
 
 impl Events {
     pub(crate) fn new(receiver: broadcast::Receiver<Event>) -> Self {

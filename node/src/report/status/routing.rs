@@ -59,8 +59,10 @@ pub struct RoutingStatus {
 pub(crate) fn outgrown() -> Warning {
     Warning::new(
         "the cluster has grown beyond its number of replicas, so routed keys now have different primaries",
-        "Give keys that are used together one hash tag, or run `rumour leave` on the added nodes, and set \
-         --replicas all on every member before you add them again.",
+        format!(
+            "Give keys that are used together one hash tag, or run `rumour leave` on the added nodes, and set \
+             --replicas all on every member before you add them again. {ROLLING_RESTART}"
+        ),
     )
 }
 
@@ -110,7 +112,7 @@ impl RoutingStatus {
         if is_recent(self.spanning_last_s) {
             warnings.push(Warning::new(
                 "routed commands have used keys with different primaries, and were not atomic for all of them",
-                "Give those keys one hash tag, as in {jobs}:waiting, or found the cluster with --replicas all.",
+                "Give those keys one hash tag, as in {jobs}:waiting, or use --replicas all.",
             ));
         }
         warnings.extend(self.lagging.iter().map(|node| {

@@ -105,7 +105,6 @@ fn flags_and_commands_that_do_not_exist_are_named() {
         (&["run", "--name"], "--name"),
         (&["fly"], "fly"),
         (&["demo", "--nodes", "0"], "--nodes"),
-        (&["demo", "--nodes", "5", "status"], "--nodes"),
         (&["cli", "--port", "0", "PING"], "--port"),
         (&["status", "--verbose", "--json"], "cannot be used with"),
         (&["demo", "--base-port", "65530"], "--base-port"),
