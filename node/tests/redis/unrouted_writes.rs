@@ -58,6 +58,7 @@ fn only_a_majority_flushes_and_accepts_extension_writes() {
     let requests = [
         "FLUSHALL",
         "FLUSHDB",
+        "DBSIZE",
         "RUMOUR.SET k other",
         "RUMOUR.SET k other TOKEN 00",
         "RUMOUR.INVALIDATE PREFIX k",
@@ -69,6 +70,8 @@ fn only_a_majority_flushes_and_accepts_extension_writes() {
         assert!(replies.iter().all(|reply| is_error(reply, "TRYAGAIN")), "{replies:?}");
         true
     });
-    assert_eq!(nodes[0].client().say("DBSIZE"), line(":1"));
+    let mut local = nodes[0].client();
+    assert_eq!(local.say("RUMOUR.ROUTE local"), line("+OK"));
+    assert_eq!(local.say("DBSIZE"), line(":1"), "the refused requests have changed nothing");
     assert_eq!(nodes[0].client().say("RUMOUR.RELEASE k TOKEN 00"), line(":0"), "a token can be given back");
 }

@@ -55,7 +55,7 @@ fn differences(setup: Setup, rows: Vec<Row>) -> Vec<String> {
         for (sample, form, keys) in rows {
             let at_server = bench.run(SERVER, sample, form, keys).await;
             let at_worker = bench.run(WORKER, sample, form, keys).await;
-            if let Err(difference) = outcome::compare(sample, form, &at_server, &at_worker) {
+            if let Err(difference) = outcome::compare(setup.placement, sample, form, &at_server, &at_worker) {
                 differences.push(format!("{sample} [{form:?}, {keys:?}, {setup}]: {difference}"));
             }
         }

@@ -1,5 +1,6 @@
 //! Compares what a sample has done at a worker and at a server, and lists the differences that are allowed.
 
+use super::Placement;
 use crate::command_costs::sample::{Form, Sample};
 
 /// These commands fail at a worker, with an error that says so. The manual lists them.
@@ -61,7 +62,13 @@ pub(super) struct Outcome {
 }
 
 /// Returns the first difference that is not allowed.
-pub(super) fn compare(sample: Sample, form: Form, server: &Outcome, worker: &Outcome) -> Result<(), String> {
+pub(super) fn compare(
+    placement: Placement,
+    sample: Sample,
+    form: Form,
+    server: &Outcome,
+    worker: &Outcome,
+) -> Result<(), String> {
     if OUTAGES.iter().any(|outage| server.reply.contains(outage)) {
         return Err(format!("the server replied {:?}", server.reply));
     }
@@ -69,8 +76,9 @@ pub(super) fn compare(sample: Sample, form: Form, server: &Outcome, worker: &Out
         if errors(&worker.reply).contains(SERVER_ADVICE) {
             return Ok(());
         }
-        // A script runs at a server, and gets its answer.
-        if form != Form::Script {
+        // A script runs at a server, and so does a routed count of the keys. Both must get that server's answer.
+        let is_routed = placement == Placement::Preset && is_among(sample, &["DBSIZE"]);
+        if form != Form::Script && !is_routed {
             return Err(format!("the worker replied {:?}", worker.reply));
         }
     }
