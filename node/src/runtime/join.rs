@@ -169,7 +169,7 @@ impl Runtime {
 
     /// Whether a seed has no address yet, and may still get one.
     fn has_unresolved_seeds(&self) -> bool {
-        !self.seeds_resolved() && self.peers.started.elapsed() < SEED_TIMEOUT
+        !self.seeds_resolved() && self.peers.started.elapsed() < SEED_TIMEOUT || self.awaits_name_server()
     }
 
     /// Returns whether all seeds, and the members that they named, have answered or are unreachable.

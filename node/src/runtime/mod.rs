@@ -110,6 +110,8 @@ struct Seed {
     text: String,
     addrs: Mutex<Vec<SocketAddr>>,
     error: Mutex<Option<String>>,
+    /// Whether a lookup of the name has ended, with or without an address.
+    was_looked_up: std::sync::atomic::AtomicBool,
 }
 
 /// The lifecycle state of the node.

@@ -95,9 +95,10 @@ impl Runtime {
             environment.observer,
         ));
         let seeds: Vec<Seed> = config.seeds.iter().map(|text| Seed::new(text)).collect();
+        let seed_addrs = Vec::from_iter(seeds.iter().flat_map(|seed| seed.addrs.lock().clone()));
         let runtime = Arc::new(Self {
             to_forget: Mutex::default(),
-            joining: Mutex::new(Joining::new([], peers.started, config.tuning.join_patience)),
+            joining: Mutex::new(Joining::new(seed_addrs, peers.started, config.tuning.join_patience)),
             me,
             replica,
             services: Services::new(peers.clone(), sync_kicks, &config.tuning),
@@ -130,7 +131,6 @@ impl Runtime {
         }
         inbox.connect(&runtime);
         runtime.start_gossip(config.cluster.as_str(), gossip_out).await?;
-        runtime.resolve_seeds().await;
         runtime.peers.spawn(runtime.clone().members_loop());
         runtime.peers.spawn(runtime.clone().seed_loop());
         runtime.peers.spawn(runtime.clone().dial_loop());

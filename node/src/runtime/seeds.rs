@@ -1,7 +1,10 @@
 //! Resolves seeds that are host names, and resolves them again while they do not answer.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,9 +12,12 @@ use tokio::time::{sleep, timeout};
 
 use super::{Runtime, Seed};
 
-/// Time between two rounds of look-ups.
+/// Time between two lookups of a name.
 const RESOLVE_PAUSE: Duration = Duration::from_secs(2);
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time after which the first lookup of a name is reported as slow.
+const SLOW_LOOKUP: Duration = Duration::from_secs(3);
+/// How long a start waits for the first lookups. A resolver usually gives each silent name server 5 s.
+const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 /// Number of consecutive failed dials after which a name is resolved again, since its addresses may have
 /// changed.
 const FAILURES_BEFORE_LOOKUP: u32 = 3;
@@ -25,33 +31,47 @@ impl Seed {
             text: text.to_owned(),
             addrs: parking_lot::Mutex::new(text.parse().into_iter().collect()),
             error: parking_lot::Mutex::default(),
+            was_looked_up: AtomicBool::new(false),
         }
     }
 }
 
 impl Runtime {
-    /// Keeps the addresses of named seeds current. An unresponsive name server delays only this task.
+    /// Keeps the addresses of named seeds current. A slow lookup delays only its own seed.
     pub(super) async fn seed_loop(self: Arc<Self>) {
-        if self.seeds.iter().all(Seed::is_address) {
-            return;
-        }
+        join_all(self.seeds.iter().filter(|seed| !seed.is_address()).map(|seed| self.follow_name(seed)))
+            .await;
+    }
+
+    /// Resolves a name whenever it has not led to another node yet, or its addresses no longer answer.
+    async fn follow_name(&self, seed: &Seed) {
         loop {
+            if self.needs_lookup(seed) {
+                self.resolve(seed).await;
+            }
             sleep(RESOLVE_PAUSE).await;
-            self.resolve_seeds().await;
         }
     }
 
-    /// Concurrently resolves the seed names that have not led to another node yet, or whose addresses no
-    /// longer answer.
-    pub(super) async fn resolve_seeds(&self) {
-        let local = self.transport.local_addr().ok();
-        let open = self.seeds.iter().filter(|seed| !seed.is_address() && self.needs_lookup(seed));
-        join_all(open.map(|seed| seed.resolve(local))).await;
-        if !self.replica.phase.is_serving() {
-            // The join also waits for the seeds that are host names.
-            self.joining.lock().learn(self.seeds.iter().flat_map(|seed| seed.addrs.lock().clone()));
+    /// Looks a name up. A failure keeps the addresses that were known.
+    async fn resolve(&self, seed: &Seed) {
+        let addrs = seed.look_up(self.transport.local_addr().ok()).await;
+        if !addrs.is_empty() {
+            if !self.replica.phase.is_serving() {
+                self.joining.lock().learn(addrs.iter().copied());
+            }
+            *seed.addrs.lock() = addrs;
         }
+        seed.was_looked_up.store(true, Release);
         self.progress.notify_one();
+    }
+
+    /// Returns whether this node has met nobody, and a slow name server may still name its cluster.
+    pub(super) fn awaits_name_server(&self) -> bool {
+        let is_pending = |seed: &Seed| !seed.is_address() && !seed.was_looked_up.load(Acquire);
+        self.seeds.iter().any(is_pending)
+            && self.peers.started.elapsed() < FIRST_LOOKUP_TIMEOUT
+            && self.peers.connected().is_empty()
     }
 
     /// Whether every seed has an address.
@@ -100,22 +120,33 @@ impl Seed {
         self.text.parse::<SocketAddr>().is_ok()
     }
 
-    /// Looks the name up; a failure keeps the addresses that were known.
-    async fn resolve(&self, local: Option<SocketAddr>) {
-        let looked_up = timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(&self.text)).await;
-        let (addrs, error) = match looked_up {
-            Ok(Ok(addrs)) => match reachable(local, addrs) {
-                addrs if addrs.is_empty() => {
-                    (addrs, Some("the name has no address in the listen address's IP family".to_owned()))
-                }
-                addrs => (addrs, None),
-            },
-            Ok(Err(error)) => (Vec::new(), Some(format!("the name cannot be resolved: {error}"))),
-            Err(_) => (Vec::new(), Some("the name lookup timed out".to_owned())),
-        };
-        if !addrs.is_empty() {
-            *self.addrs.lock() = addrs;
+    /// Returns the name's addresses. It waits as long as the system's resolver does, because that needs several
+    /// seconds to pass over a silent name server, and a new lookup would begin with that server again.
+    async fn look_up(&self, local: Option<SocketAddr>) -> Vec<SocketAddr> {
+        let mut lookup = pin!(tokio::net::lookup_host(&self.text));
+        let looked_up = timeout(SLOW_LOOKUP, &mut lookup).await;
+        if looked_up.is_err() && !self.was_looked_up.load(Acquire) {
+            self.set_error(Some("the name server has not answered yet".to_owned()));
         }
+        let looked_up = match looked_up {
+            Ok(looked_up) => looked_up,
+            Err(_) => lookup.await,
+        };
+        match looked_up {
+            Ok(addrs) => {
+                let addrs = reachable(local, addrs);
+                let error = "the name has no address in the listen address's IP family";
+                self.set_error(addrs.is_empty().then(|| error.to_owned()));
+                addrs
+            }
+            Err(error) => {
+                self.set_error(Some(format!("the name cannot be resolved: {error}")));
+                Vec::new()
+            }
+        }
+    }
+
+    fn set_error(&self, error: Option<String>) {
         let mut last_error = self.error.lock();
         if error != *last_error
             && let Some(error) = &error

@@ -13,13 +13,17 @@ use crate::support::{
 struct Names {
     resolver: PathBuf,
     addresses: PathBuf,
+    delay_s: u32,
 }
 
 impl Names {
     /// Builds the resolver. Lookups get no response until addresses are set.
     fn new(dir: &TempDir) -> Self {
-        let names =
-            Self { resolver: dir.path().join("resolver.so"), addresses: dir.path().join("addresses") };
+        let names = Self {
+            resolver: dir.path().join("resolver.so"),
+            addresses: dir.path().join("addresses"),
+            delay_s: 0,
+        };
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/support/resolver.c");
         // `cc` is available, because the Rust build uses it as the linker.
         printed_by(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&names.resolver, &source]));
@@ -36,6 +40,7 @@ impl Names {
     fn start(&self, spec: &Spec) -> Node {
         spec.start_as(|command| {
             command.env("LD_PRELOAD", &self.resolver).env("ADDRESSES", &self.addresses);
+            command.env("DELAY_S", self.delay_s.to_string());
         })
     }
 }
@@ -58,6 +63,19 @@ fn seed_name_is_resolved_again_until_it_yields_peers() {
         node.wait_members(&["a healthy", "b healthy"], PATIENCE);
         node.wait_member(PATIENCE);
     }
+}
+
+/// A resolver takes 5 s to pass over a silent first name server, at every lookup.
+#[test]
+fn slow_answer_of_a_name_server_is_used() {
+    let dir = TempDir::new();
+    let names = Names { delay_s: 5, ..Names::new(&dir) };
+    names.lead_to(&["127.0.0.1"]);
+    let first = Spec::keyed(&dir, "a").serve();
+    let second =
+        names.start(&Spec::keyed(&dir, "b").with("--seed", &format!("peers.test:{}", first.spec.peer())));
+    second.wait_members(&["a healthy", "b healthy"], PATIENCE);
+    assert!(!second.log().contains("serves alone"), "{}", second.log());
 }
 
 #[test]

@@ -125,7 +125,13 @@ impl AdminClient {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(()).map_err(|error| self.failed(path, &error.into()))?;
-        let request = self.agent.configure_request(request).timeout_global(within).build();
+        // The limit leaves out the lookup of the name, which takes longer than that after a silent name server.
+        let request = self.agent.configure_request(request);
+        let request = request
+            .timeout_send_request(within)
+            .timeout_recv_response(within)
+            .timeout_recv_body(within)
+            .build();
         let mut response = self.agent.run(request).map_err(|error| self.failed(path, &error))?;
         if response.status().is_success() {
             return Ok(response);

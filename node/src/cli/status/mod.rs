@@ -7,10 +7,10 @@ mod summary;
 use std::io::{IsTerminal, stdout};
 
 use bytesize::ByteSize;
-use rumour::Status;
 use rumour::admin::{Overview, Verdict};
 use rumour::snapshot::SnapshotInfo;
 use rumour::status::{MemberStatus, RoutingStatus};
+use rumour::{MemberState, Status};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
@@ -52,6 +52,14 @@ pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
     match client.text(if ready { "readyz" } else { "healthz" })?.as_str() {
         "ok\n" => outln!("ok"),
         _ => Err(Failure::failed(format!("{} does not answer like a rumour node", client.address()))),
+    }
+}
+
+/// Returns a member's state for a table below the verdict, where "healthy" would read as a second verdict.
+pub(super) fn state_text(state: MemberState) -> String {
+    match state {
+        MemberState::Healthy => "up".to_owned(),
+        state => state.to_string(),
     }
 }
 

@@ -1,9 +1,9 @@
 //! The status at a terminal: one verdict, what to do, and the figures that an operator needs.
 
 use bytesize::ByteSize;
+use rumour::Status;
 use rumour::admin::{Overview, Verdict};
 use rumour::status::MemoryStatus;
-use rumour::{MemberState, Status};
 
 use super::{clock_text, describe_primary, sections};
 use crate::cli::Failure;
@@ -60,11 +60,7 @@ fn print_storage(status: &Status) -> Result<(), Failure> {
 fn print_member_table(status: &Status) -> Result<(), Failure> {
     outln!("\n{:<20} {:<22} {:<8} {:<6} {:<8} clock", "node", "address", "state", "slots", "queued")?;
     for member in &status.members {
-        // "healthy" would read as a second verdict.
-        let state = match member.state {
-            MemberState::Healthy => "up".to_owned(),
-            state => state.to_string(),
-        };
+        let state = super::state_text(member.state);
         outln!(
             "{:<20} {:<22} {state:<8} {:<6} {:<8} {}",
             member.node.as_str(),

@@ -121,7 +121,7 @@ fn cells(member: &MemberOverview, width: usize) -> [String; 9] {
     // Generated names differ at their ends.
     let node = shorten(member.node.as_str(), width / 3, width / 6);
     let zone = shorten(&member.zone, width / 6, width / 12);
-    [node, member.state.to_string(), zone, keys, memory, ops, lag, clock, problem]
+    [node, status::state_text(member.state), zone, keys, memory, ops, lag, clock, problem]
 }
 
 fn table(members: &[MemberOverview], width: usize) -> Vec<String> {

@@ -35,8 +35,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason for rejecting a peer from another cluster. Both nodes log it.
 const FOREIGN: &str = "it belongs to a separately founded cluster: the first node of each cluster was \
-    started without seeds; stop the nodes of one cluster and restart them with seeds in \
-    the other";
+    started without seeds; to make one cluster, restart the nodes of one with seeds in the other, \
+    which discards the keys that those nodes hold";
 
 impl Runtime {
     pub(super) async fn configuration_loop(self: Arc<Self>) {
@@ -337,7 +337,7 @@ impl Runtime {
     /// If it is this node's turn, asks the nodes that have no configuration for consent to create the first
     /// one.
     fn campaign(self: &Arc<Self>) {
-        if self.poll_seed_wait() {
+        if self.poll_seed_wait() || self.awaits_name_server() {
             return;
         }
         // Nodes that restart together must hear from the rest of their cluster before they found another.

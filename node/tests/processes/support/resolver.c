@@ -1,5 +1,5 @@
 /* Stands in for the C library's look-up of names: each has the addresses that the file $ADDRESSES lists, one a line. As long as there is no
- * such file, nobody answers. */
+ * such file, nobody answers. Each look-up takes $DELAY_S seconds. */
 
 #include <arpa/inet.h>
 #include <netdb.h>
@@ -17,6 +17,7 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     FILE *addresses;
     int count = 0;
     (void)name, (void)service;
+    sleep(atoi(getenv("DELAY_S")));
     while (!(addresses = fopen(getenv("ADDRESSES"), "r")))
         sleep(1);
     *first = NULL;
