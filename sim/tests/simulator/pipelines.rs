@@ -1,4 +1,5 @@
-//! Tests that a key whose owners are down fails only its own request of a pipeline.
+//! Tests that a key whose owners are down fails only its own request of a pipeline, and that a pipeline waits for
+//! silent owners only once.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -6,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rumour::Tuning;
 use rumour::internals::LocalServer;
-use rumour_sim::cluster::{Cluster, Writers};
+use rumour_sim::cluster::{Cluster, Cut, Writers};
 use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep};
 
-use crate::output_of;
+use crate::{first_or_all, output_of};
 
 const QUORUM: &str = "RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM";
 /// The number of requests that share a round trip.
@@ -114,4 +115,54 @@ fn forwarded_and_routed_requests_fail_one_by_one() {
             since_crash: CHANGE_BOUND,
         });
     }
+}
+
+/// Cuts the first of five nodes off from the `silent` ones. Sends it a long pipeline that takes turns between
+/// `requests`, and beside it each request alone.
+fn compare_after_cut(setting: &'static str, requests: &'static [&'static str], silent: &'static [usize]) {
+    let mut settings = Settings::new(1);
+    settings.ownership.replicas = NonZeroU16::new(3);
+    let (pipelined, singles) = output_of(run(settings, move |world| async move {
+        let cluster = Cluster::new(world, 5, Tuning::default(), Writers::Anyone);
+        cluster.start_all().await;
+        sleep(CHANGE_BOUND).await;
+        let server = LocalServer::new(cluster.engine(0).unwrap());
+        // The tilde lets a key have any type in the simulator's checks.
+        let requests = |name: &str| {
+            let numbered = requests.iter().cycle().zip(0..6 * REQUESTS);
+            Vec::from_iter(numbered.map(|(request, tag)| request.replace('#', &format!("~{{{tag}}}{name}"))))
+        };
+        let pipeline = requests("a");
+        let singles = requests("b");
+
+        cluster.cut(Cut::BothWays, &[0], silent);
+        let singles = join_all(singles.chunks(1).map(|request| send(&server, setting, request)));
+        tokio::join!(send(&server, setting, &pipeline), singles)
+    }));
+
+    let (replies, took) = pipelined;
+    let slowest = singles.iter().map(|(_, took)| *took).max().unwrap();
+    assert!(took < slowest + Duration::from_secs(1), "{setting}, {requests:?}: {took:?}, alone {slowest:?}");
+    let expected = Vec::from_iter(singles.into_iter().flat_map(|(replies, _)| replies));
+    assert_eq!(replies, expected, "{setting}, {requests:?}");
+}
+
+#[test]
+fn pipeline_at_a_cut_off_node_waits_no_longer_than_one_request() {
+    for setting in ["RUMOUR.ROUTE LOCAL", QUORUM, "RUMOUR.ROUTE ALL"] {
+        for requests in first_or_all::<&[&str], 4>([
+            &["STRLEN #", "HLEN #"],
+            &["GET #"],
+            &["SET # v"],
+            &["INCR #", "EXISTS #"],
+        ]) {
+            compare_after_cut(setting, requests, &[1, 2, 3, 4]);
+        }
+    }
+}
+
+#[test]
+fn pipeline_that_has_waited_in_vain_still_uses_the_owners_that_respond() {
+    compare_after_cut(QUORUM, &["STRLEN #", "SET # v"], &[3, 4]);
+    compare_after_cut("RUMOUR.ROUTE LOCAL", &["STRLEN #", "HLEN #"], &[2, 3, 4]);
 }

@@ -10,6 +10,8 @@ use tokio::time::Instant;
 use super::blocker::DOWN_REPORT_DELAY;
 use super::{ClusterConfig, ConfigProgress};
 use crate::base::consistency::Consistency;
+#[cfg(feature = "redis")]
+use crate::base::consistency::Tally;
 use crate::cluster::placement::Share;
 
 /// How long a node may take to connect to a member that it knows only from the configuration.
@@ -21,12 +23,41 @@ impl ClusterConfig {
     /// Returns whether enough owners of a slot may answer a read to satisfy `level`. Always `false` for a suspended
     /// slot, and while the lease cannot be renewed.
     pub(crate) fn may_answer(&self, level: Consistency, slot: u16, steady_ms: u64) -> bool {
+        self.may_answer_without(&[], level, slot, steady_ms)
+    }
+
+    /// Returns the tally of a slot whose read would have to wait for some of the `silent` incarnations.
+    #[cfg(feature = "redis")]
+    pub(crate) fn shortfall_without(
+        &self,
+        silent: &[u64],
+        level: Consistency,
+        slot: u16,
+        steady_ms: u64,
+    ) -> Option<Tally> {
+        if !self.may_answer(level, slot, steady_ms) || self.may_answer_without(silent, level, slot, steady_ms)
+        {
+            return None;
+        }
+        let owners = self.owners.as_ref()?;
+        let members = owners.configuration().members();
+        let places = owners.now(slot);
+        let answered =
+            places.iter().filter(|place| self.responds(&members[usize::from(**place)], silent)).count();
+        Some(Tally { answered, needed: level.needed(places.len()), owners: places.len() })
+    }
+
+    fn responds(&self, member: &Share, silent: &[u64]) -> bool {
+        !self.is_known_down(member) && !silent.contains(&member.incarnation)
+    }
+
+    fn may_answer_without(&self, silent: &[u64], level: Consistency, slot: u16, steady_ms: u64) -> bool {
         // Be optimistic, because the configuration may arrive at any moment.
         let Some(owners) = &self.owners else { return true };
         if owners.configuration().is_suspended(slot) || self.has_lost_lease(steady_ms) {
             return false;
         }
-        let is_up = |member: &Share| !self.is_known_down(member);
+        let is_up = |member: &Share| self.responds(member, silent);
         // The configuration names the former owners long after the move, when their answers no longer count.
         let is_left = |member: &Share| {
             is_up(member) && self.stands(member.incarnation).moved_on < Some(owners.placed())

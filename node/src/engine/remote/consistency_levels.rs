@@ -173,6 +173,27 @@ impl Engine {
         Err(no_quorum(level, &unavailable))
     }
 
+    /// Returns the error for each slot of these keys whose owners are too silent to reach `level`.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn find_unreachable(
+        &self,
+        keys: &[&[u8]],
+        level: Consistency,
+    ) -> BTreeMap<u16, CacheError> {
+        let silent = self.forwarding().silent_peers().await;
+        let steady_ms = self.inner.clock.steady_ms();
+        let cluster = self.inner.cluster.lock();
+        let error_of = |slot: u16| {
+            let tally = cluster.shortfall_without(&silent, level, slot, steady_ms)?;
+            let error = match level {
+                Consistency::One => CacheError::Unanswered,
+                _ => CacheError::NoQuorum { level, tally },
+            };
+            Some((slot, error))
+        };
+        keys.iter().filter_map(|key| error_of(slot_of(key))).collect()
+    }
+
     async fn prepare_quorum(
         &self,
         keys: &[&[u8]],

@@ -18,7 +18,7 @@ pub(crate) struct FetchedKeys {
     /// A guard that prevents eviction of the keys until the writes are confirmed, or the error from fetching
     /// them.
     pub(crate) pins: Option<Result<PinGuard, CacheError>>,
-    /// The error of each slot that `pins` leaves out, because it lacks a quorum.
+    /// The error of each slot that `pins` leaves out, because too few of its owners respond.
     pub(crate) unavailable: BTreeMap<u16, CacheError>,
 }
 
@@ -31,6 +31,11 @@ impl FetchedKeys {
             Ok(_) if self.unavailable.is_empty() => None,
             Ok(_) => COMMANDS.named(args)?.key_args(args).find_map(|key| self.unavailable.get(&slot_of(key))),
         }
+    }
+
+    /// Returns whether fetching the keys of any request failed.
+    pub(crate) fn has_errors(&self) -> bool {
+        matches!(self.pins, Some(Err(_))) || !self.unavailable.is_empty()
     }
 
     /// Returns whether some owners did not respond.

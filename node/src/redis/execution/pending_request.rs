@@ -11,6 +11,7 @@ use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use super::unseen_keys::{Request, unseen_by, unseen_in};
 use crate::base::consistency::Consistency;
+use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, Unseen};
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, Keys, flag};
@@ -248,19 +249,30 @@ impl PendingRequest {
 
     /// Returns whether the fetch has failed for some keys, although it did not need every owner.
     pub(crate) fn lacks_majority(&self) -> bool {
-        let has_failed = matches!(self.fetched.pins, Some(Err(_))) || !self.fetched.unavailable.is_empty();
-        has_failed && self.level == Consistency::Quorum
+        self.fetched.has_errors() && self.level == Consistency::Quorum
     }
 
-    /// Fetches the keys.
-    pub(crate) async fn fetch(&mut self, engine: &Engine) {
+    /// Fetches the keys. If the request `is_overdue`, its keys whose owners are silent fail without a wait.
+    pub(crate) async fn fetch(&mut self, engine: &Engine, is_overdue: bool) {
         self.fetches += 1;
         // Each retry of a request that is refused anyway would bring another copy of a large key.
         if engine.check_serving() == Err(CacheError::Joining) {
             self.fetched.pins = Some(Err(CacheError::Joining));
             return;
         }
-        let keys = Vec::from_iter(self.keys.iter());
+        let mut keys = Vec::from_iter(self.keys.iter());
+        self.fetched.unavailable.clear();
+        if is_overdue {
+            let mut unreachable = Box::pin(engine.find_unreachable(&keys, self.level)).await;
+            if self.fetched.followers == 0
+                && let Some((_, error)) = unreachable.pop_first()
+            {
+                self.fetched.pins = Some(Err(error));
+                return;
+            }
+            keys.retain(|key| !unreachable.contains_key(&slot_of(key)));
+            self.fetched.unavailable = unreachable;
+        }
         let mut small = None;
         if self.size == SizeCheck::Due {
             // Boxed, so that it does not enlarge the future of every fetch.
@@ -276,7 +288,7 @@ impl PendingRequest {
             self.fetched.pins = Some(prepared.map(|(pins, shortfalls)| {
                 let errors =
                     shortfalls.into_iter().map(|(slot, tally)| (slot, CacheError::NoQuorum { level, tally }));
-                self.fetched.unavailable = errors.collect();
+                self.fetched.unavailable.extend(errors);
                 pins
             }));
             return;

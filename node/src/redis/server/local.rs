@@ -110,6 +110,7 @@ impl LocalConnection {
                 Waited::ClientLeft => return None,
             }
         }
+        pipeline.handle_drained(|| false);
         pipeline.write_pushes(&mut output);
         replies.unsplit(output);
         pipeline.flush_stats(replies.len());

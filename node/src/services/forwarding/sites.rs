@@ -27,6 +27,20 @@ impl ForwardingService {
         probers.entry(peer.info().incarnation).or_insert_with(new).clone()
     }
 
+    /// Returns the incarnations of the connected members that leave a probe unanswered. Only the first call waits for them.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn silent_peers(&self) -> Vec<u64> {
+        let check = async |peer: Peer| {
+            let responds = self.prober(&peer).responds(super::QUIET_LIMIT, super::lag_limit(&peer)).await;
+            (!responds).then_some(peer.info().incarnation)
+        };
+        futures_util::future::join_all(self.peers.met().into_iter().map(check))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
     /// Enters the gate. The caller must hold no other visit.
     pub(crate) async fn enter(&self, slots: &mut [u16], site: Site) -> SlotVisit {
         slots.sort_unstable();

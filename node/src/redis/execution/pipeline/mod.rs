@@ -10,6 +10,7 @@ mod blocking;
 mod busy;
 mod forwarded;
 mod gate;
+mod overdue;
 mod owner;
 mod primary;
 mod receipts;
@@ -84,6 +85,8 @@ pub(crate) struct Pipeline {
     spans: CommandSpans,
     routing: routed::Routing,
     delays: abandoned::Delays,
+    /// Whether the requests that have arrived are [overdue].
+    is_overdue: bool,
     blocked: Option<Box<blocking::Blocked>>,
     /// The fingerprint of the latest blocking request, if it has found nothing.
     timed_out: Option<u64>,
@@ -111,6 +114,7 @@ impl Pipeline {
             requests: 0,
             routing: routed::Routing::default(),
             delays: abandoned::Delays::default(),
+            is_overdue: false,
             blocked: None,
             timed_out: None,
             turns: turns::WaiterTurns::default(),

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
 use super::Pipeline;
 use crate::cluster::slot::slot_of;
@@ -33,8 +34,10 @@ impl Pipeline {
 
     /// Waits until enough owners have acknowledged the latest writes.
     pub(super) async fn confirm(&mut self, output: &mut BytesMut) {
+        let began = Instant::now();
         let errors = self.executor.session.engine.confirm_by_slot().await;
         if !errors.is_empty() {
+            self.note_failed_wait(began);
             self.replace_failed(&errors, output);
         }
         self.unconfirmed.clear();

@@ -120,8 +120,12 @@ impl Pipeline {
             session.begin_fetch();
             // The holder of a turn may be waiting for the slots that this pipeline has entered.
             session.engine.set_holds_turn(self.window.is_open() || !self.gate.visit.is_empty());
-            pending.fetch(&session.engine).await;
+            let began = Instant::now();
+            pending.fetch(&session.engine, self.is_overdue).await;
             session.engine.set_holds_turn(false);
+            if pending.fetched.has_errors() || pending.fetched.is_in_doubt() {
+                self.note_failed_wait(began);
+            }
         }
     }
 

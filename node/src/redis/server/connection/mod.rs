@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
@@ -181,6 +182,7 @@ impl Connection<'_> {
             Box::pin(self.resume_with(&chunk)).await?;
             return Ok(!self.admitted.client.closed.is_cancelled());
         }
+        self.pipeline.handle_drained(|| self.stream.readable().now_or_never().is_some());
         loop {
             if !self.admitted.client.note_wait() && self.unsent.is_empty() {
                 self.await_activity(closed.as_mut()).await;
