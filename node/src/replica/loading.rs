@@ -37,6 +37,12 @@ impl Replica {
         self.store.newest_at(self.store.position(key)).into_iter().max()
     }
 
+    /// Returns the string that this node has for a key. It does not count as a use of the key.
+    pub(crate) fn stored_text(&self, key: &[u8]) -> Option<Bytes> {
+        let now_ms = self.clock.now_ms();
+        self.store.peek(key, now_ms, |entry| View::of(Held::Entry(entry), now_ms)?.text()).flatten()
+    }
+
     /// Keeps an expired or invalidated value as a stale fallback. Called while its shard is locked.
     pub(super) fn keep_stale(&self, key: &[u8], entry: &Entry, newest: Stamp) {
         let Some(stale_for) = self.namespaces.now().loading(key).stale_for else { return };

@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::forwarding::ForwardingService;
 use super::invalidation::InvalidationService;
+use crate::base::route::Route;
 use crate::caching::loads::{IfBusy, Keep, Kept, Known, LoadDecision, LoadOutcome, StaleUse};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
@@ -105,6 +107,7 @@ pub(crate) struct LoadingService {
     peers: Arc<Peers>,
     replica: Arc<Replica>,
     invalidation: Arc<InvalidationService>,
+    forwarding: Arc<ForwardingService>,
     /// The members that did not answer a lease request, and since when.
     silent_granters: Mutex<BTreeMap<u64, Instant>>,
     /// Limits the requests of peers that wait here for another load.
@@ -112,31 +115,53 @@ pub(crate) struct LoadingService {
 }
 
 impl LoadingService {
-    pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
+    pub(super) fn new(
+        peers: &Arc<Peers>,
+        invalidation: Arc<InvalidationService>,
+        forwarding: Arc<ForwardingService>,
+    ) -> Self {
         let replica = peers.replica.clone();
         let peers = peers.clone();
         Self {
             peers,
             replica,
             invalidation,
+            forwarding,
             silent_granters: Mutex::default(),
             load_waits: Semaphore::new(WAITING_LIMIT),
         }
     }
 
-    /// Reports the end of a load, and returns whether the value was cached.
+    /// Reports the end of a load, and returns whether the value was cached. If so, this node's reads show it.
     pub(crate) fn end(
         self: Arc<Self>,
+        key: Bytes,
         grant: LoadGrant,
         outcome: LoadOutcome,
         keep: Keep,
     ) -> BoxFuture<'static, Kept> {
         Box::pin(async move {
-            match self.report_load(grant, LoadStep::End { number: grant.number, outcome, keep }).await {
-                Some(LoadReply::Kept(kept)) => kept,
-                _ => Kept::No,
+            let step = LoadStep::End { number: grant.number, outcome: outcome.clone(), keep };
+            let Some(LoadReply::Kept(kept)) = self.report_load(grant, step).await else { return Kept::No };
+            if kept == Kept::Yes
+                && let Some(granter) = self.peers.by_incarnation(grant.by)
+            {
+                self.await_readable(&granter, &key, outcome.value()).await;
             }
+            kept
         })
+    }
+
+    /// Waits until this node's reads of a key show the `value` that its granter has stored. The granter's reply
+    /// overtakes its replication, so the next read would otherwise miss.
+    async fn await_readable(&self, granter: &Peer, key: &[u8], value: Option<&Bytes>) {
+        let replica = &self.replica;
+        let route = replica.namespaces.now().route(key).unwrap_or(replica.route);
+        if !replica.store.serves(key) || route == Route::All {
+            self.forwarding.await_spread_from(granter).await;
+        } else if replica.stored_text(key).as_ref() != value {
+            self.forwarding.await_writes_of(granter).await;
+        }
     }
 
     /// Renews the lease of a running load.
@@ -218,6 +243,16 @@ impl LoadingService {
                     Some(LoadReply::Waits) if is_patient => sleep(left.min(RETRY_DELAY)).await,
                     Some(LoadReply::Waits) if waits => sleep(RETRY_DELAY).await,
                     Some(LoadReply::Waits) => waits = true,
+                    Some(LoadReply::Ended(LoadOutcome::Value(value))) => {
+                        // Replication does not bring back a key that this node has evicted.
+                        if waits
+                            || !self.replica.store.serves(&key)
+                            || !self.replica.store.may_be_evicted(&key)
+                        {
+                            self.await_readable(&peer, &key, Some(&value)).await;
+                        }
+                        return Asked::Ended(LoadOutcome::Value(value));
+                    }
                     Some(LoadReply::Ended(outcome)) => return Asked::Ended(outcome),
                     Some(LoadReply::Full) => return Asked::Load(None),
                     Some(LoadReply::Noted(_) | LoadReply::Kept(_)) | None => {

@@ -121,7 +121,7 @@ impl Services {
             execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),
             #[cfg(feature = "redis")]
             has_suggested_routing: Arc::default(),
-            loading: Arc::new(LoadingService::new(&peers, invalidation.clone())),
+            loading: Arc::new(LoadingService::new(&peers, invalidation.clone(), forwarding.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),
             removal: Arc::new(RemovalService::new(
                 &peers,

@@ -4,6 +4,7 @@
 
 mod caching;
 mod calls;
+mod closures;
 mod crdt_values;
 mod handles;
 #[cfg(all(feature = "admin", feature = "sessions", feature = "tower"))]

@@ -1,14 +1,16 @@
 //! Batch loads, background loads and jitter, at owners and at other nodes.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{join, join_all};
 use rumour::codec::Json;
-use rumour::{Cache, Loaded, NamespaceSettings, Ttl, TypedCache};
+use rumour::{Bytes, Cache, Loaded, NamespaceSettings, Ttl, TypedCache};
 use rumour_sim::Simulation;
+use rumour_sim::net::LinkFaults;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::determinism::WALL_BUDGET;
@@ -231,4 +233,51 @@ fn jitter_spreads_expiries_and_follows_the_seed() {
         assert!(seconds.len() >= 8, "{group:?}");
     }
     assert_eq!(simulate(jittered_expiries), expiries);
+}
+
+/// Checks that a node that has got `value` from a load finds it, and does not replace it.
+async fn assert_readable(cache: &Cache, key: String, value: Option<Bytes>) {
+    assert_eq!(cache.get(&key).await, Ok(value), "{key}");
+    assert_eq!(cache.set(key.clone(), "other").if_absent().await, Ok(false), "{key}");
+}
+
+/// Four servers and a worker have three copies of each key, so a caller is the granter, another owner, or no owner.
+#[test]
+fn every_node_reads_the_loads_that_it_has_made_or_awaited() {
+    const NODES: usize = 5;
+    let simulation = Simulation::new(1).nodes(NODES).wall_budget(WALL_BUDGET).configure(|node, builder| {
+        let builder = builder.bootstrap_expect(NonZeroUsize::new(NODES - 1).unwrap()).load_by_default();
+        if node < NODES - 1 { builder } else { builder.own_nothing() }
+    });
+    output_of(simulation.run(|cluster| async move {
+        sleep(5 * SECOND).await;
+        // A lost datagram lets the granter's reply overtake its replication.
+        let lossy = LinkFaults { jitter_ms: 5, loss_share: 0.05, ..LinkFaults::NONE };
+        for from in 0..NODES {
+            for to in (0..NODES).filter(|to| *to != from) {
+                cluster.slow_down(from, to, Some(lossy));
+            }
+        }
+        let caches = Vec::from_iter((0..NODES).map(|node| cluster.cache(node).unwrap()));
+        for round in 0..20 {
+            for (node, cache) in caches.iter().enumerate() {
+                let key = format!("alone:{node}:{round}");
+                let value = cache.get_or_compute(&key, async || "loaded").await.unwrap();
+                assert_readable(cache, key, value).await;
+
+                let keys = [0, 1].map(|index| format!("batch:{node}:{round}:{index}"));
+                let load =
+                    async |keys: Vec<String>| Ok::<_, String>(keys.into_iter().map(|key| (key, "loaded")));
+                let values = cache.get_many_with(keys.clone(), load).await.unwrap();
+                assert_eq!(cache.get_many(keys).await, Ok(values));
+            }
+            let share = async |cache: &Cache| {
+                let key = format!("shared:{round}");
+                let load = async || sleep(SECOND / 10).map(|()| "loaded").await;
+                let value = cache.get_or_compute(&key, load).await.unwrap();
+                assert_readable(cache, key, value).await;
+            };
+            join_all(caches.iter().map(share)).await;
+        }
+    }));
 }

@@ -58,6 +58,14 @@ impl LoadOutcome {
         Self::Failed(format!("{UNSTORABLE}{problem}"))
     }
 
+    /// Returns the value that the load has found.
+    pub(crate) fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Value(value) => Some(value),
+            _ => None,
+        }
+    }
+
     /// Returns whether the load was [unstorable](Self::unstorable), so that each waiter needs its own.
     pub(crate) fn is_unstorable(&self) -> bool {
         matches!(self, Self::Failed(reason) if reason.starts_with(UNSTORABLE))

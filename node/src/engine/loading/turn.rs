@@ -1,6 +1,7 @@
 //! One caller's turn to load a key from the value's origin.
 
 use std::fmt;
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub(crate) enum LoadAttempt {
 /// load ends.
 struct LeaseGuard {
     loading: Arc<LoadingService>,
+    key: Bytes,
     grant: Option<LoadGrant>,
 }
 
@@ -40,7 +42,7 @@ impl LeaseGuard {
     /// The report is delivered even if this future is dropped.
     async fn end(mut self, outcome: LoadOutcome, keep: Keep) -> Kept {
         let Some(grant) = self.grant.take() else { return Kept::No };
-        let delivery = tokio::spawn(self.loading.clone().end(grant, outcome, keep));
+        let delivery = tokio::spawn(self.loading.clone().end(self.key.clone(), grant, outcome, keep));
         tokio::select! {
             biased;
             // A panic in the delivery task must not propagate to the caller.
@@ -54,7 +56,7 @@ impl LeaseGuard {
         if let Some(grant) = self.grant.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(self.loading.clone().end(grant, outcome, Lifetime::Not.into()));
+            runtime.spawn(self.loading.clone().end(self.key.clone(), grant, outcome, Lifetime::Not.into()));
         }
     }
 }
@@ -202,9 +204,9 @@ impl Engine {
         let waiting = Arc::downgrade(&asker);
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
-            let asked = loading.ask_to_load(key, known, if_busy, waiting).await;
+            let asked = loading.ask_to_load(key.clone(), known, if_busy, waiting).await;
             let asked = match asked {
-                Asked::Load(grant) => Ok(grant.map(|grant| LeaseGuard { loading, grant: Some(grant) })),
+                Asked::Load(grant) => Ok(grant.map(|grant| LeaseGuard { loading, key, grant: Some(grant) })),
                 Asked::Ended(outcome) => Err(outcome),
             };
             let _ = answer.send(asked);
@@ -305,6 +307,10 @@ impl LoadTurn {
 
     /// Sends the outcome to the other callers on this node.
     fn notify_waiters(&mut self, outcome: LoadOutcome) {
+        if outcome.value().is_some() && !self.engine.serves_key(&self.key) {
+            // A near copy, or a fetch that began during the load, would show the earlier state.
+            self.engine.note_remote_writes(once(&self.key[..]));
+        }
         if let Some(number) = self.number.take() {
             self.engine.finish_load_turn(number, outcome);
         }

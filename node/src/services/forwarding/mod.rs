@@ -33,7 +33,7 @@ use self::prober::{Prober, lag_limit};
 use self::queue::{Health, Patience};
 use super::invalidation::InvalidationService;
 use super::reads::ReadService;
-use crate::peers::{Peers, Rpc};
+use crate::peers::Peers;
 use crate::replica::Replica;
 
 pub(crate) use commands::{ForwardedAnswer, ForwardedCommands};
@@ -145,12 +145,9 @@ impl ForwardingService {
             }
             let owners = links.all.iter().filter(|link| link.last_updates > links.spread);
             let owners = owners.filter(|link| link.health(now) != Health::Silent);
-            (
-                Vec::from_iter(owners.map(|link| (link.peer.clone(), link.queue.patience.silent))),
-                links.updates,
-            )
+            (Vec::from_iter(owners.map(|link| link.peer.clone())), links.updates)
         };
-        join_all(owners.iter().map(|(peer, lag)| AwaitReplication.send(peer, SPREAD_TIMEOUT + *lag))).await;
+        join_all(owners.iter().map(|peer| self.await_spread_from(peer))).await;
         self.links.lock().spread = updates;
     }
 

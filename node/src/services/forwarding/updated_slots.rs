@@ -13,7 +13,10 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::links::Affinity;
-use super::{AwaitDelivery, ForwardingService, HasMerged, SlotVisit, UNDECLARED_SLOT, lag_limit};
+use super::{
+    AwaitDelivery, AwaitReplication, ForwardingService, HasMerged, SPREAD_TIMEOUT, SlotVisit,
+    UNDECLARED_SLOT, lag_limit,
+};
 use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve};
 use crate::services::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};
@@ -66,6 +69,16 @@ impl ForwardingService {
         if self.gate.is_active() && !self.updated_elsewhere(keys, self.replica.incarnation).is_empty() {
             self.await_spread().await;
         }
+    }
+
+    /// Waits until this node has received the earlier writes of a peer, unless that peer lags.
+    pub(crate) async fn await_writes_of(&self, peer: &Peer) {
+        let _ = AwaitDelivery(self.replica.incarnation).send(peer, 2 * lag_limit(peer)).await;
+    }
+
+    /// Waits until the members that do not lag have received the earlier writes of a peer.
+    pub(crate) async fn await_spread_from(&self, peer: &Peer) {
+        let _ = AwaitReplication.send(peer, SPREAD_TIMEOUT + lag_limit(peer)).await;
     }
 
     /// Waits until a primary has the updates that other owners have made to the visited slots. Their barriers do not
