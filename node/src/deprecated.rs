@@ -6,7 +6,7 @@
 //! compiler accepts `deprecated` on a re-export but does not warn about it yet.
 
 use crate::base::consistency;
-use crate::report::{events, status};
+use crate::replica::report::{events, status};
 use crate::{cache, config, error, internals, membership, placement, values};
 
 #[doc(hidden)]

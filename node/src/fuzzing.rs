@@ -13,25 +13,25 @@ use tokio::sync::mpsc;
 
 use crate::base::env::WallClock;
 use crate::base::glob;
-use crate::caching::subscriptions::Poll;
-use crate::cluster::{agreement, configuration, membership};
-use crate::consensus::{Image, Machine};
-use crate::peers::{Probe, Rpc, Traced};
-use crate::redis::Users;
-use crate::redis::protocol::{self, BufferShare, Parser};
+use crate::cluster::lock_group::{Image, Machine};
+use crate::cluster::{agreement, configuration, gossip};
+use crate::ports::redis::Users;
+use crate::ports::redis::protocol::{self, BufferShare, Parser};
+use crate::protocols::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
+use crate::protocols::peers::{Probe, Rpc, Traced};
+use crate::protocols::removal::VersionsRequest;
+use crate::protocols::replication::fuzzing::merge_frames;
+pub use crate::protocols::replication::fuzzing::{LOG_WRITER, log_frame};
+use crate::protocols::replication::{Ack, Reassembler};
+use crate::protocols::{
+    anti_entropy, eviction, forwarding, invalidation, loading, locks, progress, rate_limits, reads,
+};
 use crate::replica::Replica;
+use crate::replica::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
+use crate::replica::tracking::subscriptions::Poll;
 use crate::runtime::{
     AsksForAll, FiguresRequest, ForgetSeed, Forgotten, Goodbye, Greeting, PausePops, ReadClock, Settle,
 };
-use crate::services::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
-use crate::services::removal::VersionsRequest;
-use crate::services::replication::fuzzing::merge_frames;
-pub use crate::services::replication::fuzzing::{LOG_WRITER, log_frame};
-use crate::services::replication::{Ack, Reassembler};
-use crate::services::{
-    eviction, forwarding, invalidation, loading, locks, progress, rate_limits, reads, sync,
-};
-use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
 
 /// Decodes a message and encodes it again. Returns `None` if the message is invalid.
 pub type Recode = fn(&[u8]) -> Option<Bytes>;
@@ -68,45 +68,45 @@ pub const MESSAGES: &[Recode] = [
     rpc::<loading::LoadRequest>(),
     rpc::<Poll>(),
     rpc::<rate_limits::RateLimitCounts>(),
-    rpc::<crate::services::routing::RoutedRequest>(),
+    rpc::<crate::protocols::routing::RoutedRequest>(),
     rpc::<forwarding::PayloadPart>(),
-    rpc::<crate::services::routing::PassReceipts>(),
-    rpc::<crate::services::routing::ReignQuery>(),
-    rpc::<crate::services::routing::Seal>(),
-    rpc::<crate::services::routing::EnterReign>(),
-    rpc::<crate::services::routing::ReignDigests>(),
-    rpc::<crate::services::routing::ReignVersions>(),
-    rpc::<crate::services::routing::ReignEntries>(),
-    rpc::<crate::services::scripts::ScriptRequest>(),
-    rpc::<crate::services::libraries::LibraryExchange>(),
+    rpc::<crate::protocols::routing::PassReceipts>(),
+    rpc::<crate::protocols::routing::ReignQuery>(),
+    rpc::<crate::protocols::routing::Seal>(),
+    rpc::<crate::protocols::routing::EnterReign>(),
+    rpc::<crate::protocols::routing::ReignDigests>(),
+    rpc::<crate::protocols::routing::ReignVersions>(),
+    rpc::<crate::protocols::routing::ReignEntries>(),
+    rpc::<crate::protocols::scripts::ScriptRequest>(),
+    rpc::<crate::protocols::libraries::LibraryExchange>(),
     #[cfg(feature = "scripts")]
-    rpc::<crate::services::long_scripts::Kill>(),
-    rpc::<crate::services::pubsub::Broadcast>(),
-    rpc::<crate::services::pubsub::Census>(),
-    rpc::<crate::services::clients::ClientRequest>(),
-    rpc::<crate::services::clients::ReplicaLookup>(),
-    rpc::<crate::services::pubsub::EventSetting>(),
-    rpc::<crate::services::pubsub::Received>(),
-    rpc::<crate::services::pubsub::ReceivedQuery>(),
-    rpc::<crate::services::routing::AwaitHolders>(),
-    rpc::<crate::services::routing::AvailabilityQuery>(),
-    rpc::<crate::services::waiting::WaiterReport>(),
-    rpc::<crate::services::routing::Heartbeat>(),
-    rpc::<sync::SyncRequest>(),
-    rpc::<sync::Settlement>(),
-    rpc::<sync::Purge>(),
-    rpc::<sync::IncludeWrite>(),
-    rpc::<sync::TurnQuery>(),
-    rpc::<sync::BacklogNotice>(),
-    rpc::<sync::OutlineRequest>(),
-    rpc::<sync::SyncDifference>(),
-    rpc::<sync::PullDifference>(),
+    rpc::<crate::protocols::long_scripts::Kill>(),
+    rpc::<crate::protocols::pubsub::Broadcast>(),
+    rpc::<crate::protocols::pubsub::Census>(),
+    rpc::<crate::protocols::clients::ClientRequest>(),
+    rpc::<crate::protocols::clients::ReplicaLookup>(),
+    rpc::<crate::protocols::pubsub::EventSetting>(),
+    rpc::<crate::protocols::pubsub::Received>(),
+    rpc::<crate::protocols::pubsub::ReceivedQuery>(),
+    rpc::<crate::protocols::routing::AwaitHolders>(),
+    rpc::<crate::protocols::routing::AvailabilityQuery>(),
+    rpc::<crate::protocols::waiting::WaiterReport>(),
+    rpc::<crate::protocols::routing::Heartbeat>(),
+    rpc::<anti_entropy::SyncRequest>(),
+    rpc::<anti_entropy::Settlement>(),
+    rpc::<anti_entropy::Purge>(),
+    rpc::<anti_entropy::IncludeWrite>(),
+    rpc::<anti_entropy::TurnQuery>(),
+    rpc::<anti_entropy::BacklogNotice>(),
+    rpc::<anti_entropy::OutlineRequest>(),
+    rpc::<anti_entropy::SyncDifference>(),
+    rpc::<anti_entropy::PullDifference>(),
     rpc::<forwarding::UploadPart>(),
     rpc::<forwarding::KeepPayload>(),
     rpc::<reads::DifferenceRequest>(),
     rpc::<progress::Confirm>(),
     rpc::<progress::LastConfirmation>(),
-    rpc::<crate::progress::DeliveryRequest>(),
+    rpc::<crate::replica::progress::DeliveryRequest>(),
     rpc::<progress::MergedRequest>(),
     rpc::<eviction::ReadHints>(),
     rpc::<eviction::HotKeysRequest>(),
@@ -121,11 +121,11 @@ pub const MESSAGES: &[Recode] = [
     rpc::<forwarding::Execute>(),
     rpc::<forwarding::AwaitDelivery>(),
     rpc::<reads::TransferQuery>(),
-    rpc::<crate::services::routing::CompressedAnnouncement>(),
-    rpc::<sync::DebtOffer>(),
+    rpc::<crate::protocols::routing::CompressedAnnouncement>(),
+    rpc::<anti_entropy::DebtOffer>(),
     [recode::<Traced>, recode::<Ack>],
     // Random bytes rarely pass the decompression of an announcement.
-    [recode::<crate::services::routing::Announcement> as Recode; 2],
+    [recode::<crate::protocols::routing::Announcement> as Recode; 2],
 ]
 .as_flattened();
 
@@ -179,19 +179,19 @@ pub async fn gossip(me: &PeerInfo, messages: Vec<Bytes>) -> anyhow::Result<()> {
     let (sender, incoming) = mpsc::channel(messages.len() + 1);
     messages.into_iter().try_for_each(|message| sender.try_send((me.addr, message)))?;
     drop(sender);
-    let transport = membership::GossipTransport::new(me, Arc::new(|_, _| ()), incoming, Arc::default());
-    let config = membership::gossip_config(me, "", Duration::from_secs(1));
-    let facts = membership::facts(membership::Reported::Ready, me.started_ms);
+    let transport = gossip::GossipTransport::new(me, Arc::new(|_, _| ()), incoming, Arc::default());
+    let config = gossip::gossip_config(me, "", Duration::from_secs(1));
+    let facts = gossip::facts(gossip::Reported::Ready, me.started_ms);
     let handle = transport.spawn(config, facts).await?;
     // Gossip ends with an error after the last message, because the channel is closed.
     let _ = handle.termination_watcher().await;
-    handle.with_chitchat(|chitchat| membership::read_members(chitchat)).await;
+    handle.with_chitchat(|chitchat| gossip::read_members(chitchat)).await;
     Ok(())
 }
 
 /// Returns the payload of a typed value.
 pub fn typed_value(stored: &[u8]) -> Option<Vec<u8>> {
-    Some(crate::codec::envelope::open(stored, u32::MAX).ok()?.payload.into_owned())
+    Some(crate::api::codec::envelope::open(stored, u32::MAX).ok()?.payload.into_owned())
 }
 
 /// Reads a snapshot file as a manifest.

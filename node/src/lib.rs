@@ -43,46 +43,39 @@
 //!
 //! A node needs a `tokio` runtime with timers and network enabled. `docs/internals/architecture.md` is the map of the code.
 
-#[cfg(feature = "admin")]
-pub mod admin;
-mod base;
-mod builder;
-pub mod cache;
-mod caching;
-mod cluster;
-pub mod codec;
-pub mod config;
-mod consensus;
-mod deprecated;
-#[cfg(feature = "door")]
-pub mod door;
+// The nine folders, from the top down. Each imports only from those below it.
+#[cfg(feature = "settings")]
+mod server;
+
+mod runtime;
+
+mod api;
+
+mod ports;
+
 mod engine;
-pub mod error;
+
+mod protocols;
+
+mod replica;
+
+mod cluster;
+
+mod base;
+
+// The rest of this file gives items their public paths, which do not follow the folders.
+mod deprecated;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod groups;
-#[cfg(feature = "tower")]
-pub mod layers;
-mod node;
-mod peers;
-mod progress;
-#[cfg(feature = "redis")]
-#[doc(hidden)]
-pub mod rdb;
-#[cfg(feature = "redis")]
-pub mod redis;
-mod replica;
-mod report;
-mod runtime;
-mod services;
-#[cfg(feature = "sessions")]
-pub mod sessions;
-#[cfg(feature = "settings")]
-pub mod settings;
-pub mod snapshot;
-pub mod source;
-mod store;
 
+#[cfg(feature = "tower")]
+#[doc(inline)]
+pub use api::web::layers;
+#[cfg(feature = "sessions")]
+#[doc(inline)]
+pub use api::web::sessions;
+#[doc(inline)]
+pub use api::{cache, codec};
 #[doc(inline)]
 pub use base::consistency;
 #[doc(inline)]
@@ -95,7 +88,6 @@ pub use base::traces;
 pub use base::version::{COMMIT, VERSION};
 #[doc(hidden)]
 pub use base::{secrets, text};
-pub use builder::NodeBuilder;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 #[doc(inline)]
@@ -115,17 +107,35 @@ pub use error::{CacheError, LoadError, LockError, NodeError};
 pub use events::{Event, Events};
 #[doc(inline)]
 pub use membership::{Member, MemberState};
-pub use node::Node;
+#[cfg(feature = "admin")]
 #[doc(inline)]
-pub use report::events;
+pub use ports::admin;
+#[cfg(feature = "door")]
 #[doc(inline)]
-pub use report::status;
+pub use ports::common as door;
+#[cfg(feature = "redis")]
+#[doc(inline)]
+pub use ports::redis;
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub use ports::redis::rdb;
+#[doc(inline)]
+pub use replica::report::events;
+#[doc(inline)]
+pub use replica::report::status;
+#[doc(inline)]
+pub use replica::store::disk;
+#[doc(inline)]
+pub use replica::{config, error, snapshot, source};
 #[doc(inline)]
 pub use rumour_transport::{ClusterKey, ClusterName, Congestion, NodeId};
+pub use runtime::builder::NodeBuilder;
+pub use runtime::node::Node;
+#[cfg(feature = "settings")]
+#[doc(inline)]
+pub use server::settings;
 #[doc(inline)]
 pub use status::Status;
-#[doc(inline)]
-pub use store::disk;
 #[doc(inline)]
 pub use values::Ttl;
 
@@ -134,16 +144,16 @@ pub mod locks {
     //!
     //! Start with [`Cache::lock`](crate::Cache::lock).
 
-    pub use crate::cache::locks::{Guard, Leader, LockOwner, LockRequest};
-    pub use crate::cache::register::{Register, Versioned};
-    pub use crate::consensus::{ClaimInfo, LockError, LockInfo, LockList};
+    pub use crate::api::cache::locks::{Guard, Leader, LockOwner, LockRequest};
+    pub use crate::api::cache::register::{Register, Versioned};
+    pub use crate::cluster::lock_group::{ClaimInfo, LockError, LockInfo, LockList};
 }
 
 pub mod membership {
     //! Cluster members and membership changes.
 
     pub use crate::cluster::configuration::ConfigurationChange;
-    pub use crate::cluster::membership::{InvalidRedisAddr, Member, MemberState, RedisAddr};
+    pub use crate::cluster::gossip::{InvalidRedisAddr, Member, MemberState, RedisAddr};
 }
 
 pub mod placement {
@@ -165,8 +175,8 @@ pub mod rate_limit {
     //!
     //! Start with [`Cache::rate_limiter`](crate::Cache::rate_limiter).
 
-    pub use crate::cache::rate_limiter::RateLimiter;
-    pub use crate::caching::rate_limits::{Decision, InvalidQuota, Quota};
+    pub use crate::api::cache::rate_limiter::RateLimiter;
+    pub use crate::replica::rate_limits::{Decision, InvalidQuota, Quota};
 }
 
 pub mod values {
@@ -195,11 +205,11 @@ pub mod internals {
         SetOptions, SlotRange, StreamWriter, ValueCopy, Version, View, Writer, element_bytes,
     };
     #[cfg(feature = "redis")]
-    pub use crate::redis::{LocalConnection, LocalServer};
-    pub use crate::report::inspection::{
+    pub use crate::ports::redis::{LocalConnection, LocalServer};
+    pub use crate::replica::report::inspection::{
         Agreement, EntrySummary, Inspection, KeyCopy, KeyName, Verification,
     };
-    pub use crate::report::status::warnings::no_memory_limit;
+    pub use crate::replica::report::status::warnings::no_memory_limit;
+    pub use crate::replica::store::KeyUse;
     pub use crate::runtime::PeerResources;
-    pub use crate::store::KeyUse;
 }

@@ -22,24 +22,29 @@ from runs import PROCESSORS, REPOSITORY, Run, check_out, output, run, simulate
 CARGO_MUTANTS_VERSION = "27.1.0"
 # The code that is mutated. Results are comparable only while this list stays the same.
 FILES = {
-    "replication": ["node/src/services/replication/**", "node/src/replica/outbox/**", "node/src/replica/acknowledgements.rs"],
-    "sync": ["node/src/services/sync/**", "node/src/runtime/sync.rs", "node/src/progress/watermarks/**", "crdt/src/{merkle,reconcile}/**"],
-    "quorums": ["node/src/services/reads/{quorum,respond,outcome}.rs", "node/src/engine/{write/blind,remote/consistency_levels}.rs"],
+    "replication": ["node/src/protocols/replication/**", "node/src/replica/outbox/**", "node/src/replica/state/acknowledgements.rs"],
+    "sync": [
+        "node/src/protocols/anti_entropy/**",
+        "node/src/runtime/sync.rs",
+        "node/src/replica/progress/watermarks/**",
+        "crdt/src/{merkle,reconcile}/**",
+    ],
+    "quorums": ["node/src/protocols/reads/{quorum,respond,outcome}.rs", "node/src/engine/{write/blind,remote/consistency_levels}.rs"],
     "eviction": [
-        "node/src/services/{eviction,progress}/**",
-        "node/src/replica/{eviction,progress/owners}.rs",
-        "node/src/progress/{confirmations,evictions}/**",
-        "node/src/services/reads/{evicted,fetch}.rs",
-        "node/src/store/eviction/{mod,last_resort}.rs",
-        "node/src/store/coherence/**",
+        "node/src/protocols/{eviction,progress}/**",
+        "node/src/replica/state/{eviction,removal/owners}.rs",
+        "node/src/replica/progress/{confirmations,evictions}/**",
+        "node/src/protocols/reads/{evicted,fetch}.rs",
+        "node/src/replica/store/eviction/{mod,last_resort}.rs",
+        "node/src/replica/store/coherence/**",
     ],
     "invalidation": [
-        "node/src/{replica/invalidation,engine/invalidation/mod,store/invalidation}.rs",
-        "node/src/store/invalidations/**",
-        "node/src/services/invalidation/**",
+        "node/src/{replica/state/invalidation,engine/invalidation/mod,replica/store/invalidation}.rs",
+        "node/src/replica/store/invalidations/**",
+        "node/src/protocols/invalidation/**",
     ],
-    "membership": ["node/src/cluster/{membership,configuration,agreement}/**", "node/src/runtime/{members.rs,configuration/**}"],
-    "routing": ["node/src/services/routing/{primaries,receipts}/**"],
+    "membership": ["node/src/cluster/{gossip,configuration,agreement}/**", "node/src/runtime/{members.rs,configuration/**}"],
+    "routing": ["node/src/protocols/routing/{primaries,receipts}/**"],
 }
 TEST_FILES = ["**/*tests.rs", "**/tests/**", "**/testing.rs", "**/fuzzing.rs"]
 # The libraries whose unit tests run.

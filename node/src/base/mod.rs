@@ -1,4 +1,6 @@
-//! Small building blocks that know nothing of the cluster or the store.
+//! Small building blocks: counters, text, the injected clock and randomness, and the order of locks.
+//!
+//! Nothing here knows the cluster or the store.
 
 pub(crate) mod advice;
 pub(crate) mod certificate;

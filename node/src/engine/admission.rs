@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout};
 use super::Engine;
 use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
 use crate::cluster::placement::Configuration;
-use crate::error::{CacheError, ForgetError, NotReady};
-use crate::replica::limits::{Shortage, WriteLimits};
-use crate::report::events::{Events, RememberedEvent};
-use crate::report::status::{MemoryStatus, Status};
-use crate::store::EvictionStatus;
+use crate::replica::error::{CacheError, ForgetError, NotReady};
+use crate::replica::report::events::{Events, RememberedEvent};
+use crate::replica::report::status::{MemoryStatus, Status};
+use crate::replica::state::limits::{Shortage, WriteLimits};
+use crate::replica::store::EvictionStatus;
 
 /// The longest that one write waits for tombstones to be removed.
 const REMOVAL_WAIT: Duration = Duration::from_secs(1);

@@ -7,9 +7,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rumour_transport::NodeId;
 
-use crate::error::{ForgetError, MaintenanceError};
-use crate::report::status::{Figures, Status};
-use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus};
+use crate::replica::error::{ForgetError, MaintenanceError};
+use crate::replica::report::status::{Figures, Status};
+use crate::replica::snapshot::{
+    Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus,
+};
 
 /// The running node, as the ports see it.
 pub(crate) trait NodeControl: Send + Sync {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::Engine;
-use crate::caching::loads::Lifetime;
+use crate::replica::loads::Lifetime;
 
 impl Engine {
     /// Delays an expiry time by up to `jitter`. `None` stands for the default of the key's namespace.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::Engine;
-use crate::consensus::command::Expiry;
-use crate::consensus::{LockError, LockList, LockStatus};
-use crate::error::CacheError;
-use crate::services::locks::LockService;
+use crate::cluster::lock_group::command::Expiry;
+use crate::cluster::lock_group::{LockError, LockList, LockStatus};
+use crate::protocols::locks::LockService;
+use crate::replica::error::CacheError;
 
 impl Engine {
     pub(crate) fn locks(&self) -> &Arc<LockService> {

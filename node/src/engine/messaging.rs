@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{Access, Engine};
-use crate::caching::waiters::Waiters;
-use crate::services::pubsub::PubSubService;
-use crate::services::waiting::{Waiter, WaitingService};
+use crate::protocols::pubsub::PubSubService;
+use crate::protocols::waiting::{Waiter, WaitingService};
+use crate::replica::waiters::Waiters;
 
 impl Engine {
     pub(crate) fn pubsub(&self) -> &Arc<PubSubService> {
@@ -55,9 +55,12 @@ impl Engine {
         /// How much the idle time of a consumer that keeps blocking may be overstated.
         const SEEN_AGE_MS_MAX: u64 = 5_000;
         let now_ms = self.now_ms();
-        let consumer = crate::groups::ConsumerId::of(consumer);
+        let consumer = crate::replica::consumer_groups::ConsumerId::of(consumer);
         let seen_ms = |entry: &rumour_crdt::Entry| {
-            let (group, _) = crate::groups::Group::open(rumour_crdt::Stream::of(entry.values()?)?, group)?;
+            let (group, _) = crate::replica::consumer_groups::Group::open(
+                rumour_crdt::Stream::of(entry.values()?)?,
+                group,
+            )?;
             group.consumer(consumer).map(|consumer| consumer.seen_ms)
         };
         self.inner.key_state(key, Some(group)).elements == 0

@@ -1,7 +1,8 @@
 //! The engine, through which every interface (Rust API, Redis, admin) reads and writes.
 //!
 //! Its plain methods act on the local replica and return immediately; the changes of a write are queued for
-//! the other owners. Its `async` methods may wait for peers, through the services.
+//! the other owners. Its `async` methods may wait for peers, through the protocols. It never parses a client's request,
+//! and defines no message between nodes.
 
 mod admission;
 mod control;
@@ -41,19 +42,19 @@ use parking_lot::Mutex;
 
 use crate::base::counters::Lookups;
 use crate::base::traces::TraceParent;
-use crate::caching::crdt_actors::CrdtActors;
-use crate::caching::tracked_keys::{ListenerGuard, Recipient};
 use crate::cluster::slot_set::SlotSet;
+use crate::protocols::Services;
+use crate::protocols::rate_limits::RateLimitService;
 use crate::replica::Replica;
+use crate::replica::crdt_actors::CrdtActors;
 use crate::replica::outbox::AckTracker;
-use crate::services::Services;
-use crate::services::rate_limits::RateLimitService;
+use crate::replica::tracking::{ListenerGuard, Recipient};
 
-pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
-pub(crate) use crate::replica::limits::{check_message_value, check_name};
+pub use crate::protocols::reads::Access;
+pub(crate) use crate::protocols::reads::Intent;
+pub use crate::replica::state::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
+pub(crate) use crate::replica::state::limits::{check_message_value, check_name};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
-pub use crate::services::reads::Access;
-pub(crate) use crate::services::reads::Intent;
 pub(crate) use control::NodeControl;
 #[cfg(feature = "redis")]
 pub(crate) use invalidation::database_tags::DatabaseTags;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Engine;
-use crate::caching::namespace::{Counted, NamespaceSettings, NamespaceStats};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
+use crate::replica::namespace::{Counted, NamespaceSettings, NamespaceStats};
 
 impl Engine {
     /// Counts a lookup of `key`, if this handle counts lookups.
@@ -54,7 +54,7 @@ impl Engine {
         if self.load_within(prefix.as_bytes()).is_ok() {
             return Ok(());
         }
-        self.change_namespaces(|all| crate::caching::namespace::enable_loading(all, name, prefix))
+        self.change_namespaces(|all| crate::replica::namespace::enable_loading(all, name, prefix))
     }
 
     /// Limits the keys with this prefix to one part in `parts` of the node's memory limit, unless they have a limit
@@ -85,7 +85,7 @@ impl Engine {
     /// most a namespace's memory limit in a second, because more would be replicated only to be evicted.
     #[cfg(feature = "tower")]
     pub(crate) fn admits_load(&self, key: &[u8], value_bytes: usize) -> bool {
-        use crate::caching::rate_limits::{KeyId, Quota};
+        use crate::replica::rate_limits::{KeyId, Quota};
 
         let Some((namespace, limit)) = self.inner.namespaces.now().limit(key) else { return true };
         let quota = Quota::per_second(limit);

@@ -56,8 +56,8 @@ mod tests {
     use rumour_crdt::{Expiry, Stamp};
 
     use super::*;
-    use crate::caching::key_signals::Signal;
     use crate::engine::testing::engines;
+    use crate::replica::key_signals::Signal;
 
     #[test]
     fn near_expiry_of_a_value_or_field_needs_the_exclusive_lock() {

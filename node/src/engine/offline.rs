@@ -14,27 +14,27 @@ use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
-use crate::caching::crdt_actors::CrdtActors;
-use crate::caching::estimates::Estimates;
-use crate::caching::key_signals::KeySignals;
-use crate::caching::loads::{Loads, Sources};
-use crate::caching::namespace::{NamespaceSettings, Namespaces};
-use crate::caching::stale_values::StaleValues;
 use crate::cluster::configuration::{
     ClusterConfig, ClusterConfigSettings, Founding, LockSettings, SlotState,
 };
+use crate::cluster::lock_group::StrongPrefixes;
 use crate::cluster::placement::{Replicas, Share};
-use crate::config::Tuning;
-use crate::consensus::StrongPrefixes;
-use crate::peers::Peers;
+use crate::protocols::Services;
+use crate::protocols::peers::Peers;
 use crate::replica::clock::NodeClock;
-use crate::replica::limits::WriteLimits;
+use crate::replica::config::Tuning;
+use crate::replica::crdt_actors::CrdtActors;
+use crate::replica::hyperloglog_estimates::Estimates;
+use crate::replica::key_signals::KeySignals;
+use crate::replica::loads::stale_values::StaleValues;
+use crate::replica::loads::{Loads, Sources};
+use crate::replica::namespace::{NamespaceSettings, Namespaces};
 use crate::replica::outbox::Fanout;
-use crate::replica::progress::Removals;
+use crate::replica::report::conflicts::ConflictLog;
+use crate::replica::state::limits::WriteLimits;
+use crate::replica::state::removal::Removals;
+use crate::replica::store::{MemoryLimit, Store};
 use crate::replica::{Phase, Replica, StatusSource};
-use crate::report::conflicts::ConflictLog;
-use crate::services::Services;
-use crate::store::{MemoryLimit, Store};
 
 impl Engine {
     /// Returns an engine whose services reach no peer.
@@ -119,7 +119,7 @@ pub(super) fn offline_replica(
         phase: Phase::default(),
         tracer: None,
         status: StatusSource::new("offline".into()),
-        event_log: crate::report::events::EventLog::default(),
+        event_log: crate::replica::report::events::EventLog::default(),
         invalidated: tokio::sync::Notify::new(),
         unswept: RankedMutex::default(),
         granted: Loads::default(),
@@ -146,7 +146,7 @@ pub(super) fn offline_replica(
         progress_changed: tokio::sync::Notify::new(),
         confirms: std::sync::atomic::AtomicBool::new(false),
         consistency_patience: Tuning::default().consistency_patience,
-        handed: crate::replica::handed_keys::HandedKeys::default(),
+        handed: crate::replica::state::handed_keys::HandedKeys::default(),
         awaited: Mutex::default(),
     };
     state.phase.serve();

@@ -9,10 +9,10 @@ use rumour_transport::NodeId;
 
 use super::Engine;
 use crate::cluster::configuration::Coverage;
-use crate::cluster::membership::MemberState;
-use crate::error::MaintenanceError;
+use crate::cluster::gossip::MemberState;
+use crate::replica::error::MaintenanceError;
 #[cfg(feature = "admin")]
-use crate::report::status::{Figures, Margins};
+use crate::replica::report::status::{Figures, Margins};
 
 /// A member's placement and status in the configuration.
 #[cfg(feature = "admin")]

@@ -9,11 +9,11 @@ use tokio::time::timeout;
 
 use super::{Access, Engine, Intent, PinGuard};
 use crate::base::worker;
-use crate::error::CacheError;
-use crate::services::libraries::LibraryService;
-use crate::services::long_scripts::LongScriptService;
-use crate::services::reads::Wanted;
-use crate::services::scripts::ScriptService;
+use crate::protocols::libraries::LibraryService;
+use crate::protocols::long_scripts::LongScriptService;
+use crate::protocols::reads::Wanted;
+use crate::protocols::scripts::ScriptService;
+use crate::replica::error::CacheError;
 
 /// How far the writes of one script may take the store beyond its memory limit.
 const OVERDRAFT_BYTES: u64 = 64 * 1024 * 1024;

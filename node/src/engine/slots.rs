@@ -7,7 +7,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Engine;
-use crate::cluster::membership::{Member, RedisAddr};
+use crate::cluster::gossip::{Member, RedisAddr};
 use crate::cluster::slot::group_ranges;
 
 /// A range of consecutive slots with the same owners, as known to the queried node.

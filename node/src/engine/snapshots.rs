@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rumour_crdt::Entry;
 
 use super::{Engine, NodeControl, ValueCopy, View};
-use crate::error::CacheError;
-use crate::snapshot::{SnapshotError, SnapshotInfo};
-use crate::store::Held;
+use crate::replica::error::CacheError;
+use crate::replica::snapshot::{SnapshotError, SnapshotInfo};
+use crate::replica::store::Held;
 
 impl Engine {
     /// Returns the running node if it has snapshots configured.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::Engine;
 use crate::cluster::placement::OwnedRange;
 use crate::cluster::slot::SLOTS;
-use crate::report::status::{ExpiryStatus, NamespaceStats};
-use crate::snapshot::SnapshotStatus;
+use crate::replica::report::status::{ExpiryStatus, NamespaceStats};
+use crate::replica::snapshot::SnapshotStatus;
 
 impl Engine {
     pub(crate) fn cluster_name(&self) -> &str {

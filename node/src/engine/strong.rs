@@ -13,10 +13,10 @@ use super::offline::{OfflineSettings, offline_replica};
 use super::{Engine, SetOptions, Ttl};
 use crate::base::env::WallClock;
 use crate::base::worker;
-use crate::consensus::command::{Commit, Expiry, KeyState, Write};
-use crate::consensus::{LockError, bucket_of};
-use crate::error::CacheError;
-use crate::services::locks::PATIENCE;
+use crate::cluster::lock_group::command::{Commit, Expiry, KeyState, Write};
+use crate::cluster::lock_group::{LockError, bucket_of};
+use crate::protocols::locks::PATIENCE;
+use crate::replica::error::CacheError;
 
 /// How long a request is repeated while other nodes change its keys.
 const CONFLICT_PATIENCE: Duration = Duration::from_secs(2);

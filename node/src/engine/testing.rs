@@ -9,10 +9,10 @@ use rumour_crdt::{ActorId, Fields, Hlc};
 use super::offline::{OfflineSettings, offline_replica};
 use super::{Engine, SetOptions};
 use crate::base::env::WallClock;
-use crate::caching::namespace::NamespaceSettings;
 use crate::cluster::placement::testing::name;
 use crate::replica::Replica;
-use crate::store::{Delivery, EntrySender, EvictionPolicy, MemoryLimit};
+use crate::replica::namespace::NamespaceSettings;
+use crate::replica::store::{Delivery, EntrySender, EvictionPolicy, MemoryLimit};
 
 /// A wall clock that is stopped at a fixed time.
 struct At {

@@ -1,42 +1,31 @@
-//! This node's data, and what it knows of the other replicas. Nothing here waits for the network.
+//! What one node holds. [`store`] has the keys, [`outbox`] the writes that peers have yet to receive, and [`progress`]
+//! which writes each node is known to have. Features keep their tables beside these, and [`state`] joins all of them.
+//! Settings and errors are here because all folders above use them.
+//!
+//! Nothing here waits for a peer. The rules by which entries merge are in the crate `rumour_crdt`.
 
-mod acknowledgements;
 pub(crate) mod clock;
-mod disk_reads;
-mod eviction;
-mod fetched_copies;
-pub(crate) mod handed_keys;
-mod invalidation;
-mod journal;
-pub(crate) mod limits;
-mod lite;
-mod loading;
-mod lost_edits;
-mod near_reads;
-mod on_change;
-mod options;
+pub mod config;
+pub(crate) mod consumer_groups;
+pub(crate) mod crdt_actors;
+pub mod error;
+pub(crate) mod hyperloglog_estimates;
+pub(crate) mod key_signals;
+pub(crate) mod loads;
+pub(crate) mod namespace;
 pub(crate) mod outbox;
-mod phase;
-mod placement;
 pub(crate) mod progress;
-mod rollback;
-mod snapshots;
-mod state;
-mod status;
-mod units;
-mod unstored;
-mod view;
-mod write_scope;
+pub(crate) mod rate_limits;
+pub(crate) mod report;
+pub mod snapshot;
+pub mod source;
+pub(crate) mod state;
+pub(crate) mod store;
+pub(crate) mod tracking;
+pub(crate) mod update_turns;
+pub(crate) mod waiters;
 
-pub(crate) use loading::LATEST;
-pub(crate) use near_reads::Near;
-pub(crate) use on_change::ChangeCause;
-pub use options::{Condition, SetExpiry, SetOptions, Ttl, Version};
-pub(crate) use phase::Phase;
-pub(crate) use placement::Departing;
-pub(crate) use progress::{Filling, NEW_OWNER_GRACE};
-pub(crate) use rollback::Rollback;
-pub(crate) use state::Replica;
-pub(crate) use status::StatusSource;
-pub(crate) use units::Units;
-pub use view::View;
+pub(crate) use state::{
+    ChangeCause, LATEST, NEW_OWNER_GRACE, Near, Phase, Replica, Rollback, StatusSource, Units,
+};
+pub use state::{Condition, SetExpiry, SetOptions, Ttl, Version, View};

@@ -8,8 +8,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::base::certificate::Expiry;
-use crate::config::Credentials;
-use crate::error::NodeError;
+use crate::replica::config::Credentials;
+use crate::replica::error::NodeError;
 
 /// The interval between checks of the certificate's expiry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

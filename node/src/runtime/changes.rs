@@ -6,10 +6,10 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::Runtime;
-use crate::cluster::membership::MemberState;
+use crate::cluster::gossip::MemberState;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
-use crate::report::events::Event;
+use crate::replica::report::events::Event;
 use crate::runtime::change_detector::{ChangeDetector, LaggingPeers, PeerReading, Reading};
 
 impl Runtime {
@@ -47,7 +47,7 @@ impl Runtime {
     fn peer_readings(&self) -> Vec<PeerReading> {
         let fanout = &self.replica.fanout;
         let view = self.peers.view.lock();
-        let read = |member: crate::cluster::membership::Member| PeerReading {
+        let read = |member: crate::cluster::gossip::Member| PeerReading {
             here: !is_away(member.state),
             queued: fanout.queued_for(&member.node) > 0,
             overflowed: fanout.overflowed(&member.node),

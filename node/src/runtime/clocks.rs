@@ -10,9 +10,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5};
 use crate::replica::clock::{ClockChange, SkewSample};
-use crate::report::events::Event;
+use crate::replica::report::events::Event;
 
 /// The interval between clock checks, and so the longest time that a wall clock change goes unnoticed.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);

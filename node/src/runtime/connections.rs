@@ -14,11 +14,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::Runtime;
 use crate::base::lite::is_lite;
 use crate::cluster::configuration::ConfigOutcome;
-use crate::cluster::membership::Reported;
-use crate::error::NodeError;
-use crate::peers::{Rpc, Serve, VERSION_5};
-use crate::progress::OwnerTable;
-use crate::services::replication;
+use crate::cluster::gossip::Reported;
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::protocols::replication;
+use crate::replica::error::NodeError;
+use crate::replica::progress::OwnerTable;
 
 const DIAL_TICK: Duration = Duration::from_millis(250);
 /// Pause before a connection whose replication channel broke is closed, so that a lasting fault does not spin.

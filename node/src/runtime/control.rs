@@ -11,10 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Runtime;
 use crate::engine::NodeControl;
-use crate::error::{ForgetError, MaintenanceError};
-use crate::peers::{PeerError, Rpc, Serve, VERSION_5};
-use crate::report::status::{Figures, Status};
-use crate::snapshot::{Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5};
+use crate::replica::error::{ForgetError, MaintenanceError};
+use crate::replica::report::status::{Figures, Status};
+use crate::replica::snapshot::{
+    Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus,
+};
 
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(1);
 

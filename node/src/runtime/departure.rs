@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::Runtime;
 use crate::cluster::configuration::{StopNotice, StopStage, StopStep};
 use crate::cluster::placement::RingEpoch;
-use crate::peers::{Jobs, Rpc, Serve, VERSION_5};
-use crate::snapshot::SnapshotError;
+use crate::protocols::peers::{Jobs, Rpc, Serve, VERSION_5};
+use crate::replica::snapshot::SnapshotError;
 
 const TICK: Duration = Duration::from_millis(10);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);

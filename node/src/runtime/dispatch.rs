@@ -15,46 +15,46 @@ use super::lite::WatchShortages;
 use super::settling::Settle;
 use super::silent_seeds::ForgetSeed;
 use super::stop::{Goodbye, PausePops};
-use crate::cache;
-use crate::caching::subscriptions::Poll;
+use crate::api::cache;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing, StopNotice};
-use crate::peers::{Incoming, Probe, Rpc, Serve};
-use crate::progress::DeliveryRequest;
-use crate::services::Services;
-use crate::services::clients::{ClientRequest, ReplicaLookup};
-use crate::services::eviction::{HotKeysRequest, ReadHints};
-use crate::services::forwarding::{
-    AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, KeepPayload,
-    PayloadPart, UploadPart, Work,
-};
-use crate::services::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
-use crate::services::invalidation::Invalidated;
-use crate::services::invalidation::flush::ConfirmFlush;
-use crate::services::libraries::LibraryExchange;
-use crate::services::loading::LoadRequest;
-use crate::services::locks::{GroupRequest, RaftRequest};
-#[cfg(feature = "scripts")]
-use crate::services::long_scripts::Kill;
-use crate::services::progress::{Confirm, LastConfirmation, MergedRequest};
-use crate::services::pubsub::{Broadcast, Census, EventSetting, Received, ReceivedQuery};
-use crate::services::rate_limits::RateLimitCounts;
-use crate::services::reads::{
-    DifferenceRequest, ExportRequest, ListRequest, PositionsRequest, Prompt, PullRequest, ReadRequest,
-    TransferQuery,
-};
-use crate::services::removal::VersionsRequest;
-use crate::services::routing::{
-    AvailabilityQuery, AwaitHolders, CompressedAnnouncement, EnterReign, Heartbeat, Job, JobKind, JobResult,
-    PassReceipts, ReignDigests, ReignEntries, ReignQuery, ReignVersions, RoutedReply, RoutedRequest, Seal,
-};
-use crate::services::scripts::ScriptRequest;
-use crate::services::sync::{
+use crate::protocols::Services;
+use crate::protocols::anti_entropy::{
     BacklogNotice, DebtOffer, IncludeWrite, OutlineRequest, PullDifference, Purge, Settlement,
     SyncDifference, SyncRequest, TurnQuery,
 };
-use crate::services::waiting::WaiterReport;
-use crate::snapshot::protocol;
+use crate::protocols::clients::{ClientRequest, ReplicaLookup};
+use crate::protocols::eviction::{HotKeysRequest, ReadHints};
+use crate::protocols::forwarding::{
+    AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, KeepPayload,
+    PayloadPart, UploadPart, Work,
+};
+use crate::protocols::inspection::{DescribeKeys, NameKeys, SlotDigests, SlotVersions};
+use crate::protocols::invalidation::Invalidated;
+use crate::protocols::invalidation::flush::ConfirmFlush;
+use crate::protocols::libraries::LibraryExchange;
+use crate::protocols::loading::LoadRequest;
+use crate::protocols::locks::{GroupRequest, RaftRequest};
+#[cfg(feature = "scripts")]
+use crate::protocols::long_scripts::Kill;
+use crate::protocols::peers::{Incoming, Probe, Rpc, Serve};
+use crate::protocols::progress::{Confirm, LastConfirmation, MergedRequest};
+use crate::protocols::pubsub::{Broadcast, Census, EventSetting, Received, ReceivedQuery};
+use crate::protocols::rate_limits::RateLimitCounts;
+use crate::protocols::reads::{
+    DifferenceRequest, ExportRequest, ListRequest, PositionsRequest, Prompt, PullRequest, ReadRequest,
+    TransferQuery,
+};
+use crate::protocols::removal::VersionsRequest;
+use crate::protocols::routing::{
+    AvailabilityQuery, AwaitHolders, CompressedAnnouncement, EnterReign, Heartbeat, Job, JobKind, JobResult,
+    PassReceipts, ReignDigests, ReignEntries, ReignQuery, ReignVersions, RoutedReply, RoutedRequest, Seal,
+};
+use crate::protocols::scripts::ScriptRequest;
+use crate::protocols::waiting::WaiterReport;
+use crate::replica::progress::DeliveryRequest;
+use crate::replica::snapshot::protocol;
+use crate::replica::tracking::subscriptions::Poll;
 
 impl Runtime {
     /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
@@ -208,8 +208,8 @@ impl Runtime {
     }
 
     #[cfg(feature = "redis")]
-    pub(super) fn answerer(self: &Arc<Self>) -> &crate::redis::QueryExecutor {
-        self.answerer.get_or_init(|| crate::redis::QueryExecutor::new(self.engine()))
+    pub(super) fn answerer(self: &Arc<Self>) -> &crate::ports::redis::QueryExecutor {
+        self.answerer.get_or_init(|| crate::ports::redis::QueryExecutor::new(self.engine()))
     }
 }
 

@@ -9,9 +9,9 @@ use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use super::Runtime;
-use crate::cluster::membership::MemberState;
-use crate::error::ForgetError;
-use crate::peers::{Rpc, Serve, VERSION_5};
+use crate::cluster::gossip::MemberState;
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::replica::error::ForgetError;
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of incarnations of one node in a forget request. A node normally knows only a few.

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::Runtime;
 use crate::base::lite::is_lite;
 use crate::base::worker;
-use crate::peers::{Probe, Rpc, malformed, unavailable};
-use crate::services::replication;
+use crate::protocols::peers::{Probe, Rpc, malformed, unavailable};
+use crate::protocols::replication;
 
 /// How long the incarnation that holds a contested name has to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -201,7 +201,7 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::cluster::membership::encode_syn;
+    use crate::cluster::gossip::encode_syn;
     use crate::{ClusterKey, Node, Tuning};
 
     /// More incarnations than fit into one gossip message, which would stop gossip on all nodes at once.

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::Runtime;
 use crate::base::worker;
-use crate::peers::Rpc;
-use crate::services::eviction::HotKeysRequest;
+use crate::protocols::eviction::HotKeysRequest;
+use crate::protocols::peers::Rpc;
 
 const PEERS_TO_QUERY: usize = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

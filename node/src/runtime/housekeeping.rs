@@ -8,7 +8,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::Runtime;
 use crate::base::worker;
 use crate::replica::Replica;
-use crate::store::ExpiryCursor;
+use crate::replica::store::ExpiryCursor;
 
 /// Time between two steps of active expiry.
 const EXPIRY_TICK: Duration = Duration::from_millis(100);

@@ -8,10 +8,10 @@ use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Outcome, Runtime};
-use crate::cluster::membership::Reported;
-use crate::error::NodeError;
-use crate::report::events::Event;
-use crate::services::sync::{Thoroughness, UnderWay};
+use crate::cluster::gossip::Reported;
+use crate::protocols::anti_entropy::{Thoroughness, UnderWay};
+use crate::replica::error::NodeError;
+use crate::replica::report::events::Event;
 
 /// How long a node waits for a seed's name to resolve. Name servers may start late too.
 const SEED_TIMEOUT: Duration = Duration::from_secs(5);

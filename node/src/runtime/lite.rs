@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
-use crate::peers::{Rpc, Serve, VERSION_5};
-use crate::replica::limits::Shortage;
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::replica::state::limits::Shortage;
 
 const TICK: Duration = Duration::from_millis(10);
 

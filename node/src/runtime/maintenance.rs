@@ -8,9 +8,9 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 
 use super::Runtime;
 use crate::cluster::configuration::{MAINTENANCE_LIMIT, Maintenance};
-use crate::cluster::membership::MemberState;
-use crate::error::MaintenanceError;
-use crate::peers::{Rpc, Serve, VERSION_5};
+use crate::cluster::gossip::MemberState;
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::replica::error::MaintenanceError;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -10,11 +10,11 @@ use rumour_transport::NodeId;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
-use crate::cluster::membership::{
+use crate::cluster::gossip::{
     MemberState, Reported, ViewEvent, digest_bytes, facts, publish_client_addrs, read_members,
 };
-use crate::error::NodeError;
-use crate::report::events::Event;
+use crate::replica::error::NodeError;
+use crate::replica::report::events::Event;
 
 impl Runtime {
     /// Polls gossip often enough to suspect failed members on time.

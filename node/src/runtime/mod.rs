@@ -1,8 +1,10 @@
-//! The running node: the tasks that perform I/O and drive timers for the plain structs that hold the logic.
+//! The running node. [`builder`] starts one, and [`node`] is its public handle. `open` starts the tasks that move
+//! bytes and timers, `stop` ends them, and `handler` and `dispatch` pass on what the transport delivers. Each other file
+//! holds the tasks of one job.
 //!
-//! `open` starts the tasks and `stop` ends them. `handler` receives events from the transport. Each other
-//! file holds the tasks of one job.
+//! Tasks never decide: decisions belong in the plain structs of the folders below, which are given the time.
 
+pub(crate) mod builder;
 mod certificate;
 mod change_detector;
 mod changes;
@@ -21,6 +23,7 @@ mod join;
 mod lite;
 mod maintenance;
 mod members;
+pub(crate) mod node;
 mod open;
 mod report;
 mod seeds;
@@ -46,14 +49,14 @@ use rumour_transport::{NodeId, PeerInfo, Transport};
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 
 use crate::base::certificate::Expiry;
-use crate::cluster::membership::{DialPlan, Joining, SeedWait};
-use crate::config::Tuning;
+use crate::cluster::gossip::{DialPlan, Joining, SeedWait};
 use crate::engine::Engine;
-use crate::error::NodeError;
-use crate::peers::{Jobs, Peers};
+use crate::protocols::Services;
+use crate::protocols::peers::{Jobs, Peers};
 use crate::replica::Replica;
-use crate::report::events::{Event, Events};
-use crate::services::Services;
+use crate::replica::config::Tuning;
+use crate::replica::error::NodeError;
+use crate::replica::report::events::{Event, Events};
 
 pub(crate) use self::certificate::identity;
 pub use self::departed_peers::PeerResources;
@@ -97,7 +100,7 @@ pub(crate) struct Runtime {
     draining: Jobs<()>,
     /// Answers queries from peers. Created on the first query.
     #[cfg(feature = "redis")]
-    answerer: OnceLock<crate::redis::QueryExecutor>,
+    answerer: OnceLock<crate::ports::redis::QueryExecutor>,
     snapshots: Option<snapshots::Snapshots>,
     events: broadcast::Sender<Event>,
     outcome: watch::Sender<Outcome>,

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::Runtime;
 use crate::base::lite::is_lite;
-use crate::cluster::membership::Member;
-use crate::report::status::warnings::broken_link;
-use crate::report::status::{CertificateStatus, LinkStatus, MemberStatus, SeedStatus, Status};
+use crate::cluster::gossip::Member;
+use crate::replica::report::status::warnings::broken_link;
+use crate::replica::report::status::{CertificateStatus, LinkStatus, MemberStatus, SeedStatus, Status};
 
 impl Runtime {
     pub(super) fn report_status(&self, status: &mut Status) {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use rumour_transport::NodeId;
 
 use super::Runtime;
-use crate::services::eviction::EvictionHost;
-use crate::services::sync::Thoroughness;
+use crate::protocols::anti_entropy::Thoroughness;
+use crate::protocols::eviction::EvictionHost;
 
 impl Runtime {
     pub(super) async fn removal_loop(self: Arc<Self>) {

@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Runtime;
-use crate::cluster::membership::MemberState;
-use crate::peers::{Rpc, Serve, VERSION_5};
+use crate::cluster::gossip::MemberState;
+use crate::protocols::anti_entropy::Thoroughness;
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::NEW_OWNER_GRACE;
-use crate::services::sync::Thoroughness;
 
 /// A node that was just filled applies the debts to other owners too. The wait outlasts that period, with a margin for
 /// writes that the next node to stop has not confirmed.

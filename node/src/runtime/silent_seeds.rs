@@ -13,9 +13,9 @@ use super::Runtime;
 use super::forget::REQUEST_TIMEOUT;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
-use crate::cluster::membership::{SilentNode, WaitState};
-use crate::error::{ForgetError, NotReady};
-use crate::peers::{Rpc, Serve, VERSION_5};
+use crate::cluster::gossip::{SilentNode, WaitState};
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::replica::error::{ForgetError, NotReady};
 
 impl Runtime {
     /// Returns whether this node's settings promise the answers of one server, even after a restart.

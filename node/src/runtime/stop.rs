@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::departure::{Departure, Release, WAIT_BUDGET};
 use super::{Outcome, Runtime};
 use crate::cluster::configuration::StopStage;
-use crate::cluster::membership::Reported;
-use crate::error::NodeError;
-use crate::peers::{Rpc, Serve, VERSION_5};
-use crate::services::sync::Thoroughness;
+use crate::cluster::gossip::Reported;
+use crate::protocols::anti_entropy::Thoroughness;
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::replica::error::NodeError;
 
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
 const DRAIN_STALL: Duration = Duration::from_secs(5);

@@ -13,11 +13,11 @@ use crate::base::worker;
 use crate::cluster::configuration::Notice;
 use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
-use crate::config::HANDED_KEYS_LIMIT;
-use crate::peers::Rpc;
+use crate::protocols::anti_entropy::Thoroughness;
+use crate::protocols::peers::Rpc;
+use crate::replica::config::HANDED_KEYS_LIMIT;
 use crate::replica::outbox::{AckTracker, OutboundChange, Priority};
-use crate::report::events::Event;
-use crate::services::sync::Thoroughness;
+use crate::replica::report::events::Event;
 
 const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of keys drained per batch. A batch fits even into a queue that is full of client writes.

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::Runtime;
-use crate::services::sync::{SessionRetries, Thoroughness};
+use crate::protocols::anti_entropy::{SessionRetries, Thoroughness};
 
 /// Interval of the check for backlogs, failed first sessions, and queues that have overflowed and are empty again.
 const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Runtime;
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
-use crate::error::NodeError;
-use crate::report::events::Event;
-use crate::source::{AttachedSource, BATCH_LIMIT, Due, SourceError, SourceWrite, WriteMode};
+use crate::replica::error::NodeError;
+use crate::replica::report::events::Event;
+use crate::replica::source::{AttachedSource, BATCH_LIMIT, Due, SourceError, SourceWrite, WriteMode};
 
 const TICK: Duration = Duration::from_millis(50);
 const CONFLICT_TICK: Duration = Duration::from_millis(250);

@@ -8,64 +8,108 @@ use std::path::{Path, PathBuf};
 /// its own line. Submodules belong to their parent's layer unless they are listed.
 const LAYERS: &[&str] = &[
     "base",
-    "cluster::slot groups",
-    "cluster::slot_set store::invalidations caching::rate_limits caching::stale_values caching::tracked_keys",
-    "caching::key_signals caching::waiters cluster::slot_runs",
-    "store::disk caching::loads caching::near_copies caching::subscriptions",
-    "caching::namespace",
-    "cluster::placement source",
-    "cluster::agreement cluster::membership",
-    "cluster::configuration snapshot",
-    "consensus progress",
-    "caching cluster error store",
-    "config report",
-    "door replica",
-    "codec peers",
-    "services::dropped_pops",
-    "services::invalidation services::locks services::rate_limits services::replication",
-    "services::libraries services::long_scripts services::progress",
-    "services::reads",
-    "services::forwarding services::sync",
-    "services::eviction services::loading services::removal services::routing services::tracking",
-    "services::pubsub services::scripts services::waiting",
-    "services::clients",
-    "services",
+    "cluster::slot",
+    "cluster::slot_set",
+    "cluster::slot_runs",
+    "cluster::placement",
+    "cluster::agreement cluster::gossip",
+    "cluster::configuration",
+    "cluster::lock_group",
+    "cluster",
+    "replica::consumer_groups replica::rate_limits replica::store::invalidations replica::tracking",
+    "replica::key_signals replica::loads::stale_values replica::waiters",
+    "replica::loads replica::store::disk replica::tracking::near_copies replica::tracking::subscriptions",
+    "replica::namespace",
+    "replica::source",
+    "replica::snapshot",
+    "replica::progress",
+    "replica::crdt_actors replica::error replica::hyperloglog_estimates replica::store replica::update_turns",
+    "replica::config replica::report",
+    // `state`, `clock` and `outbox`, which count as one module.
+    "replica",
+    "protocols::peers",
+    "protocols::dropped_pops",
+    "protocols::invalidation protocols::locks protocols::rate_limits protocols::replication",
+    "protocols::libraries protocols::long_scripts protocols::progress",
+    "protocols::reads",
+    "protocols::anti_entropy protocols::forwarding",
+    "protocols::eviction protocols::loading protocols::removal protocols::routing protocols::tracking",
+    "protocols::pubsub protocols::scripts protocols::waiting",
+    "protocols::clients",
+    "protocols",
     "engine",
-    "rdb redis::config redis::protocol",
-    "redis::acl redis::scripting",
-    "redis::server_state",
-    "redis::session",
-    "redis::command",
-    "redis::commands",
-    "redis::command_table",
-    "redis::execution",
-    "redis::server",
-    "admin cache redis",
-    "layers runtime sessions",
+    "ports::common",
+    "ports::redis::config ports::redis::protocol ports::redis::rdb",
+    "ports::redis::acl ports::redis::scripting",
+    "ports::redis::server_state",
+    "ports::redis::session",
+    "ports::redis::command",
+    "ports::redis::commands",
+    "ports::redis::command_table",
+    "ports::redis::execution",
+    "ports::redis::server",
+    "ports::admin ports::redis",
+    "ports",
+    "api::codec",
+    "api::cache",
+    "api::web",
+    "api",
+    "runtime",
     // These count as one module, because the builder creates the node.
-    "builder+node",
-    "settings",
+    "runtime::builder+runtime::node",
+    "server::settings",
+    "server",
     // The public modules of `lib.rs`, which contain only re-exports.
     "internals locks membership placement rate_limit values",
-    "cli deprecated fuzzing lib main",
+    "deprecated fuzzing",
 ];
+
+fn source() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+}
+
+/// The tree lists the files of the crate's root, and then the folders from the highest to the lowest.
+#[test]
+fn architecture_page_shows_the_folders_in_the_order_of_their_layers() {
+    let page = fs::read_to_string(source().join("../../docs/internals/architecture.md")).expect("it is text");
+    let tree = page.lines().skip_while(|line| *line != "node/src/").skip(1).take_while(|line| *line != "```");
+    // Entries are indented by two spaces, and their contents further.
+    let entries = tree.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let mut shown = Vec::from_iter(entries.filter(|name| !name.is_empty()));
+
+    let folder_of = |layer: &'static str| layer.split([':', ' ']).next().unwrap_or(layer);
+    let mut folders = Vec::from_iter(LAYERS.iter().rev().copied().map(folder_of));
+    folders.retain(|folder| source().join(folder).is_dir());
+    folders.dedup();
+    assert_eq!(Vec::from_iter(shown.iter().filter_map(|name| name.strip_suffix('/'))), folders);
+
+    let present = fs::read_dir(source()).expect("a folder").flatten();
+    let mut present = Vec::from_iter(present.map(|entry| entry.file_name().to_string_lossy().into_owned()));
+    present.sort();
+    shown.iter_mut().for_each(|name| *name = name.trim_end_matches('/'));
+    shown.sort_unstable();
+    assert_eq!(shown, present);
+}
 
 #[test]
 fn modules_import_only_from_lower_layers() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let source = source();
     let mut against = Vec::new();
     for file in rust_files(&source) {
         let module = module_of(file.strip_prefix(&source).expect("it is in there"));
         let is_for_tests = ["trials", "tests", "testing"].iter().any(|name| module.contains(name));
-        if is_for_tests || module == "lib" {
+        // The program is a crate of its own, which sees only the library's public paths.
+        let is_program = ["server::main", "server::cli"].iter().any(|name| module.starts_with(name));
+        if is_for_tests || is_program || module == "lib" {
             continue;
         }
         let layer = layer_of(&module).unwrap_or_else(|| panic!("{module} has no layer yet"));
         for import in imports(&fs::read_to_string(&file).expect("it is text")) {
             let Some(path) = resolve(&module, &import) else { continue };
-            let owns_progress =
-                ["progress", "replica::progress"].iter().any(|owner| module.starts_with(owner));
-            if path.starts_with("progress::evidence") && !owns_progress {
+            let owns_progress = ["replica::progress", "replica::state::removal"]
+                .iter()
+                .any(|owner| module.starts_with(owner));
+            if path.starts_with("replica::progress::evidence") && !owns_progress {
                 against.push(format!("{module} imports {path}; add a question to `Progress` instead"));
             }
             match layer_of(&path) {

@@ -15,7 +15,7 @@ fn assert_explained<'a>(names: impl Iterator<Item = &'a str>) {
 
 #[test]
 fn every_listed_command_is_implemented_or_has_a_reason() {
-    assert_explained(include_str!("../../src/redis/acl/redis_commands.txt").split_ascii_whitespace());
+    assert_explained(include_str!("../../src/ports/redis/acl/redis_commands.txt").split_ascii_whitespace());
 }
 
 #[test]

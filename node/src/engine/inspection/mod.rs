@@ -13,7 +13,7 @@ use rumour_transport::NodeId;
 use super::Engine;
 use crate::base::database::{database_of, name_of};
 use crate::cluster::slot::slot_of;
-use crate::report::inspection::{Inspection, KeyCopy, KeyName};
+use crate::replica::report::inspection::{Inspection, KeyCopy, KeyName};
 use survey::Survey;
 
 /// How long a look-up waits for a silent owner. The command line and the page wait 5 s for the result.

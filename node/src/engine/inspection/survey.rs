@@ -11,9 +11,9 @@ use rumour_transport::{NodeId, RequestError};
 use super::OwnerCopies;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Engine, SlotRange};
-use crate::peers::{PeerError, Peers, Rpc, Serve};
-use crate::report::inspection::Agreement;
-use crate::services::inspection::{DescribeKeys, KEYS_LIMIT};
+use crate::protocols::inspection::{DescribeKeys, KEYS_LIMIT};
+use crate::protocols::peers::{PeerError, Peers, Rpc, Serve};
+use crate::replica::report::inspection::Agreement;
 
 const UNREACHABLE: &str = "unreachable";
 

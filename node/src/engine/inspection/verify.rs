@@ -15,8 +15,8 @@ use super::survey::{Answer, Survey};
 use super::{OwnerCopies, differ, key_name};
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
-use crate::report::inspection::Verification;
-use crate::services::inspection::{KEYS_LIMIT, NameKeys, SlotDigests, SlotVersions, VersionPage};
+use crate::protocols::inspection::{KEYS_LIMIT, NameKeys, SlotDigests, SlotVersions, VersionPage};
+use crate::replica::report::inspection::Verification;
 
 const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,7 +11,7 @@
 use rumour_crdt::{TAGS_LIMIT, Tags};
 
 use crate::base::database::database_prefix;
-use crate::store::invalidations::hash_of;
+use crate::replica::store::invalidations::hash_of;
 
 /// The marker is this value plus one bit for the position of each prefixed hash. It sorts after all real hashes.
 const MARKER: u64 = u64::MAX << TAGS_LIMIT;
@@ -32,7 +32,7 @@ impl DatabaseTags {
     pub(crate) fn named<'a>(
         database: u8,
         names: impl Iterator<Item = &'a [u8]> + Clone,
-    ) -> Result<Self, crate::error::CacheError> {
+    ) -> Result<Self, crate::replica::error::CacheError> {
         let portable =
             crate::engine::tags_of(names.clone())?.iter().map(|hash| hash ^ mask(database)).collect();
         let prefixed = names

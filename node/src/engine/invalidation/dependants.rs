@@ -6,8 +6,8 @@ use rumour_crdt::{Entry, Parent, TAGS_LIMIT, Tags};
 use tokio::time::Instant;
 
 use crate::engine::Engine;
-use crate::error::CacheError;
-use crate::store::invalidations::{Basis, tag_of_key};
+use crate::replica::error::CacheError;
+use crate::replica::store::invalidations::{Basis, tag_of_key};
 
 /// The lifetime of a value that has too many indirect dependencies to record them all.
 const PARTLY_TRACKED_MS: u64 = 5_000;
@@ -115,10 +115,10 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caching::namespace::NamespaceSettings;
     use crate::engine::testing::{engine_at, engine_in};
     use crate::engine::{SetExpiry, SetOptions, Ttl};
-    use crate::services::replication::testing::carry;
+    use crate::protocols::replication::testing::carry;
+    use crate::replica::namespace::NamespaceSettings;
 
     const NOW_MS: u64 = 1_000_000;
 

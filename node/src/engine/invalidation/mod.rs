@@ -9,10 +9,10 @@ use super::{Engine, KEY_BYTES_LIMIT, SetOptions};
 use crate::base::consistency::Consistency;
 use crate::base::database::{RESERVED, database_prefix};
 use crate::base::glob;
-use crate::caching::namespace::KeyRules;
 use crate::engine::{Condition, SetExpiry};
-use crate::error::CacheError;
-use crate::store::invalidations::{Basis, Full, Invalidation, Scope, hash_of};
+use crate::replica::error::CacheError;
+use crate::replica::namespace::KeyRules;
+use crate::replica::store::invalidations::{Basis, Full, Invalidation, Scope, hash_of};
 
 /// Returns the sorted, distinct hashes of a value's tags.
 ///
@@ -193,9 +193,9 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::{JUST_SENT, engine_at};
+    use crate::protocols::replication::testing::carry;
     use crate::replica::Replica;
-    use crate::services::replication::testing::carry;
-    use crate::store::Applied;
+    use crate::replica::store::Applied;
 
     const NOW_MS: u64 = 1_000_000;
 

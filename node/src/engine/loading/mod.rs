@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{Access, Engine};
 use crate::base::consistency::Consistency;
-use crate::caching::loads::{Known, LoadDecision, LoadOutcome, LoadStart, StaleUse};
-use crate::caching::namespace::Counted;
-use crate::error::CacheError;
 use crate::replica::LATEST;
+use crate::replica::error::CacheError;
+use crate::replica::loads::{Known, LoadDecision, LoadOutcome, LoadStart, StaleUse};
+use crate::replica::namespace::Counted;
 
 impl Engine {
     /// Returns the maximum duration of a load of `key`.

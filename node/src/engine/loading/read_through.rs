@@ -8,10 +8,10 @@ use futures_util::future::{BoxFuture, join, join_all};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::caching::loads::{Lifetime, LoadOutcome};
 use crate::engine::{Access, Engine, LoadAttempt, LoadTurn, check_message_value};
-use crate::error::CacheError;
-use crate::source::{AttachedSource, BATCH_LIMIT, SourceError, WriteMode, journal};
+use crate::replica::error::CacheError;
+use crate::replica::loads::{Lifetime, LoadOutcome};
+use crate::replica::source::{AttachedSource, BATCH_LIMIT, SourceError, WriteMode, journal};
 
 /// A key whose turn to load has come, and the channel for its result.
 struct Question<'a> {

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use rumour_crdt::Stamp;
 use tokio::time::{Instant, sleep};
 
-use crate::caching::loads::{Keep, Lifetime};
 use crate::engine::{Engine, KEY_BYTES_LIMIT, check_message_value};
-use crate::progress::Transfer;
+use crate::replica::loads::{Keep, Lifetime};
+use crate::replica::progress::Transfer;
 
 /// A running load without a lease. As with a lease, any write or invalidation since its start wins over its result.
 /// It delays the collection of tombstones, so drop it within the time limit of a load.

@@ -8,13 +8,13 @@ use futures_util::future::BoxFuture;
 use rumour_crdt::{Entry, Stamp};
 use tokio::time::{Instant, timeout_at};
 
-use crate::caching::loads::Lifetime;
 use crate::engine::write::WriteEffect;
 use crate::engine::{Access, Engine, PinGuard, check_message_value};
-use crate::error::CacheError;
-use crate::replica::limits::Shortage;
+use crate::replica::error::CacheError;
+use crate::replica::loads::Lifetime;
 use crate::replica::outbox::OutboundChange;
-use crate::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
+use crate::replica::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
+use crate::replica::state::limits::Shortage;
 
 /// Pending writes cannot be evicted, so together they may use only this fraction (1/n) of the memory limit.
 const JOURNAL_SHARE: usize = 4;

@@ -13,12 +13,12 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::caching::loads::{
+use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_message_value};
+use crate::protocols::loading::{Asked, LoadGrant, LoadingService};
+use crate::replica::error::CacheError;
+use crate::replica::loads::{
     IfBusy, Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, RENEW_INTERVAL, WatchGuard,
 };
-use crate::engine::{Access, Engine, KEY_BYTES_LIMIT, check_message_value};
-use crate::error::CacheError;
-use crate::services::loading::{Asked, LoadGrant, LoadingService};
 
 /// The result of a request to load a key.
 #[derive(Debug)]

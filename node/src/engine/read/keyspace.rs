@@ -8,11 +8,11 @@ use rumour_crdt::reconcile::Position;
 #[cfg(feature = "redis")]
 use crate::base::database::DATABASES;
 use crate::engine::Engine;
-use crate::error::CacheError;
 #[cfg(feature = "redis")]
-use crate::services::reads::ExportPage;
-use crate::services::reads::{ListedPage, ScanScope};
-use crate::store::{CURSORS_END, KeySelection};
+use crate::protocols::reads::ExportPage;
+use crate::protocols::reads::{ListedPage, ScanScope};
+use crate::replica::error::CacheError;
+use crate::replica::store::{CURSORS_END, KeySelection};
 
 impl Engine {
     /// Returns the next cursor and up to about `count` keys, starting at `cursor`. A scan starts and ends

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use rumour_crdt::Tags;
 
 use super::{Engine, Ttl, Version, View};
-use crate::error::CacheError;
-use crate::store::KeyUse;
+use crate::replica::error::CacheError;
+use crate::replica::store::KeyUse;
 
 impl Engine {
     /// Reads a key atomically. `read` is called with the key's visible value, or `None`, while the shard is
@@ -121,7 +121,7 @@ impl Engine {
         let now_ms = self.now_ms();
         self.inner
             .store
-            .peek(key, now_ms, |entry| read(View::of(crate::store::Held::Entry(entry), now_ms)?))?
+            .peek(key, now_ms, |entry| read(View::of(crate::replica::store::Held::Entry(entry), now_ms)?))?
     }
 
     /// Returns when a key expires.

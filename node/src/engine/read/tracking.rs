@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::caching::tracked_keys::{Inbox, ListenerGuard};
 use crate::engine::Engine;
+use crate::replica::tracking::{Inbox, ListenerGuard};
 
 /// Identifies what a read of a key shows. Nodes with equal versions give the same replies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

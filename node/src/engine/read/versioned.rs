@@ -7,7 +7,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Engine, View};
-use crate::store::Held;
+use crate::replica::store::Held;
 
 /// A value with its version, returned by [`Cache::get_versioned`](crate::Cache::get_versioned).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

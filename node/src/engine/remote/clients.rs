@@ -8,11 +8,11 @@ use rumour_transport::NodeId;
 
 use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
-use crate::cluster::membership::{Member, RedisAddr};
+use crate::cluster::gossip::{Member, RedisAddr};
 use crate::engine::Engine;
-use crate::error::CacheError;
-use crate::peers::{Probe, Rpc};
-use crate::services::clients::ClientService;
+use crate::protocols::clients::ClientService;
+use crate::protocols::peers::{Probe, Rpc};
+use crate::replica::error::CacheError;
 
 impl Engine {
     pub(crate) fn clients(&self) -> &Arc<ClientService> {

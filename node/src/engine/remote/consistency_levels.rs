@@ -10,9 +10,9 @@ use smallvec::SmallVec;
 use crate::base::consistency::{Consistency, Shortfalls, Tally};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, PinGuard};
-use crate::error::CacheError;
+use crate::protocols::reads::{QuorumRead, ReadKey, ReadKeys, Wanted};
+use crate::replica::error::CacheError;
 use crate::replica::outbox::{AckTracker, OutboundChange};
-use crate::services::reads::{QuorumRead, ReadKey, ReadKeys, Wanted};
 
 /// The consistency levels that a handle or a connection requests. `None` uses the level of the key's
 /// [namespace](crate::Namespace).

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::engine::{Engine, Intent, PinGuard};
-use crate::services::forwarding::UPDATE_WAIT_LIMIT;
+use crate::protocols::forwarding::UPDATE_WAIT_LIMIT;
 
 impl Engine {
     /// Returns whether this node holds the complete state of a key, and can serve a read of it.

@@ -11,10 +11,10 @@ use smallvec::SmallVec;
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, PinGuard};
-use crate::services::forwarding::{
+use crate::protocols::forwarding::{
     ForwardedAnswer, ForwardedCommands, ForwardingService, Site, SlotVisit, TurnUse, UNDECLARED_SLOT, Work,
 };
-use crate::services::reads::Wanted;
+use crate::protocols::reads::Wanted;
 
 /// The result of a forwarded call.
 pub(crate) enum Forwarded {

@@ -3,7 +3,7 @@
 use rumour_transport::codec;
 
 use crate::engine::Engine;
-use crate::services::routing::{RECEIPT_BYTES_LIMIT, Receipt};
+use crate::protocols::routing::{RECEIPT_BYTES_LIMIT, Receipt};
 
 impl Engine {
     /// Ends this thread's unit with the receipt of a job for `slot`. Returns whether the owners get it, which they do

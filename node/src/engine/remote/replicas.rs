@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::placement::{Configuration, Share};
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
+use crate::protocols::routing::AwaitHolders;
 use crate::replica::Replica;
 use crate::replica::outbox::{AckTracker, Behind};
-use crate::services::routing::AwaitHolders;
 
 /// The interval for rechecking a member that was missing more than its queued changes.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -82,7 +82,7 @@ impl Engine {
         members: usize,
         deadline: Option<Instant>,
     ) -> Option<usize> {
-        use crate::peers::Rpc;
+        use crate::protocols::peers::Rpc;
         /// The longest wait of one request, so that a request does not outlast its client for long.
         const PATIENCE_LIMIT: Duration = Duration::from_secs(1);
         loop {

@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use crate::base::execution_lock::ExecutionLock;
 use crate::base::route::Route;
-use crate::caching::tracked_keys::{Notices, Reason};
 use crate::engine::Engine;
+use crate::protocols::routing::RoutingService;
 use crate::replica::ChangeCause;
-use crate::services::routing::RoutingService;
+use crate::replica::tracking::{Notices, Reason};
 
 impl Engine {
     pub(crate) fn routing(&self) -> &Arc<RoutingService> {

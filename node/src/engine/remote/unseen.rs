@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine};
-use crate::services::reads::ReadKey;
+use crate::protocols::reads::ReadKey;
 
 /// A key that is absent here, or lacks some of these hash fields.
 #[derive(Debug)]

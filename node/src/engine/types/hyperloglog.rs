@@ -4,7 +4,7 @@
 use rumour_crdt::{InvalidHyperLogLog, Lattice, Registers, ValueType};
 
 use crate::engine::{Engine, View, Writer};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// The reason that an operation on a HyperLogLog failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +73,7 @@ impl Writer<'_> {
 mod tests {
     use super::*;
     use crate::engine::testing::engines;
-    use crate::services::replication::testing::Wire;
+    use crate::protocols::replication::testing::Wire;
 
     #[test]
     fn estimate_follows_local_writes_merges_and_deletes() {

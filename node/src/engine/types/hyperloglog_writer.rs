@@ -5,7 +5,7 @@ use rumour_crdt::HyperLogLog;
 
 use crate::engine::Writer;
 use crate::engine::write::elements::Projection;
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// A key that holds a HyperLogLog or nothing, while it is being changed. A HyperLogLog exists once it has a field.
 pub struct HyperLogLogWriter<'w, 'a> {

@@ -6,7 +6,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::{Engine, ListChange, ListOperation};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// A pop in flight. Dropping it withdraws the pop. If that is too late, a task returns its element to the list.
 struct PopGuard<'a> {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::engine::testing::engine_at;
     use crate::engine::{PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
-    use crate::services::dropped_pops::TASKS_LIMIT;
+    use crate::protocols::dropped_pops::TASKS_LIMIT;
 
     #[tokio::test(start_paused = true)]
     async fn pops_wait_while_too_many_elements_are_being_returned() {

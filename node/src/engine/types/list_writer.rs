@@ -7,11 +7,11 @@ use bytes::Bytes;
 use rumour_crdt::{Element, Fields, List, Position, Selection, Stamp};
 
 use super::positioned_bytes;
-use crate::caching::waiters::Interest;
 use crate::engine::write::elements::Projection;
 use crate::engine::{Writer, check_name};
-use crate::error::CacheError;
-use crate::replica::limits::allow_reserve;
+use crate::replica::error::CacheError;
+use crate::replica::state::limits::allow_reserve;
+use crate::replica::waiters::Interest;
 
 /// How far returned elements may take a list beyond its size limit. Replication and snapshots have room for that,
 /// because a merge can exceed the limit by much more.

@@ -28,7 +28,7 @@ use rumour_crdt::{Selection, ValueType};
 
 use super::write::elements::Projection;
 use super::{HyperLogLogWriter, ListWriter, StreamWriter, Writer};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 impl<'a> Writer<'a> {
     /// Returns a writer for the key's list. The key need not exist.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::caching::update_turns::UpdateTurns;
 use crate::engine::{Engine, SetExpiry, Ttl, Writer};
+use crate::replica::update_turns::UpdateTurns;
 
 impl Engine {
     pub(crate) fn update_turns(&self) -> &Arc<UpdateTurns> {

@@ -9,10 +9,10 @@ use crate::base::consistency::Tally;
 use crate::base::execution_lock::{ExecutionGuard, ExecutionLock};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine};
-use crate::error::CacheError;
-use crate::services::routing::{
+use crate::protocols::routing::{
     HOLD_LIMIT, Job, JobId, JobResult, LaneGuard, Mandate, Primary, Receipt, TermGuard,
 };
+use crate::replica::error::CacheError;
 
 impl Engine {
     /// Has an operation executed by its primary. `here` executes it, or returns `None` if this node is not the

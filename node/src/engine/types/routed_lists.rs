@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::worker;
-use crate::caching::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, End, Engine, Levels, PinGuard};
-use crate::error::{CacheError, Failure};
+use crate::protocols::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
 use crate::replica::clock::RoutedWrites;
-use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult};
+use crate::replica::error::{CacheError, Failure};
+use crate::replica::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListOperation {

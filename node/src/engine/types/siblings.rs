@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rumour_crdt::{Field, Fields, Kind, Stamp};
 
 use crate::engine::{Writer, element_bytes};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// The number of siblings up to which a write may add one. Merges can exceed it, because they must keep every write.
 const SIBLINGS_LIMIT: usize = 64;

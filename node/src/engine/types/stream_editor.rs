@@ -6,7 +6,7 @@ use rumour_crdt::{PayloadRef, Stream};
 
 use crate::engine::Editor;
 use crate::engine::write::elements::Projection;
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 impl Editor<'_, '_> {
     pub(in crate::engine) fn stream(&self) -> Option<Stream<'_>> {

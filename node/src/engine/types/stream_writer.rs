@@ -6,7 +6,7 @@ use rumour_crdt::{Selection, Stream, StreamId};
 use super::positioned_bytes;
 use crate::engine::Writer;
 use crate::engine::write::elements::Projection;
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// A key that holds a stream or nothing, while it is being changed. A stream exists while it has an entry or
 /// metadata.

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::positioned_bytes;
 use crate::engine::write::elements::Projection;
 use crate::engine::{StreamWriter, Writer};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// The facts about a stream that outlive its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use crate::base::database::database_of;
 use crate::engine::invalidation::database_tags::rebind;
 use crate::engine::write::elements::Projection;
 use crate::engine::{End, Engine, SetExpiry, Ttl, View, Writer, element_bytes};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// A key's visible value at one moment, with its expiry and tags. It has no write history, so writing it
 /// under a key creates a new value.

@@ -85,9 +85,9 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::{engine_at, engines};
+    use crate::protocols::replication::testing::carry;
     use crate::replica::Replica;
-    use crate::services::replication::testing::carry;
-    use crate::store::Delivery;
+    use crate::replica::store::Delivery;
 
     /// Makes a quorum write that waits in the queue for `there`, and returns the engine that tracks it.
     fn quorum_write(here: &Arc<Replica>, there: &Replica) -> Engine {

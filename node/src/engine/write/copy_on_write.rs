@@ -4,12 +4,12 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, Kind};
 
 use super::WriteEffect;
-use crate::caching::tracked_keys::InterferenceWatch;
 use crate::engine::{Engine, View, Writer};
-use crate::error::CacheError;
-use crate::progress::{LongWrite, Transfer};
+use crate::replica::error::CacheError;
 use crate::replica::outbox::OutboundChange;
-use crate::store::Held;
+use crate::replica::progress::{LongWrite, Transfer};
+use crate::replica::store::Held;
+use crate::replica::tracking::InterferenceWatch;
 
 /// The maximum number of attempts to make a change on a copy while other writers modify the key.
 const ATTEMPTS: usize = 3;

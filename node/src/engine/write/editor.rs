@@ -5,9 +5,9 @@ use rumour_crdt::{Amount, Draft, ElementRef, Kind, PayloadRef, Score};
 
 use super::writer::{float_amount, integer_total};
 use crate::engine::{Writer, element_bytes};
-use crate::error::CacheError;
 use crate::replica::clock::NodeClock;
-use crate::replica::limits::WriteLimits;
+use crate::replica::error::CacheError;
+use crate::replica::state::limits::WriteLimits;
 
 /// Exclusive access to a key during an [edit](crate::engine::Engine::edit). The key is absent or has the edit's type, and only
 /// the methods for that type may be used. As with a [`Writer`], changes cannot be rolled back.

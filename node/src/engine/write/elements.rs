@@ -216,7 +216,7 @@ pub fn element_bytes(name: &[u8], value_bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use crate::caching::namespace::KeyRules;
+    use crate::replica::namespace::KeyRules;
 
     use crate::engine::Writer;
     use crate::engine::testing::engine_at;

@@ -8,7 +8,7 @@ use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::replica::ChangeCause;
 use crate::replica::outbox::{AckTracker, OutboundChange, Priority};
-use crate::store::Changing;
+use crate::replica::store::Changing;
 
 /// The effect of a write on its key.
 pub(in crate::engine) enum WriteEffect<'a> {

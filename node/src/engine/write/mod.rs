@@ -16,7 +16,7 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, UNCOMPRESSED_BYTES};
 
 use super::{Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Writer};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 use crate::replica::outbox::Replaced;
 pub(super) use finish::WriteEffect;
 

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::cluster::configuration::SlotState;
 use crate::cluster::slot_set::SlotSet;
-use crate::report::events::Event;
-use crate::report::status::MemoryStatus;
+use crate::replica::report::events::Event;
+use crate::replica::report::status::MemoryStatus;
 pub(crate) use queues::{LaggingPeers, PeerReading};
 
 /// Interval between progress reports. It also delays the first report, so that a short rebalance produces

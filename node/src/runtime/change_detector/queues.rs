@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rumour_transport::NodeId;
 
 use crate::replica::outbox::{AckTracker, Behind};
-use crate::report::events::Event;
+use crate::replica::report::events::Event;
 
 /// A snapshot of a peer's replication state.
 #[derive(Debug, Clone)]

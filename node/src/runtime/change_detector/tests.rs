@@ -4,7 +4,7 @@ use rumour_crdt::{ActorId, Minter};
 
 use super::*;
 use crate::replica::outbox::{AckTracker, Behind};
-use crate::store::EvictionPolicy;
+use crate::replica::store::EvictionPolicy;
 
 fn slots(range: std::ops::Range<u16>) -> SlotSet {
     range.collect()

@@ -14,10 +14,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::Runtime;
 use crate::cluster::agreement::Request;
 use crate::cluster::configuration::{ConfigOutcome, MoveOn, Standing};
-use crate::cluster::membership::MemberState;
-use crate::error::NodeError;
-use crate::peers::{PeerError, Rpc};
-use crate::report::events::Event;
+use crate::cluster::gossip::MemberState;
+use crate::protocols::peers::{PeerError, Rpc};
+use crate::replica::error::NodeError;
+use crate::replica::report::events::Event;
 use crate::runtime::change_detector::{ChangeDetector, LaggingPeers};
 pub(crate) use requests::AsksForAll;
 

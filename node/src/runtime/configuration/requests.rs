@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::agreement::{Reply, Request};
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing};
-use crate::peers::{PeerError, Rpc, Serve, VERSION_5, malformed, unavailable};
+use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, malformed, unavailable};
 use crate::runtime::Runtime;
 
 impl Rpc for Standing {

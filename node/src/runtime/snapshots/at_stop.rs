@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::{Outcome, Snapshots};
+use crate::replica::snapshot::{SnapshotError, SnapshotReason};
 use crate::runtime::Runtime;
-use crate::snapshot::{SnapshotError, SnapshotReason};
 
 /// How long a node writes to its sources before the final snapshot.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

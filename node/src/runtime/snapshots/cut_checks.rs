@@ -6,10 +6,10 @@ use rumour_crdt::{ActorId, Hlc};
 use tokio::time::sleep;
 
 use super::{Outcome, POLL, Party, ask};
+use crate::replica::snapshot::SnapshotError;
+use crate::replica::snapshot::protocol::{LatestUnits, Reply, Request};
+use crate::replica::store::LogWait;
 use crate::runtime::Runtime;
-use crate::snapshot::SnapshotError;
-use crate::snapshot::protocol::{LatestUnits, Reply, Request};
-use crate::store::LogWait;
 
 impl Runtime {
     /// Returns whether the cut that `wait` has just allowed may show a part of a unit.

@@ -14,12 +14,14 @@ use tokio::time::{Instant, sleep};
 use super::{ANSWER_TIMEOUT, Outcome, POLL, Party, Snapshots};
 use crate::cluster::placement::{Configuration, Owners};
 use crate::cluster::slot_set::SlotSet;
-use crate::error::NotReady;
-use crate::peers::Rpc;
-use crate::report::events::Event;
+use crate::protocols::peers::Rpc;
+use crate::replica::error::NotReady;
+use crate::replica::report::events::Event;
+use crate::replica::snapshot::protocol::{Reply, Request, Step};
+use crate::replica::snapshot::{
+    Manifest, NodeShare, SnapshotError, SnapshotId, SnapshotInfo, SnapshotReason, plan,
+};
 use crate::runtime::Runtime;
-use crate::snapshot::protocol::{Reply, Request, Step};
-use crate::snapshot::{Manifest, NodeShare, SnapshotError, SnapshotId, SnapshotInfo, SnapshotReason, plan};
 
 /// How long to retry rounds that fail because members join or leave.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -14,14 +14,14 @@ use super::{Job, Outcome, Party, Snapshots, ask};
 use crate::base::worker;
 use crate::cluster::placement::{Configuration, Lineage, Owners};
 use crate::cluster::slot_set::SlotSet;
-use crate::error::NodeError;
-use crate::report::events::Event;
+use crate::protocols::libraries::Catalog;
+use crate::replica::error::NodeError;
+use crate::replica::report::events::Event;
+use crate::replica::snapshot::plan::Reading;
+use crate::replica::snapshot::protocol::{Located, Reply, Request};
+use crate::replica::snapshot::{Activity, Manifest, Part, SnapshotError, SnapshotId, SnapshotInfo, plan};
+use crate::replica::source::journal;
 use crate::runtime::Runtime;
-use crate::services::libraries::Catalog;
-use crate::snapshot::plan::Reading;
-use crate::snapshot::protocol::{Located, Reply, Request};
-use crate::snapshot::{Activity, Manifest, Part, SnapshotError, SnapshotId, SnapshotInfo, plan};
-use crate::source::journal;
 
 /// Bytes of a file sent to a peer per request.
 pub(super) const PIECE_BYTES: u64 = 4 * 1024 * 1024;

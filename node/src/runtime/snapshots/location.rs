@@ -9,10 +9,10 @@ use tokio::time::timeout;
 
 use super::{Outcome, Snapshots, ask};
 use crate::cluster::placement::Configuration;
-use crate::error::NotReady;
+use crate::replica::error::NotReady;
+use crate::replica::snapshot::SnapshotError;
+use crate::replica::snapshot::protocol::{Reply, Request};
 use crate::runtime::Runtime;
-use crate::snapshot::SnapshotError;
-use crate::snapshot::protocol::{Reply, Request};
 
 /// How long the probe of the location may delay the start. It continues in the background after that.
 const PROBE_WAIT: Duration = Duration::from_secs(2);

@@ -32,10 +32,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Runtime;
-use crate::error::CacheError;
-use crate::peers::{Rpc, Serve, VERSION_5};
-use crate::snapshot::protocol::{Reply, Request};
-use crate::snapshot::{
+use crate::protocols::peers::{Rpc, Serve, VERSION_5};
+use crate::replica::error::CacheError;
+use crate::replica::snapshot::protocol::{Reply, Request};
+use crate::replica::snapshot::{
     Activity, Archive, Progress, RestoreOptions, Restored, STORAGE_TIMEOUT, SnapshotError, SnapshotInfo,
     SnapshotReason, SnapshotSettings, SnapshotStatus,
 };

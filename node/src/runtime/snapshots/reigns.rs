@@ -9,10 +9,10 @@ use tokio::time::timeout;
 
 use super::start::STATE_TIMEOUT;
 use super::{Outcome, Party, ask};
+use crate::protocols::routing::Reign;
+use crate::replica::snapshot::protocol::{Reply, Request, State};
+use crate::replica::snapshot::{Manifest, REIGN_PART, SnapshotError, plan};
 use crate::runtime::Runtime;
-use crate::services::routing::Reign;
-use crate::snapshot::protocol::{Reply, Request, State};
-use crate::snapshot::{Manifest, REIGN_PART, SnapshotError, plan};
 
 impl Runtime {
     /// Returns the reign in which a snapshot was taken, as the location of `holder` records it. Snapshots of earlier

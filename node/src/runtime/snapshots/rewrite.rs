@@ -15,15 +15,15 @@ use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
-use crate::error::CacheError;
+use crate::protocols::libraries::Catalog;
+use crate::protocols::reads::Access;
+use crate::replica::error::CacheError;
+use crate::replica::snapshot::protocol::{Reply, Request};
+use crate::replica::snapshot::{Activity, Manifest, RestoreOptions, Restored, SnapshotError, plan};
+use crate::replica::source::{BATCH_LIMIT, journal};
+use crate::replica::store::apply_flush;
+use crate::replica::store::invalidations::{Hidden, Invalidations};
 use crate::runtime::Runtime;
-use crate::services::libraries::Catalog;
-use crate::services::reads::Access;
-use crate::snapshot::protocol::{Reply, Request};
-use crate::snapshot::{Activity, Manifest, RestoreOptions, Restored, SnapshotError, plan};
-use crate::source::{BATCH_LIMIT, journal};
-use crate::store::apply_flush;
-use crate::store::invalidations::{Hidden, Invalidations};
 
 const KEYS_PER_BATCH: usize = 256;
 

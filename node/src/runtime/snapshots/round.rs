@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep};
 
 use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
-use crate::progress::Transfer;
-use crate::report::events::Event;
+use crate::replica::progress::Transfer;
+use crate::replica::report::events::Event;
+use crate::replica::snapshot::protocol::{Reply, Step};
+use crate::replica::snapshot::{Manifest, SnapshotError, SnapshotId};
 use crate::runtime::Runtime;
-use crate::snapshot::protocol::{Reply, Step};
-use crate::snapshot::{Manifest, SnapshotError, SnapshotId};
 
 /// A connected leader that sends nothing for this long is assumed to have abandoned the round.
 const SILENCE_LIMIT: Duration = ANSWER_TIMEOUT.saturating_mul(2);

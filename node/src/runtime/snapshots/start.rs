@@ -17,13 +17,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::load::Loading;
 use super::survivors::Merging;
 use super::{Outcome, Party, Snapshots, ask};
-use crate::cluster::membership::MemberState;
+use crate::cluster::gossip::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
-use crate::error::NodeError;
+use crate::replica::error::NodeError;
+use crate::replica::snapshot::plan::{Next, RestoreBarrier};
+use crate::replica::snapshot::protocol::{Predecessor, Reply, Request, State};
+use crate::replica::snapshot::{Manifest, RestoreOptions, Restored, SnapshotError, plan};
 use crate::runtime::Runtime;
-use crate::snapshot::plan::{Next, RestoreBarrier};
-use crate::snapshot::protocol::{Predecessor, Reply, Request, State};
-use crate::snapshot::{Manifest, RestoreOptions, Restored, SnapshotError, plan};
 
 const TICK: Duration = Duration::from_millis(100);
 pub(super) const STATE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -14,11 +14,11 @@ use tokio::time::{Instant, timeout};
 use super::start::STATE_TIMEOUT;
 use super::{Outcome, Party, Snapshots};
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::Transfer;
-use crate::report::events::Event;
+use crate::replica::progress::Transfer;
+use crate::replica::report::events::Event;
+use crate::replica::snapshot::protocol::{Reply, Request, State};
+use crate::replica::snapshot::{Manifest, SnapshotError, SnapshotId, plan};
 use crate::runtime::Runtime;
-use crate::snapshot::protocol::{Reply, Request, State};
-use crate::snapshot::{Manifest, SnapshotError, SnapshotId, plan};
 
 /// A snapshot that this node brings into a running cluster.
 pub(super) struct Merging {

@@ -16,13 +16,13 @@ use crate::base::database::{JOURNAL, database_of};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::progress::ANY_WRITER;
 use crate::replica::Replica;
+use crate::replica::progress::ANY_WRITER;
+use crate::replica::snapshot::protocol::Reply;
+use crate::replica::snapshot::{Activity, NodeShare, Part, PartFile, SnapshotError, SnapshotId};
+use crate::replica::store::invalidations::{Invalidation, Scope};
+use crate::replica::store::{Cut, Found, LogWait, RelayedWrites, VersionItem};
 use crate::runtime::Runtime;
-use crate::snapshot::protocol::Reply;
-use crate::snapshot::{Activity, NodeShare, Part, PartFile, SnapshotError, SnapshotId};
-use crate::store::invalidations::{Invalidation, Scope};
-use crate::store::{Cut, Found, LogWait, RelayedWrites, VersionItem};
 
 /// A part is closed once its entries take this much memory.
 const PART_BYTES: usize = 8 * 1024 * 1024;

@@ -26,7 +26,7 @@ export default [
     },
   },
   {
-    files: ["src/admin/page/*.js"],
+    files: ["src/ports/admin/page/*.js"],
     languageOptions: { globals: globals.browser },
     rules: {
       "no-restricted-properties": [

@@ -93,7 +93,7 @@ pub(super) fn assert_commands_covered(
 /// Asserts that each asynchronous method of a handle has a sample or an exception.
 pub(super) fn assert_methods_covered(samples: &[Sample], exceptions: &[Exception]) {
     let mut methods = BTreeSet::new();
-    collect_methods(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/cache"), &mut methods);
+    collect_methods(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/api/cache"), &mut methods);
     // A space separates a method from its options.
     let sampled = samples.iter().filter_map(|sample| sample.call?.method.split(' ').next());
     assert_covered(methods, sampled.collect(), exceptions);

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::Engine;
-use crate::error::CacheError;
+use crate::protocols::reads::{Access, Fetched, Intent, Wanted};
 use crate::replica::Replica;
-use crate::services::reads::{Access, Fetched, Intent, Wanted};
+use crate::replica::error::CacheError;
 
 impl Engine {
     /// Returns whether any key may have to be [recalled](Self::recall) after an eviction. Takes no lock, and

@@ -4,9 +4,9 @@ use super::*;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::SetOptions;
 use crate::engine::testing::{engine_at, engine_within, engines, evict};
-use crate::progress::evidence::{DirectAccess, OwnerView};
-use crate::progress::{OwnerCopy, RecallAnswers, RecallVerdict};
-use crate::store::{Copies, Delivery, Found};
+use crate::replica::progress::evidence::{DirectAccess, OwnerView};
+use crate::replica::progress::{OwnerCopy, RecallAnswers, RecallVerdict};
+use crate::replica::store::{Copies, Delivery, Found};
 
 /// Copies a key's state from one engine to another.
 fn send(from: &Replica, to: &Replica, key: &[u8]) {

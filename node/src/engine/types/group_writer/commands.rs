@@ -5,9 +5,9 @@ use rumour_crdt::{ActorId, Element, Selection, Stream, StreamId, ValueType, vari
 use super::GroupWriter;
 use crate::engine::write::elements::Projection;
 use crate::engine::{Editor, Writer, check_name};
-use crate::error::CacheError;
-use crate::groups::{ConsumerId, Cursor, Group, Name, Names, Part, Pending, id_in};
-use crate::replica::limits::allow_reserve;
+use crate::replica::consumer_groups::{ConsumerId, Cursor, Group, Name, Names, Part, Pending, id_in};
+use crate::replica::error::CacheError;
+use crate::replica::state::limits::allow_reserve;
 
 /// The approximate memory size of a pending entry, and of a group or a consumer besides its name.
 pub(crate) const GROUP_ITEM_BYTES: usize = 160;

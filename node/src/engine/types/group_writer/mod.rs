@@ -1,4 +1,4 @@
-//! Changes to the [consumer groups](crate::groups) of a stream.
+//! Changes to the [consumer groups](crate::replica::consumer_groups) of a stream.
 
 #[cfg(feature = "redis")]
 mod commands;
@@ -10,8 +10,8 @@ use rumour_crdt::{ActorId, Kind, Stream, StreamId};
 #[cfg(feature = "redis")]
 pub(crate) use self::commands::GROUP_ITEM_BYTES;
 use crate::engine::{Editor, Writer};
-use crate::error::CacheError;
-use crate::groups::{Consumer, Cursor, Group, Names, Part, Pending};
+use crate::replica::consumer_groups::{Consumer, Cursor, Group, Names, Part, Pending};
+use crate::replica::error::CacheError;
 
 /// A group without rivals, while it is being changed. A command calls `check_room` before adding to it.
 pub(crate) struct GroupWriter<'w, 'a> {

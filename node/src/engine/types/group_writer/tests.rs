@@ -4,8 +4,8 @@ use super::commands::{IN_PLACE_ENTRIES_LIMIT, IN_PLACE_NAME_BYTES_LIMIT};
 use super::*;
 use crate::engine::Engine;
 use crate::engine::testing::engines;
-use crate::groups::{ConsumerId, WriterPosition};
-use crate::services::replication::testing::Wire;
+use crate::protocols::replication::testing::Wire;
+use crate::replica::consumer_groups::{ConsumerId, WriterPosition};
 
 const KEY: &[u8] = b"jobs";
 

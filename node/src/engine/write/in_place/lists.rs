@@ -5,7 +5,7 @@ use rumour_crdt::{Element, List, PayloadRef, Position, Selection};
 use super::EDIT_BYTES_LIMIT;
 use crate::engine::types::positioned_bytes;
 use crate::engine::{End, Engine};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 impl End {
     /// Iterates over all elements of a list, starting at this end.
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::{engine_at, engines};
-    use crate::services::replication::testing::Wire;
+    use crate::protocols::replication::testing::Wire;
 
     const KEY: &[u8] = b"list";
 

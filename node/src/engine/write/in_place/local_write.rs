@@ -7,7 +7,7 @@ use crate::engine::Engine;
 use crate::engine::write::WriteEffect;
 use crate::replica::Replica;
 use crate::replica::outbox::OutboundChange;
-use crate::store::{InPlaceChange, Rewrite, SmallRecord};
+use crate::replica::store::{InPlaceChange, Rewrite, SmallRecord};
 
 /// A write that needs no draft if the key is small and only this node has written it.
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ struct LocalWrite<'a, 'w> {
 }
 
 impl Engine {
-    /// Changes a key as [`Store::rewrite`](crate::store::Store::rewrite) does, and finishes the write. `write` is
+    /// Changes a key as [`Store::rewrite`](crate::replica::store::Store::rewrite) does, and finishes the write. `write` is
     /// called unless the `shortcut` applies. Returns `None` if the change takes a [`Writer`](crate::engine::Writer).
     pub(super) fn rewrite(
         &self,

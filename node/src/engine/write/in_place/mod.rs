@@ -20,10 +20,10 @@ use super::WriteEffect;
 use super::editor::Editor;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Engine, Ttl};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 use crate::replica::outbox::INLINE_BYTES_LIMIT;
 #[cfg(feature = "redis")]
-use crate::store::Rewrite;
+use crate::replica::store::Rewrite;
 use local_write::{Rewritten, Shortcut};
 
 /// Maximum size of the elements of an edit in place, in bytes. Its record takes about as much.

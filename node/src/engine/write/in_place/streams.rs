@@ -5,7 +5,7 @@ use rumour_crdt::{Stream, StreamId};
 use super::EDIT_BYTES_LIMIT;
 use crate::engine::types::positioned_bytes;
 use crate::engine::{Editor, Engine, GroupWriter, StreamMetadata};
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 /// The most entries that an addition in place trims. A write record has room for their names.
 const TRIMMED_LIMIT: usize = 100;

@@ -6,7 +6,7 @@ use super::*;
 use crate::engine::SetExpiry;
 use crate::engine::testing::engine_at;
 use crate::replica::Replica;
-use crate::store::{Applied, Delivery, EntrySender};
+use crate::replica::store::{Applied, Delivery, EntrySender};
 
 const NOW_MS: u64 = 1_000_000;
 const KEYS: [(&[u8], Kind); 5] = [

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rumour_crdt::{Amount, Contents, Data, Entry, Kind, Lattice, Origin};
 
 use super::Writer;
-use crate::error::CacheError;
+use crate::replica::error::CacheError;
 
 impl Writer<'_> {
     /// Adds to the key's integer, and returns the result. A missing key counts as zero.

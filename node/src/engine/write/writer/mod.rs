@@ -12,14 +12,14 @@ use rumour_crdt::{ActorId, Body, Contents, DeferredDots, Entry, Kind, Stamp, Tag
 
 use super::elements::{ChangeRecord, Elements, Projection};
 use crate::base::database::database_of;
-use crate::caching::namespace::KeyRules;
 use crate::engine::{SetExpiry, View};
-use crate::error::CacheError;
 use crate::replica::Replica;
 use crate::replica::clock::NodeClock;
-use crate::replica::limits::WriteLimits;
+use crate::replica::error::CacheError;
+use crate::replica::namespace::KeyRules;
 use crate::replica::outbox::OutboundChange;
-use crate::store::{Held, ReplacedDots, Store};
+use crate::replica::state::limits::WriteLimits;
+use crate::replica::store::{Held, ReplacedDots, Store};
 pub(in crate::engine) use counters::{float_amount, integer_total};
 
 /// Exclusive access to a key while it is being changed. No reader sees an intermediate state, and the changes

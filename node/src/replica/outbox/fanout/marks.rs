@@ -7,8 +7,8 @@ use rumour_transport::NodeId;
 
 use super::Fanout;
 use crate::cluster::slot_runs::SlotRuns;
-use crate::progress::Mark;
 use crate::replica::outbox::routing::Routing;
+use crate::replica::progress::Mark;
 
 impl Fanout {
     /// Offers every queue a mark before which all writes were queued. `latest` returns the sequence number of this

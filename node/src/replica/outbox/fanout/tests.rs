@@ -4,8 +4,8 @@ use super::*;
 use crate::base::consistency::Consistency;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
-use crate::progress::Mark;
 use crate::replica::outbox::{HandoffStatus, OutboundChange};
+use crate::replica::progress::Mark;
 
 /// Returns a fanout of node 3 with room for one key per peer, and its queues for nodes 1 and 2.
 fn routed(routes: Routes) -> (Fanout, [Arc<PeerQueue>; 2]) {

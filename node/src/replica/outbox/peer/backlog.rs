@@ -8,7 +8,7 @@ use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
 use super::{AckTracker, Behind, HandoffStatus, Outbox};
-use crate::progress::Mark;
+use crate::replica::progress::Mark;
 
 /// The number of unsent records that a link may have although it keeps up.
 const USUAL_BACKLOG: usize = 512;

@@ -10,7 +10,7 @@ use rumour_crdt::Hlc;
 use serde::{Deserialize, Serialize};
 
 use super::{AckTracker, Outbox};
-use crate::progress::Transfer;
+use crate::replica::progress::Transfer;
 
 /// Identifies one encoding of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

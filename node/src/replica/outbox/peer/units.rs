@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rumour_crdt::Stamp;
 
 use super::{Outbox, PAYLOADS_BYTES_LIMIT, Priority};
-use crate::config::HANDED_KEYS_LIMIT;
+use crate::replica::config::HANDED_KEYS_LIMIT;
 use crate::replica::outbox::log::Pending;
 
 /// The number of frames in a row that a peer may reject. It must merge what it can of the next.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
-use crate::progress::Mark;
 use crate::replica::outbox::log::FULL_RECORDS;
 use crate::replica::outbox::record::DELTA;
+use crate::replica::progress::Mark;
 
 const WINDOW: SendWindow = SendWindow { frames: 2, full_frames: 8, may_gather: true, rtt: Duration::ZERO };
 const PEER: u64 = 1;

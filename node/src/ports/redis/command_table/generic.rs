@@ -1,0 +1,222 @@
+//! Commands for keys of any type.
+
+use super::common::{
+    ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, has_expiry_condition, help, writes_later_keys,
+};
+use super::cost;
+use crate::ports::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
+use crate::ports::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, MOVES_VALUE, READONLY, WRITE};
+use crate::ports::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse, TargetDatabase};
+use crate::ports::redis::commands::generic::sort::options::{destination_position, pattern_option};
+use crate::ports::redis::commands::generic::{
+    copy, del, exists, expire, key_type, object, randomkey, rename, scan, sort,
+};
+
+const SORT: &str = "O(N log N + M * G) for N elements, M of them in the result, and G patterns.";
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command::new("copy", -3, WRITE | DENYOOM, KEYSPACE)
+        .doc("generic", "6.2.0", cost::COPY, "Duplicates a key with its expiry and tags.")
+        .keys(Keys::TWO)
+        .stores_result()
+        .key_use(writes_later_keys)
+        .decides()
+        .target_database(TargetDatabase::InOption)
+        .event(|_, _| "copy_to")
+        .run(copy::copy),
+    Command::new("del", -2, WRITE, KEYSPACE)
+        .doc("generic", "1.0.0", cost::DELETE, "Deletes keys and returns how many existed.")
+        .keys(Keys::ALL)
+        .tips(&[MULTI_SHARD, SUM])
+        .deletes()
+        .source_use(SourceUse::Delete)
+        .run(del::del),
+    Command::new("exists", -2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "1.0.0", cost::KEYS, "Counts the given keys that exist, repeats included.")
+        .keys(Keys::ALL)
+        .tips(&[MULTI_SHARD, SUM])
+        .counts_keys()
+        .run(exists::exists),
+    Command::new("expire", -3, WRITE | FAST, KEYSPACE)
+        .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
+        .keys(Keys::ONE)
+        .asks_owners()
+        .decides_if(has_expiry_condition)
+        .run(expire::expire),
+    Command::new("expireat", -3, WRITE | FAST, KEYSPACE)
+        .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
+        .keys(Keys::ONE)
+        .asks_owners()
+        .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
+        .run(expire::expireat),
+    Command::new("expiretime", 2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix seconds.")
+        .keys(Keys::ONE)
+        .run(expire::expiretime),
+    Command::new("keys", 2, READONLY, KEYSPACE | DANGEROUS)
+        .doc("generic", "1.0.0", cost::NODE_KEYS, "Lists the cluster's keys that match a glob pattern.")
+        .tips(&[ALL_SHARDS, UNORDERED])
+        .run(scan::keys),
+    Command::new("move", 3, WRITE | FAST | MOVES_VALUE, KEYSPACE)
+        .doc("generic", "1.0.0", cost::COPY, "Transfers a key to another database, unless it exists there.")
+        .keys(Keys::ONE)
+        // The rewrite replaces the target database's index with the key's name in that database.
+        .rewritten_keys(Keys::TWO)
+        .exclusive()
+        .returns_content()
+        .decides()
+        .target_database(TargetDatabase::InArgument)
+        .event(|_, at| ["move_from", "move_to"][at.min(1)])
+        .run(rename::move_key),
+    Command::new("object", -2, 0, 0)
+        .doc("generic", "2.2.3", cost::BY_SUBCOMMAND, "Inspects how a key is stored and used.")
+        .containing(OBJECT),
+    Command::new("persist", 2, WRITE | FAST, KEYSPACE)
+        .doc("generic", "2.2.0", cost::CONSTANT, "Stops a key from expiring.")
+        .keys(Keys::ONE)
+        .asks_owners()
+        .run(expire::persist),
+    Command::new("pexpire", -3, WRITE | FAST, KEYSPACE)
+        .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
+        .keys(Keys::ONE)
+        .asks_owners()
+        .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
+        .run(expire::pexpire),
+    Command::new("pexpireat", -3, WRITE | FAST, KEYSPACE)
+        .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
+        .keys(Keys::ONE)
+        .asks_owners()
+        .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
+        .run(expire::pexpireat),
+    Command::new("pexpiretime", 2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix milliseconds.")
+        .keys(Keys::ONE)
+        .run(expire::pexpiretime),
+    Command::new("pttl", 2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "2.6.0", cost::CONSTANT, "Returns the milliseconds left until a key expires.")
+        .keys(Keys::ONE)
+        .tips(&[UNSTABLE])
+        .run(expire::pttl),
+    Command::new("randomkey", 1, READONLY, KEYSPACE)
+        .doc(
+            "generic",
+            "1.0.0",
+            "O(1), but up to O(N) if few of the node's N keys are in this database.",
+            "Picks a key of the selected database at random.",
+        )
+        .tips(&[ALL_SHARDS, UNSTABLE])
+        .run(randomkey::randomkey),
+    Command::new("rename", 3, WRITE | MOVES_VALUE, KEYSPACE)
+        .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, replacing any key of that name.")
+        .keys(Keys::TWO)
+        .exclusive()
+        .key_use(|_, at| KeyUse::written(at == 0))
+        .decides()
+        .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
+        .run(rename::rename),
+    Command::new("renamenx", 3, WRITE | FAST | MOVES_VALUE, KEYSPACE)
+        .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, unless that name is taken.")
+        .keys(Keys::TWO)
+        .exclusive()
+        .key_use(|_, at| KeyUse::written(at == 0))
+        .decides()
+        .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
+        .run(rename::renamenx),
+    Command::new("scan", -2, READONLY, KEYSPACE)
+        .doc(
+            "generic",
+            "2.8.0",
+            "O(C) per call for COUNT C. The call that enters a large slot also sorts its key hashes.",
+            "Lists the cluster's keys page by page.",
+        )
+        .tips(&[UNSTABLE, "request_policy:special"])
+        .run(scan::scan),
+    Command::new("sort", -2, WRITE | DENYOOM | MOVABLE_KEYS, SET | SORTED_SET | LIST | DANGEROUS)
+        .doc(
+            "generic",
+            "1.0.0",
+            SORT,
+            "Orders a collection by its elements or by other keys, and can store the result.",
+        )
+        .keys(Keys::ONE)
+        .extra_key_positions(destination_position)
+        .pattern_option(pattern_option)
+        .stores_result()
+        .reads_before(|_, _| 1)
+        .key_use(writes_later_keys)
+        // `STORE` writes a list.
+        .always_routed()
+        .event(|_, _| "sortstore")
+        .run(sort::sort),
+    Command::new("sort_ro", -2, READONLY | MOVABLE_KEYS, SET | SORTED_SET | LIST | DANGEROUS)
+        .doc("generic", "7.0.0", SORT, "Orders a collection by its elements or by other keys.")
+        .keys(Keys::ONE)
+        .extra_key_positions(|_| 0..0)
+        .pattern_option(pattern_option)
+        // The primary holds the keys that share a hash tag with the sorted key, and this node may not.
+        .decides_if(|args| pattern_option(args).is_some())
+        .run(sort::sort_ro),
+    Command::new("touch", -2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "3.2.1", cost::KEYS, "Marks keys as used and counts those that exist.")
+        .keys(Keys::ALL)
+        .tips(&[MULTI_SHARD, SUM])
+        .counts_keys()
+        .run(exists::exists),
+    Command::new("ttl", 2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "1.0.0", cost::CONSTANT, "Returns the seconds left until a key expires.")
+        .keys(Keys::ONE)
+        .tips(&[UNSTABLE])
+        .run(expire::ttl),
+    Command::new("type", 2, READONLY | FAST, KEYSPACE)
+        .doc("generic", "1.0.0", cost::CONSTANT, "Returns which data type a key holds.")
+        .keys(Keys::ONE)
+        .reads_metadata()
+        .run(key_type::kind),
+    Command::new("unlink", -2, WRITE | FAST, KEYSPACE)
+        .doc("generic", "4.0.0", cost::DELETE, "Deletes keys exactly as DEL does.")
+        .keys(Keys::ALL)
+        .tips(&[MULTI_SHARD, SUM])
+        .deletes()
+        .source_use(SourceUse::Delete)
+        .run(del::del),
+];
+
+const OBJECT: &[Command] = &[
+    Command::new("object|encoding", 3, READONLY, KEYSPACE)
+        .doc(
+            "generic",
+            "2.2.3",
+            "O(1): at most a few hundred elements are inspected.",
+            "Names the encoding that Redis would use for the value.",
+        )
+        .keys(Keys::SECOND)
+        .tips(&[UNSTABLE])
+        .reads_metadata()
+        .strong_use(StrongUse::Refused)
+        .run(object::encoding),
+    Command::new("object|freq", 3, READONLY, KEYSPACE)
+        .doc("generic", "2.2.3", cost::CONSTANT, "Returns a key's use count under allkeys-lfu.")
+        .keys(Keys::SECOND)
+        .tips(&[UNSTABLE])
+        .reads_metadata()
+        .strong_use(StrongUse::Refused)
+        .run(object::freq),
+    help("object|help", KEYSPACE),
+    Command::new("object|idletime", 3, READONLY, KEYSPACE)
+        .doc("generic", "2.2.3", cost::CONSTANT, "Returns the seconds since this node last used a key.")
+        .keys(Keys::SECOND)
+        .tips(&[UNSTABLE])
+        .reads_metadata()
+        .strong_use(StrongUse::Refused)
+        .run(object::idletime),
+    Command::new("object|refcount", 3, READONLY, KEYSPACE)
+        .doc("generic", "2.2.3", cost::CONSTANT, "Returns 1 for any key that exists.")
+        .keys(Keys::SECOND)
+        .tips(&[UNSTABLE])
+        .reads_metadata()
+        .strong_use(StrongUse::Refused)
+        .run(object::refcount),
+];

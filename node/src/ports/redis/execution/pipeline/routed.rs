@@ -1,0 +1,484 @@
+//! Requests that wait for a primary: holding them, routing them, and relaying their replies.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rumour_transport::Peer;
+use tokio::time::Instant;
+
+use super::receipts::ReceiptDraft;
+use super::turns::may_change_any_key;
+use super::{Batch, Pipeline};
+use crate::base::execution_lock::ExecutionGuard;
+use crate::cluster::slot::slot_of;
+use crate::engine::Engine;
+use crate::ports::redis::command::{Command, Control, category, flag};
+use crate::ports::redis::command_table::COMMANDS;
+#[cfg(feature = "scripts")]
+use crate::ports::redis::commands::scripts::keep_source;
+use crate::ports::redis::execution::databases::in_database;
+use crate::ports::redis::execution::executor::Executor;
+use crate::ports::redis::execution::fetched_keys::FetchedKeys;
+use crate::ports::redis::execution::job_options::JobOptions;
+use crate::ports::redis::execution::plan::Plan;
+use crate::ports::redis::execution::route_choice::{bypasses_primary, routed_slot, runs_at_receiver};
+use crate::ports::redis::execution::transaction::Transaction;
+use crate::ports::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
+use crate::ports::redis::server_state::RedisStats;
+use crate::ports::redis::session::ForwardedTracking;
+use crate::protocols::forwarding::UNDECLARED_SLOT;
+use crate::protocols::routing::{Capability, HOLD_LIMIT, Job, JobResult, Mandate, Primary, TermGuard};
+use crate::replica::error::CacheError;
+
+/// The maximum number of requests that are routed together.
+const HELD_LIMIT: usize = 1024;
+
+/// The routing state of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Routing {
+    /// The requests that were read but not executed, oldest first. Their keys have the database's prefix.
+    pub(super) held: VecDeque<OwnedArgs>,
+    /// Since when the oldest request has waited for a primary.
+    held_since: Option<Instant>,
+    /// If another node routed the requests, the slot that this node must lead to execute them.
+    pub(super) routed_for: Option<u16>,
+    /// If those requests may write, their next receipt. Each batch is then one unit.
+    pub(super) receipt: Option<Box<ReceiptDraft>>,
+    /// The slot that this node was last found to lead in this batch, or `None` for all, and for which commands.
+    pub(super) led: Option<(Option<u16>, Capability)>,
+    /// Delays a handover until the end of the batch, and until its messages are delivered.
+    pub(super) term: Option<TermGuard>,
+    /// The mandate of the oldest routed request whose reply is not confirmed yet.
+    mandate: Option<Mandate>,
+    /// Whether the replies must wait until the other nodes have what they show.
+    needs_barrier: bool,
+    has_written: bool,
+    /// Whether a reply of this batch may show another connection's write that is not queued for the peers yet.
+    pub(super) shows_unqueued: bool,
+    /// Whether a reply may show any key, even one that is read after the batch.
+    shows_any_key: bool,
+}
+
+impl Routing {
+    pub(super) fn drop_held(&mut self) {
+        self.held.clear();
+        self.held_since = None;
+    }
+
+    /// Forgets the mandate at the end of a batch, unless its replies must be confirmed.
+    #[inline]
+    pub(super) fn keep_mandate_if_needed(&mut self, engine: &Engine) {
+        if self.mandate.is_some() && !self.needs_barrier {
+            self.needs_barrier = engine.routing().may_outrun_majority();
+            self.mandate.take_if(|_| !self.needs_barrier);
+        }
+    }
+}
+
+impl Pipeline {
+    pub(super) fn slot_of(&self, args: Args<'_>) -> Option<(&'static Command, u16)> {
+        let command = COMMANDS.named(args)?;
+        let executor = &self.executor;
+        let slot = self.routing.routed_for;
+        Some((
+            command,
+            slot.or_else(|| routed_slot(&executor.session, &executor.transaction, command, args))?,
+        ))
+    }
+
+    /// Returns what a primary must be able to execute for a request, including the transaction that it ends.
+    fn capability_for(&self, command: &'static Command) -> Capability {
+        let queued = self.executor.transaction.open().into_iter().flat_map(Transaction::queued);
+        let mut commands = queued.map(|queued| queued.command).chain([command]);
+        let has_script = commands.any(|command| command.categories & category::SCRIPTING != 0);
+        if has_script { Capability::Scripts } else { Capability::Commands }
+    }
+
+    fn primary(&self, command: &'static Command, slot: u16) -> Primary {
+        self.executor.session.engine.routing().primary_for(slot, self.capability_for(command))
+    }
+
+    /// Returns whether this node may execute a request now. It must then do so within the current batch.
+    pub(in crate::ports::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
+        self.executor.session.is_routed = false;
+        if let Some(requests) = &self.for_peer {
+            return requests.admits(&self.executor, args);
+        }
+        if !self.executor.session.engine.needs_primary() && self.routing.routed_for.is_none() {
+            return true;
+        }
+        let Some((command, slot)) = self.slot_of(args) else { return self.runs_unrouted(args) };
+        let needed = self.capability_for(command);
+        // The guard of the term keeps the slot here until the batch ends.
+        if self.routing.led != Some((None, needed)) && self.routing.led != Some((Some(slot), needed)) {
+            let Primary::Here(term) = self.primary(command, slot) else { return false };
+            self.routing.led = Some(((!term.has_all_slots).then_some(slot), needed));
+            self.routing.mandate.get_or_insert(term.mandate);
+            self.routing.term.get_or_insert(term);
+        }
+        let writes = command.may_write() || command.is(Control::Exec);
+        self.routing.has_written |= writes;
+        self.routing.needs_barrier |= writes;
+        self.routing.held_since = None;
+        self.executor.session.is_routed = true;
+        true
+    }
+
+    /// Like [`runs_here`](Self::runs_here), for a request without a primary. One that may not run is refused by
+    /// [`route`](Self::route).
+    fn runs_unrouted(&mut self, args: Args<'_>) -> bool {
+        let session = &self.executor.session;
+        let Some(command) = COMMANDS.named(args) else { return true };
+        let is_bypassing = bypasses_primary(session, command, args);
+        if is_bypassing && session.engine.routing().is_cut_off() {
+            return false;
+        }
+        // Later commands may go to any primary, so all nodes must have these writes.
+        self.routing.needs_barrier |= is_bypassing || command.has(flag::FLUSHES);
+        true
+    }
+
+    /// Makes the reply to a routed request wait if it shows a write that a crash of this node could still lose.
+    pub(super) fn note_routed_read(&mut self, args: Args<'_>) {
+        let engine = &self.executor.session.engine;
+        let Some(command) = COMMANDS.named(args) else { return };
+        let routing = &mut self.routing;
+        if command.reads_unnamed_keys(args) {
+            routing.shows_any_key = true;
+            routing.needs_barrier = true;
+        }
+        let keys = || command.key_args(args);
+        routing.shows_unqueued = routing.shows_unqueued || keys().any(|key| engine.has_unqueued_change(key));
+        routing.needs_barrier =
+            routing.needs_barrier || routing.shows_unqueued || keys().any(|key| engine.is_replicating(key));
+    }
+
+    /// Counts a routed request, before it is executed, if some of its keys have another primary.
+    pub(super) fn count_if_spanning(&self, args: Args<'_>) {
+        let Executor { session, transaction, .. } = &self.executor;
+        let queued = transaction.open().into_iter().flat_map(Transaction::queued);
+        let own = COMMANDS.named(args).map(|command| (command, args));
+        let requests = queued.map(|queued| (queued.command, queued.args.args())).chain(own);
+        let watched = transaction.watched_keys().filter(|_| transaction.open().is_some());
+        let slots = requests.flat_map(|(command, args)| command.key_args(args).map(slot_of));
+        session.engine.routing().count_if_spanning(slots.chain(watched.map(|key| slot_of(key))));
+    }
+
+    /// Holds a request that cannot run now.
+    pub(super) fn hold(&mut self, request: OwnedArgs) {
+        self.fetched = FetchedKeys::default();
+        self.routing.held.push_front(request);
+    }
+
+    /// Also holds the routed requests that follow, so that they share one round trip.
+    pub(super) fn hold_following(&mut self, parser: &mut Parser, input: &mut BytesMut) {
+        let may_follow = |args: Args<'_>| {
+            COMMANDS.named(args).is_some_and(|command| !command.never_queued && !command.has(flag::BLOCKING))
+        };
+        // An owner may have executed the requests of an open window.
+        if self.window.is_open()
+            || !self.has_client()
+            || !self.routing.held.iter().all(|held| may_follow(held.args()))
+        {
+            return;
+        }
+        while self.routing.held.len() < HELD_LIMIT {
+            parser.look_ahead(input, true);
+            let Some(args) = parser.ahead(input).next().filter(|args| may_follow(*args)) else { return };
+            let Ok(rewritten) = in_database(args, self.executor.session.database) else { return };
+            let request = rewritten.unwrap_or_else(|| args.to_owned());
+            if self.slot_of(request.args()).is_none() {
+                return;
+            }
+            self.routing.held.push_back(request);
+            // The request was just read ahead, so this cannot fail.
+            let _ = parser.next(input, true);
+        }
+    }
+
+    /// Executes the oldest held request if this node has become its primary. Otherwise ends the batch.
+    pub(super) fn resume(
+        &mut self,
+        request: OwnedArgs,
+        output: &mut BytesMut,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> Option<Batch> {
+        let args = request.args();
+        if self.routing.receipt.is_some() && self.needs_own_receipt(args) {
+            self.routing.held.push_front(request);
+            let is_unconfirmed = self.executor.session.engine.is_unconfirmed();
+            return Some(if is_unconfirmed { Batch::Unconfirmed } else { Batch::Full });
+        }
+        let tried = self.tried;
+        let plan = self.plan_attempt(args);
+        if matches!(plan, Plan::Route | Plan::FetchScripts) {
+            self.hold(request);
+            return matches!(plan, Plan::Route).then_some(Batch::Routed);
+        }
+        if matches!(plan, Plan::Forward) {
+            self.hold(request);
+            return Some(Batch::Forwarded);
+        }
+        if !self.enter_keys(args) {
+            self.tried = tried;
+            self.hold(request);
+            return Some(Batch::Reserved);
+        }
+        if let Plan::Fetch(pending) = plan {
+            self.pending = Some(pending);
+            return Some(Batch::LacksKeys);
+        }
+        (!self.run(args, None, output, guard)).then_some(Batch::LacksKeys)
+    }
+
+    /// Returns whether the replies must not be sent before [`pass_barrier`](Self::pass_barrier).
+    #[inline]
+    pub(crate) fn needs_barrier(&self) -> bool {
+        self.routing.needs_barrier || self.executor.session.outgoing.is_awaited()
+    }
+
+    /// Waits until the other nodes have the writes and the messages that the replies in `output` show. Returns
+    /// `false` if another primary may have taken over. The replies are then dropped, and the connection must close.
+    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) -> bool {
+        if self.executor.session.outgoing.is_awaited() {
+            self.executor.session.settle_messages(output).await;
+            self.routing.term = None;
+        }
+        if !self.routing.needs_barrier {
+            return true;
+        }
+        let routing = self.executor.session.engine.routing();
+        if std::mem::take(&mut self.routing.has_written) {
+            routing.count_writes();
+        }
+        if self.routing.shows_any_key {
+            routing.await_logged().await;
+        }
+        match self.routing.mandate {
+            Some(mandate) if !routing.confirm(mandate).await => {
+                output.clear();
+                self.executor.session.closing = true;
+                return false;
+            }
+            Some(_) => {}
+            None => routing.barrier().await,
+        }
+        // A deferred reply may write too, so the barrier is passed again after it.
+        self.routing.needs_barrier = self.executor.session.deferred.is_some();
+        self.routing.shows_any_key &= self.routing.needs_barrier;
+        self.routing.mandate.take_if(|_| !self.routing.needs_barrier);
+        true
+    }
+
+    /// Makes one attempt to have the held requests executed by their primary. `is_gone` returns whether the
+    /// client has closed the connection.
+    pub(super) async fn route(&mut self, output: &mut BytesMut, is_gone: impl Fn() -> bool) {
+        let routing = self.executor.session.engine.routing().clone();
+        self.has_fetched_scripts = false;
+        let Some(first) = self.routing.held.pop_front() else { return };
+        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT
+            || routing.is_cut_off();
+        if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
+            return;
+        }
+        // A stopping node could not wait for the reply.
+        let is_stopping =
+            self.executor.session.engine.check_serving().err().filter(|it| *it == CacheError::Closed);
+        let refused = self.executor.admit(first.args()).err().or(is_stopping.map(CommandError::from));
+        if let Some(error) = refused.or(is_overdue.then_some(CommandError::NoPrimary)) {
+            self.routing.held_since.take_if(|_| self.routing.held.is_empty());
+            return self.refuse(first.args(), error, output);
+        }
+        let slot = self.slot_of(first.args());
+        self.routing.held.push_front(first);
+        let Some((command, slot)) = slot else { return };
+        let has_progressed = match self.primary(command, slot) {
+            Primary::Here(_) => true,
+            Primary::Other(primary) => self.route_to(&primary, slot, output, is_gone).await,
+            Primary::Undecided => false,
+        };
+        if !has_progressed {
+            self.note_handover(slot);
+            routing.await_change().await;
+            let waited = self.routing.held_since.map_or(Duration::ZERO, |since| since.elapsed());
+            self.yield_to_turns(command, waited).await;
+            self.time_out_held_attempt(output);
+        }
+    }
+
+    /// Routes the leading requests that share a primary. Returns whether any was answered.
+    async fn route_to(
+        &mut self,
+        primary: &Peer,
+        slot: u16,
+        output: &mut BytesMut,
+        is_gone: impl Fn() -> bool,
+    ) -> bool {
+        let (mut job, count, only_reads) = self.job(primary, slot);
+        let slots = self.held_slots(count);
+        let visit = self.executor.session.engine.enter_primary(primary, slots).await;
+        self.close_if_paused();
+        self.close_if_abandoned(is_gone);
+        if self.executor.session.closing || !primary.is_open() {
+            return false;
+        }
+        let routing = self.executor.session.engine.routing().clone();
+        let mut tracking = self.begin_tracking(count);
+        let began = Instant::now();
+        let sent = (!only_reads).then(|| routing.take_lane());
+        job.extension.id = sent.as_ref().map(|sent| sent.id);
+        let outcome = routing.route(primary, job).await;
+        routing.count_routed(&outcome);
+        let result = match (outcome, sent) {
+            (Ok(result), _) => result,
+            (Err(_), None) => return false,
+            (Err(_), Some(sent)) => {
+                self.note_handover(slot);
+                Box::pin(self.recover(&sent, slot, count)).await
+            }
+        };
+        let executed = result.executed;
+        if !only_reads && executed > 0 {
+            self.executor.session.written_at.insert(primary.node().clone());
+            self.executor.session.engine.remember(|| slot);
+            self.executor.session.engine.forwarding().note_routed_writes(primary, &visit);
+        }
+        drop(visit);
+        let rest = self.relay_job(result, count, began, &mut tracking, output);
+        self.executor.session.finish_forwarded(tracking, &rest).await;
+        if self.executor.session.closing {
+            self.routing.drop_held();
+            self.end_blocking();
+            return true;
+        }
+        executed > 0
+    }
+
+    /// Answers those of the first `count` held requests that another node has executed. Returns what follows their replies.
+    pub(super) fn relay_job(
+        &mut self,
+        JobResult { executed, watched, hits, misses, replies, .. }: JobResult,
+        count: usize,
+        began: Instant,
+        tracking: &mut ForwardedTracking,
+        output: &mut BytesMut,
+    ) -> Bytes {
+        let stats = &self.executor.session.server.stats;
+        RedisStats::add(&stats.keyspace_hits, hits);
+        RedisStats::add(&stats.keyspace_misses, misses);
+        self.executor.transaction.adopt_watched(watched);
+        let mut rest = &replies[..];
+        for _ in 0..count.min(executed as usize) {
+            let reply = split_reply(&mut rest);
+            let start = output.len();
+            if let Some(request) = self.routing.held.pop_front() {
+                if count == 1 {
+                    self.log_if_slow(request.args(), began.elapsed());
+                }
+                self.executor.relay(
+                    request.args(),
+                    reply,
+                    tracking,
+                    &mut Reply::new(output, self.executor.session.protocol),
+                );
+                self.spans.execute(output, start);
+                self.judge_attempt(output, start);
+                self.note_unconfirmed(None, start..output.len());
+            }
+            self.routing.held_since = None;
+        }
+        replies.slice_ref(rest)
+    }
+
+    /// Returns the slots that the first `count` held requests may use.
+    fn held_slots(&mut self, count: usize) -> Vec<u16> {
+        let Executor { transaction, finder, .. } = &mut self.executor;
+        let mut slots = Vec::with_capacity(count);
+        for args in self.routing.held.iter().take(count).map(OwnedArgs::args) {
+            let plain = finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
+            let Some(command) = plain.or_else(|| COMMANDS.named(args)) else { continue };
+            slots.extend(transaction.keys_of(command, args).into_iter().map(slot_of));
+            if transaction.executed_by(command, args).any(|(command, args)| may_change_any_key(command, args))
+            {
+                slots.push(UNDECLARED_SLOT);
+            }
+        }
+        slots
+    }
+
+    /// Prepares the client's tracking for a job of the first `count` held requests.
+    pub(super) fn begin_tracking(&self, count: usize) -> ForwardedTracking {
+        let Executor { session, transaction, .. } = &self.executor;
+        let queued = transaction.open().into_iter().flat_map(Transaction::queued).map(|queued| &queued.args);
+        let written = queued.chain(self.routing.held.iter().take(count)).flat_map(|request| {
+            let command = COMMANDS.named(request.args()).filter(|command| command.may_write());
+            command.into_iter().flat_map(move |command| command.key_args(request.args()))
+        });
+        session.begin_forwarded(written)
+    }
+
+    /// Returns the job for the leading requests that share a primary, their number, and whether they only read.
+    fn job(&mut self, primary: &Peer, slot: u16) -> (Job, usize, bool) {
+        let mut commands = BytesMut::new();
+        let mut count = 0;
+        let mut only_reads = true;
+        let held = std::mem::take(&mut self.routing.held);
+        // The commands of a transaction or a script are checked against the user's permissions as they run.
+        let mut needs_user = self.executor.transaction.open().is_some();
+        if self.executor.transaction.open().is_some() {
+            only_reads = self.encode_transaction(&mut commands);
+            count = 1;
+        }
+        for args in held.iter().skip(count).map(OwnedArgs::args) {
+            let Some((command, own)) = self.slot_of(args) else { break };
+            let needed = self.capability_for(command);
+            let shares_primary = own == slot && needed == Capability::Commands
+                || self.executor.session.engine.routing().is_primary(primary.node(), own, needed);
+            if count > 0 && (!shares_primary || self.executor.admit(args).is_err()) {
+                break;
+            }
+            args.encode(&mut commands);
+            #[cfg(feature = "scripts")]
+            keep_source(&self.executor.session, command, args);
+            only_reads &= !command.may_write();
+            needs_user |= command.categories & category::SCRIPTING != 0;
+            count += 1;
+        }
+        self.routing.held = held;
+        let mut job = Job { slot, commands: commands.freeze(), ..self.empty_job(needs_user) };
+        job.extension.waiter = self.turns.ticket;
+        (job, count, only_reads)
+    }
+
+    /// Appends the queued commands that another node executes. Returns whether they only read.
+    pub(super) fn encode_transaction(&self, commands: &mut BytesMut) -> bool {
+        let mut only_reads = true;
+        for queued in self.executor.transaction.open().into_iter().flat_map(Transaction::queued) {
+            let args = queued.args.args();
+            #[cfg(feature = "scripts")]
+            keep_source(&self.executor.session, queued.command, args);
+            if !runs_at_receiver(queued.command, args) {
+                args.encode(commands);
+                only_reads &= !queued.command.may_write();
+            }
+        }
+        only_reads
+    }
+
+    /// Returns a job with the state of the connection, and without commands.
+    pub(super) fn empty_job(&self, needs_user: bool) -> Job {
+        let Executor { session, transaction, .. } = &self.executor;
+        let levels = session.engine.levels();
+        Job {
+            kind: JobOptions::kind_for(session, needs_user),
+            database: session.database,
+            resp3: session.protocol == Protocol::Resp3,
+            read: levels.read,
+            write: levels.write,
+            transaction: transaction.open().map(|_| transaction.watched_versions()),
+            user: (needs_user && !session.user.allows_all()).then(|| session.user.described()),
+            ..Job::default()
+        }
+    }
+}

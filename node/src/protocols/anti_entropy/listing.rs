@@ -1,0 +1,134 @@
+//! Compares all keys of some slots one by one. Used when most of the keys differ.
+
+use std::collections::VecDeque;
+
+use rumour_crdt::reconcile::Position;
+
+use super::exchange::Exchange;
+use super::messages::SyncReply;
+use super::{OUT_OF_ORDER, SyncRequest};
+use crate::cluster::slot::SLOTS;
+use crate::replica::Replica;
+
+/// Maximum number of slots in one listing request.
+const SLOTS_LIMIT: usize = 1024;
+
+/// The state of a key listing.
+pub(super) struct Listing {
+    /// Slots that have not been requested yet.
+    slots: VecDeque<u16>,
+    /// The request in flight.
+    asked: Option<Part>,
+    /// The remainder that did not fit into the latest reply.
+    rest: Option<Part>,
+}
+
+/// The slots of one request, and the position to start from.
+struct Part {
+    slots: Vec<u16>,
+    from: Position,
+}
+
+impl Listing {
+    /// Creates a listing of `slots`, which must be sorted.
+    pub(super) fn new(slots: &[u16]) -> Self {
+        Self { slots: slots.iter().copied().collect(), asked: None, rest: None }
+    }
+
+    /// Returns whether more keys remain to be listed.
+    pub(super) fn goes_on(&self) -> bool {
+        self.asked.is_some() || self.rest.is_some() || !self.slots.is_empty()
+    }
+
+    /// Returns the next request, or `None` if one is in flight or all slots have been listed.
+    pub(super) fn request(&mut self) -> Option<SyncRequest> {
+        if self.asked.is_some() {
+            return None;
+        }
+        let part = self.rest.take().or_else(|| {
+            let count = self.slots.len().min(SLOTS_LIMIT);
+            let slots: Vec<u16> = self.slots.drain(..count).collect();
+            let from = Position { slot: *slots.first()?, hash: 0 };
+            Some(Part { slots, from })
+        })?;
+        let Part { slots, from } = self.asked.insert(part);
+        Some(SyncRequest::Versions { slots: slots.clone(), from: *from })
+    }
+
+    /// Compares the peer's sorted listing with the local one, and queues the differences in `exchange`.
+    pub(super) fn reply(
+        &mut self,
+        replica: &Replica,
+        reply: SyncReply,
+        exchange: &mut Exchange,
+    ) -> Result<(), &'static str> {
+        let SyncReply::Versions { items: theirs, next } = reply else { return Err(OUT_OF_ORDER) };
+        let Some(Part { slots, from }) = self.asked.take() else { return Err(OUT_OF_ORDER) };
+        if theirs.iter().any(|item| usize::from(item.at.slot) >= SLOTS) {
+            return Err("the message names slots that do not exist");
+        }
+        if !theirs.is_sorted() || next.is_some_and(|next| next <= from) {
+            return Err("the listing is out of order");
+        }
+        let covered = |at: Position| at >= from && next.is_none_or(|next| at < next);
+        let now_ms = replica.clock.due_ms();
+        let mut theirs = theirs.into_iter().filter(|item| covered(item.at)).peekable();
+        // Visit only the slots that the reply covers. With many keys, these are a few of the thousand
+        // requested.
+        let reached = from.slot..=next.map_or(u16::MAX, |next| next.slot);
+        for slot in slots.iter().copied().filter(|slot| reached.contains(slot)) {
+            let first = if slot == from.slot { from.hash } else { 0 };
+            for mine in replica.store.versions(slot, first, now_ms).take_while(|item| covered(item.at)) {
+                while let Some(item) = theirs.next_if(|item| item.at < mine.at) {
+                    exchange.handle_absent(replica, item.at);
+                }
+                let same = theirs.next_if(|item| item.at == mine.at);
+                if same.is_some_and(|item| item.version == mine.version) {
+                    continue;
+                }
+                if same.is_none() && exchange.may_lack(replica, mine.at) {
+                    continue;
+                }
+                // The local entry may have just been evicted.
+                if !exchange.give(replica, mine.at) && same.is_some() {
+                    exchange.want(mine.at);
+                }
+            }
+        }
+        theirs.for_each(|item| exchange.handle_absent(replica, item.at));
+        self.rest = next.map(|from| Part { slots, from });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::ActorId;
+
+    use super::*;
+    use crate::cluster::slot::slot_of;
+    use crate::engine::testing::engines;
+    use crate::replica::store::VersionItem;
+
+    #[test]
+    fn each_page_compares_only_the_keys_that_it_covers() {
+        let ([here, there], slot) = (engines(), slot_of(b"{tag}"));
+        (0..6).for_each(|key| here.engine().set_plain(format!("{{tag}}{key}"), "value"));
+        let mine = Vec::from_iter(here.store.versions(slot, 0, here.clock.due_ms()));
+        for differs in [false, true] {
+            let actor = ActorId::new(there.incarnation);
+            let (mut listing, mut exchange) =
+                (Listing::new(&[slot]), Exchange::new(there.node.clone(), actor, false));
+            let theirs =
+                |item: &VersionItem| VersionItem { at: item.at, version: item.version ^ u64::from(differs) };
+            for end in [2, 4, 6] {
+                assert!(listing.goes_on() && listing.request().is_some() && listing.request().is_none());
+                let (items, next) =
+                    (mine[end - 2..end].iter().map(theirs).collect(), mine.get(end).map(|item| item.at));
+                assert_eq!(listing.reply(&here, SyncReply::Versions { items, next }, &mut exchange), Ok(()));
+                assert_eq!(exchange.waiting(), if differs { end } else { 0 });
+            }
+            assert!(!listing.goes_on());
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! Settlement between two owners before and after a sync session, if keys may be evicted. They exchange their
+//! capacities and the purges that they owe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use tokio::time::{Instant, sleep};
+
+use super::messages::Stage;
+use super::{DebtOffer, Purge, Settlement, SyncService, version_5};
+use crate::base::worker;
+use crate::cluster::slot::SLOTS;
+use crate::protocols::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
+use crate::replica::NEW_OWNER_GRACE;
+use crate::replica::outbox::HandoffStatus;
+use crate::replica::progress::{Handover, later};
+use crate::replica::store::{Purged, SlotContents};
+
+/// How long a settlement or a purge may make no progress. Either may require a pass over the peer's store.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
+/// Number of debts sent concurrently. Each takes at most 4 MB.
+const PURGE_CONCURRENCY: usize = 4;
+/// Pause before debts are sent again after a failure.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a repair sends restored writes before it fails. Their keys may be parked again while it waits.
+const RESTORED_ROUNDS: usize = 8;
+/// How long the end of a repair waits for its large entries while no link is sending them.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
+/// The number of keys and slots that a pass over the store visits between two yields.
+const VISITS_PER_STEP: usize = 4096;
+
+impl SyncService {
+    /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
+    pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, PeerError> {
+        self.peers.track_owners();
+        let request = self.settlement(stage);
+        let (paid, reply) = tokio::join!(self.pay(peer, stage), request.transfer(peer, TIMEOUT));
+        let reply = reply?;
+        self.apply_settlement(actor_of(peer), &reply)?;
+        paid.map(|()| reply.horizon)
+    }
+
+    /// Answers [`settle_with`](Self::settle_with).
+    async fn handle_settlement(&self, peer: &Peer, request: &Settlement) -> Result<Settlement, PeerError> {
+        self.peers.track_owners();
+        self.apply_settlement(actor_of(peer), request)?;
+        // Otherwise the peer's repair would mistake the fragments that this node has built from deltas for
+        // complete keys.
+        if request.stage == Stage::Repair {
+            self.inherit_horizon(actor_of(peer), request.horizon).await;
+        }
+        self.pay(peer, request.stage).await?;
+        Ok(self.settlement(request.stage))
+    }
+
+    fn settlement(&self, stage: Stage) -> Settlement {
+        let store = &self.replica.store;
+        let capacity = self.replica.capacity();
+        let has_evicted = store.has_evicted_keys();
+        let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
+        let mut reports = Vec::new();
+        if has_evicted {
+            reports = store.progress().reports_of_absent();
+            reports.push((store.actor(), store.progress().own_report()));
+        }
+        let clock = self.replica.clock.send_time();
+        let floor = store.floor_time();
+        Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
+    }
+
+    fn apply_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), PeerError> {
+        let store = &self.replica.store;
+        store.progress().set_capacity(peer, settlement.capacity);
+        if (self.replica.is_filling() || self.replica.is_lite()) && settlement.floor <= settlement.clock {
+            // A watermark that rose while this node was partitioned does not cover its own writes.
+            let floor = settlement.floor.min(self.replica.filling.lock().started);
+            store.progress().handle_floor_of_peer(floor, settlement.clock);
+            store.raise_floor(floor);
+        }
+        if !settlement.has_evicted {
+            return Ok(());
+        }
+        store.note_evictions();
+        let clock = self.peers.advance_clock_past(settlement.clock)?;
+        let others =
+            settlement.reports.iter().filter(|(writer, _)| writer.get() != self.peers.me.incarnation);
+        let had_outage = self.replica.has_outage();
+        others.for_each(|(writer, confirmed)| store.progress().handle_report(*writer, confirmed, clock));
+        if had_outage && !self.replica.has_outage() {
+            // The keys in use must be protected before this node inherits the peer's horizon.
+            self.peers.track_owners();
+        }
+        Ok(())
+    }
+
+    /// Sends a peer the debts that a repair would, so that its copies need not be doubted until that has ended.
+    pub(crate) async fn send_debts(&self, peer: &Peer) {
+        let began = self.replica.clock.send_time();
+        if self.pay(peer, Stage::Repair).await.is_err() {
+            return sleep(RETRY_PAUSE).await;
+        }
+        let clock = self.replica.clock.send_time();
+        self.replica.progress().handle_debts_sent(actor_of(peer), began, clock);
+    }
+
+    /// Sends a peer the debts that concern it.
+    async fn pay(&self, peer: &Peer, stage: Stage) -> Result<(), PeerError> {
+        let store = &self.replica.store;
+        let owner = actor_of(peer);
+        if stage == Stage::Repaired {
+            self.await_handover(peer).await?;
+        }
+        if stage == Stage::Repaired && store.has_evicted_keys() {
+            // Keys that were evicted before the repair reached them were not sent in any message.
+            let until = self.replica.clock.send_time();
+            let deadline = Instant::now() + CONFIRMATION_TIMEOUT + 2 * peer.rtt();
+            while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
+                sleep(RECHECK_INTERVAL).await;
+            }
+            let until = until.max(self.settle_parked_writes(peer).await?);
+            let reviewed = store.progress().last_report_at().min(later(until, RECHECK_INTERVAL));
+            store.review_evictions(self.replica.clock.send_time(), Some((owner, until.max(reviewed))));
+        }
+        if !version_5::keeps_debts(peer) {
+            return Ok(());
+        }
+        let handovers = store.progress().poll_handovers(owner, stage != Stage::Routine);
+        let send = async |handover: Handover| {
+            if !self.offer_debt(peer, &handover).await? {
+                return Ok(());
+            }
+            let Handover { creditor, debt, is_paid } = handover;
+            let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: &*debt, is_paid };
+            let clock = self.peers.advance_clock_past(purge.transfer(peer, TIMEOUT).await?)?;
+            if creditor == owner {
+                store.progress().handle_debt_paid(creditor, &debt, clock);
+            }
+            Ok::<(), PeerError>(())
+        };
+        // The peer must know which other nodes are stale before it drops its own copies.
+        let (own, mut others): (Vec<_>, Vec<_>) =
+            handovers.into_iter().partition(|one| one.creditor == owner);
+        while !others.is_empty() {
+            try_join_all(others.drain(..others.len().min(PURGE_CONCURRENCY)).map(&send)).await?;
+        }
+        for handover in own {
+            send(handover).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a debt must be sent to a peer. The peer is asked only about large debts to other nodes.
+    async fn offer_debt(&self, peer: &Peer, handover: &Handover) -> Result<bool, PeerError> {
+        if handover.creditor == actor_of(peer) {
+            return Ok(true);
+        }
+        let Some(fingerprint) = handover.fingerprint() else { return Ok(true) };
+        let offer =
+            DebtOffer { clock: self.replica.clock.send_time(), creditor: handover.creditor, fingerprint };
+        let Some(clock) = offer.send(peer, TIMEOUT).await? else { return Ok(true) };
+        self.peers.advance_clock_past(clock)?;
+        Ok(false)
+    }
+
+    /// Sends a peer this node's writes that were parked during its repair, or counts them as evicted. Otherwise the
+    /// repair would confirm them although they were never sent. Returns when the last was sent, or zero.
+    async fn settle_parked_writes(&self, peer: &Peer) -> Result<Hlc, PeerError> {
+        let queue = self.replica.fanout.queue(peer.node());
+        let mut sent_at = Hlc::ZERO;
+        if queue.outbox.lock().delivers_all_writes() {
+            return Ok(sent_at);
+        }
+        for _ in 0..RESTORED_ROUNDS {
+            let restored = self.replica.store.unpark_own_writes(actor_of(peer));
+            if restored.is_empty() {
+                return Ok(sent_at);
+            }
+            for key in &restored {
+                let is_queued = self.replica.fanout.enqueue_for(peer.node(), key, None);
+                queue.outbox.lock().record_handoff(is_queued);
+            }
+            self.await_handover(peer).await?;
+            sent_at = self.replica.clock.send_time();
+        }
+        Err(PeerError::Timeout)
+    }
+
+    /// Takes over a debt and drops this node's copies that the debt marks as possibly stale. Returns this
+    /// node's clock afterwards.
+    async fn apply_purge(&self, purge: Purge) -> Result<Hlc, PeerError> {
+        let store = &self.replica.store;
+        let counters = &self.replica.counters;
+        let clock = self.peers.advance_clock_past(purge.clock)?;
+        let handover =
+            Handover { creditor: purge.creditor, debt: Arc::new(purge.debt), is_paid: purge.is_paid };
+        store.note_evictions();
+        let doubted = store.progress().take_over_debt(&handover, clock);
+        self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
+        let exposed = self.earliest_exposed_fill(handover.creditor);
+        let doubted = doubted.filter(|(_, until)| exposed <= Some(*until));
+        if let Some((mut slots, until)) = doubted {
+            if let Some(exposed) = exposed {
+                slots = &slots & &store.progress().filled_since(exposed);
+            }
+            let applied = store.progress().applied_part(&handover, until);
+            store.purge_parked(&handover.debt);
+            let mut purged = Purged::default();
+            let slots: Vec<u16> = slots.iter().collect();
+            for slots in slots.chunks(self.slots_per_step()) {
+                slots.iter().for_each(|slot| {
+                    store.purge_slot(*slot, &handover.debt, applied.as_deref(), until, &mut purged);
+                });
+                worker::yield_between_steps().await;
+            }
+            let clock = self.replica.clock.send_time();
+            store.progress().handle_debt_applied(&handover, until, clock);
+            counters.purges.add(1);
+            counters.purged.add(purged.dropped);
+            if let Some(observer) = &self.peers.observer {
+                observer.debt_applied(&self.replica.node, purged.searched);
+            }
+            // Other owners may hold the current values. A node that does not evict them must get them all.
+            let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
+            if is_creditor {
+                store.distrust_recall_filter();
+            }
+            let capacity = store.capacity();
+            if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
+            {
+                self.replica.request_repairs();
+            }
+            if purged.kept > 0 || is_creditor || purged.dropped > 0 {
+                // New owners may have copied stale values that this node has evicted since.
+                store.progress().request_repairs_if_gained(handover.debt.oldest(), clock);
+            }
+            if purged.dropped > 0 || purged.kept > 0 {
+                tracing::info!(
+                    purged.dropped,
+                    purged.kept,
+                    "dropped keys whose latest writes a peer had evicted"
+                );
+            }
+        }
+        if let Some(fingerprint) = handover.fingerprint() {
+            store.progress().handle_debt_received(&handover, fingerprint);
+            if let Some(observer) = &self.peers.observer {
+                observer.large_debt_received(&self.replica.node, fingerprint);
+            }
+        }
+        Ok(self.replica.clock.send_time())
+    }
+
+    /// Sizes the steps of a pass by their work, because each yield takes long on a busy node.
+    fn slots_per_step(&self) -> usize {
+        VISITS_PER_STEP.div_ceil(1 + self.replica.store.len() / SLOTS)
+    }
+
+    /// Returns the earliest end of a fill that may have copied the stale values of a connected creditor. Earlier fills
+    /// ended before that node started.
+    fn earliest_exposed_fill(&self, creditor: ActorId) -> Option<Hlc> {
+        let peer = self.peers.by_incarnation(creditor.get())?;
+        let skew_ms = self.replica.clock.max_skew().as_millis() as u64;
+        // Its own clock may be wrong, and this node may have met it late.
+        let met_ms = self.replica.progress().met_at(creditor).millis();
+        let started_ms = peer.info().started_ms.saturating_sub(skew_ms).min(met_ms);
+        Some(later(Hlc::from_parts(started_ms, 0), NEW_OWNER_GRACE))
+    }
+
+    /// Adopts a peer's horizon for the unfilled slots that this node is about to copy from that peer.
+    pub(super) async fn inherit_horizon(&self, peer: ActorId, horizon: Hlc) {
+        let me = self.peers.me.incarnation;
+        let peer = peer.get();
+        let common = {
+            let cluster = self.replica.cluster.lock();
+            cluster.slots_in_common(&cluster.common(me, peer), me, peer)
+        };
+        let (unfilled, untouched) = {
+            let filling = &mut *self.replica.filling.lock();
+            let rest = &filling.untouched & &!&common;
+            (&filling.unfilled & &common, std::mem::replace(&mut filling.untouched, rest))
+        };
+        let clock = self.replica.clock.send_time();
+        let slots: Vec<u16> = unfilled.iter().filter(|_| horizon > Hlc::ZERO).collect();
+        for slots in slots.chunks(self.slots_per_step()) {
+            let has_joined = self.replica.phase.is_serving() || self.replica.cluster.lock().is_established();
+            for slot in slots {
+                let is_served = has_joined && self.replica.store.serves_slot(usize::from(*slot));
+                let contents = if is_served {
+                    SlotContents::Served
+                } else if untouched.contains(*slot) {
+                    SlotContents::Unchecked
+                } else {
+                    SlotContents::PartlyCopied
+                };
+                self.replica.store.inherit_horizon(*slot, horizon, clock, contents);
+            }
+            worker::yield_between_steps().await;
+        }
+    }
+
+    /// Waits until a peer has the entries that sync has left to replication. A later session cannot check that, because the peer may
+    /// have evicted them again.
+    pub(super) async fn await_handover(&self, peer: &Peer) -> Result<(), PeerError> {
+        let queue = self.replica.fanout.queue(peer.node());
+        let handed_until = queue.outbox.lock().handed_until();
+        let mut deadline = Instant::now() + HANDOVER_TIMEOUT;
+        loop {
+            if peer.is_open() && self.replica.fanout.is_sending(peer.node(), handed_until) {
+                deadline = Instant::now() + HANDOVER_TIMEOUT;
+            }
+            let handing = queue.outbox.lock().take_handoff_status();
+            match handing {
+                HandoffStatus::Done => return Ok(()),
+                HandoffStatus::UnderWay if Instant::now() < deadline => sleep(RECHECK_INTERVAL).await,
+                HandoffStatus::UnderWay | HandoffStatus::Failed => {
+                    return Err(PeerError::Protocol("large entries were not delivered"));
+                }
+            }
+        }
+    }
+}
+
+impl Serve<Settlement> for SyncService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        request: Settlement,
+    ) -> Result<Settlement, RequestRefused> {
+        let peer = self.peers.sender(from).map_err(unavailable)?;
+        self.handle_settlement(&peer, &request).await.map_err(unavailable)
+    }
+}
+
+impl Serve<DebtOffer> for SyncService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, offer: DebtOffer) -> Result<Option<Hlc>, RequestRefused> {
+        self.peers.advance_clock_past(offer.clock).map_err(unavailable)?;
+        let exposed = self.earliest_exposed_fill(offer.creditor);
+        let is_needed = self.replica.progress().needs_debt(offer.creditor, offer.fingerprint, exposed);
+        Ok((!is_needed).then(|| self.replica.clock.send_time()))
+    }
+}
+
+impl Serve<Purge> for SyncService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, purge: Purge) -> Result<Hlc, RequestRefused> {
+        if !purge.debt.is_well_formed() {
+            return Err(malformed("the filter of a purge has the wrong size"));
+        }
+        self.apply_purge(purge).await.map_err(unavailable)
+    }
+}

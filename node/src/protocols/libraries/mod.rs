@@ -1,0 +1,197 @@
+//! The function libraries, of which every node has a copy.
+//!
+//! They are not keys, so flushes, eviction and the placement of slots do not concern them. A node sends a change to
+//! all peers before it replies, and compares its copy with a peer that connects and with a random one now and then.
+//! A cluster that has never had a library sends nothing.
+
+#[cfg(feature = "scripts")]
+mod calls;
+mod catalog;
+mod echoes;
+mod stored;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::RwLock;
+use rumour_crdt::Stamp;
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+
+use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
+use crate::replica::error::CacheError;
+pub(crate) use catalog::{Catalog, Library, Policy};
+use catalog::{Refusal, Summary};
+#[cfg(feature = "scripts")]
+pub(crate) use {calls::Callee, catalog::Function};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of requests in one comparison. Two suffice unless the differences exceed a message.
+const ROUNDS_LIMIT: usize = 4;
+
+/// One step of a comparison, and its reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LibraryExchange {
+    has: Summary,
+    news: Catalog,
+    /// Whether the receiver must pass news on before it replies, because the sender cannot reach every member.
+    is_passed_on: bool,
+}
+
+impl Rpc for LibraryExchange {
+    const KIND: u8 = 101;
+    const SINCE: u16 = VERSION_5;
+    type Reply = Self;
+}
+
+/// The reason why functions cannot be used or changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LibraryError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Clock(#[from] CacheError),
+}
+
+#[derive(Default)]
+struct State {
+    catalog: Catalog,
+    own: echoes::OwnChanges,
+    #[cfg(feature = "scripts")]
+    callees: calls::Callees,
+}
+
+impl State {
+    /// Updates what depends on the catalog.
+    fn index(&mut self) {
+        self.own.retain_latest(&self.catalog);
+        #[cfg(feature = "scripts")]
+        {
+            self.callees = calls::index(&self.catalog);
+        }
+    }
+}
+
+pub(crate) struct LibraryService {
+    peers: Arc<Peers>,
+    state: RwLock<State>,
+    /// The running offers by incarnation. Over a slow link, further ones would repeat the transfer.
+    offers: Jobs<u64>,
+}
+
+impl LibraryService {
+    pub(super) fn new(peers: &Arc<Peers>) -> Self {
+        Self { peers: peers.clone(), state: RwLock::default(), offers: Jobs::default() }
+    }
+
+    /// Returns the number of libraries, and of the functions in them.
+    #[cfg(feature = "redis")]
+    pub(crate) fn count(&self) -> (usize, usize) {
+        let catalog = &self.state.read().catalog;
+        (catalog.libraries().count(), catalog.libraries().map(|(_, library)| library.functions.len()).sum())
+    }
+
+    pub(crate) fn stamps(&self) -> Vec<Stamp> {
+        self.state.read().catalog.stamps().collect()
+    }
+
+    /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
+    pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
+        self.change(move |state| {
+            #[cfg(feature = "scripts")]
+            let policy = state.policy_for(&libraries, policy);
+            state.catalog.add(libraries.clone(), policy, |above| self.peers.replica.clock.mint(above))?;
+            for library in libraries {
+                state.own.record(&library.name, Some(&library.source));
+            }
+            Ok(())
+        })
+    }
+
+    /// Forgets the changes whose stamp `is_undone`. The next comparison brings the members' versions of those libraries.
+    pub(crate) fn undo(&self, is_undone: &dyn Fn(Stamp) -> bool) {
+        let mut state = self.state.write();
+        state.catalog.undo(is_undone);
+        state.index();
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State) -> Result<(), Refusal>) -> Result<(), LibraryError> {
+        self.peers.replica.clock.check()?;
+        let mut state = self.state.write();
+        change(&mut state)?;
+        state.index();
+        Ok(())
+    }
+
+    /// Compares the libraries with those of all connected members. A member that does not answer gets them later.
+    pub(crate) async fn spread(&self) {
+        let peers = self.peers.met();
+        let misses_members = self.peers.misses_members();
+        join_all(peers.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, misses_members))))
+            .await;
+    }
+
+    /// Starts a comparison with a peer, unless this node is an owner with nothing to offer.
+    pub(crate) fn offer(self: &Arc<Self>, peer: &Peer) {
+        let has_any = !self.state.read().catalog.is_empty();
+        // Periodic offers go only to owners, so a lite node must ask for a change that it has missed.
+        if (has_any || self.peers.replica.is_lite()) && self.peers.is_met(peer.node()) {
+            let service = self.clone();
+            let peer = peer.clone();
+            let incarnation = peer.info().incarnation;
+            self.offers.spawn(&self.peers, incarnation, async move { service.compare(&peer, false).await });
+        }
+    }
+
+    async fn compare(&self, peer: &Peer, is_passed_on: bool) {
+        let mut news = Catalog::default();
+        for _ in 0..ROUNDS_LIMIT {
+            let has = self.state.read().catalog.summary();
+            let request = LibraryExchange { has, news, is_passed_on };
+            let reply = request.transfer(peer, REQUEST_TIMEOUT).await;
+            let (has_learned, theirs) =
+                match reply.and_then(|reply| Ok((self.accept(reply.news)?, reply.has))) {
+                    Ok(step) => step,
+                    Err(error) => {
+                        tracing::debug!(peer = %peer.node(), %error, "cannot compare the function libraries");
+                        return;
+                    }
+                };
+            news = self.state.read().catalog.news_for(&theirs);
+            if news.is_empty() && !has_learned {
+                return;
+            }
+        }
+    }
+
+    /// Merges a peer's changes, and returns whether any was new. Later changes are stamped above them, so they must
+    /// not be in the future.
+    fn accept(&self, news: Catalog) -> Result<bool, PeerError> {
+        let Some(latest) = news.latest() else { return Ok(false) };
+        self.peers.advance_clock_past(latest.time)?;
+        let mut state = self.state.write();
+        let is_new = state.catalog.merge(news);
+        if is_new {
+            state.index();
+        }
+        Ok(is_new)
+    }
+}
+
+impl Serve<LibraryExchange> for LibraryService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        LibraryExchange { has, news, is_passed_on }: LibraryExchange,
+    ) -> Result<LibraryExchange, RequestRefused> {
+        if self.accept(news).map_err(unavailable)? && is_passed_on {
+            let mut others = self.peers.met();
+            others.retain(|peer| *peer.node() != from.node);
+            join_all(others.iter().map(|peer| self.peers.unless_silent(peer, self.compare(peer, false))))
+                .await;
+        }
+        let catalog = &self.state.read().catalog;
+        Ok(LibraryExchange { has: catalog.summary(), news: catalog.news_for(&has), is_passed_on: false })
+    }
+}

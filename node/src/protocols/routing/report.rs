@@ -1,0 +1,74 @@
+//! Counts routed commands, and reports the state of routing.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::RoutingService;
+use super::jobs::Outcome;
+use super::primaries::Choice;
+use crate::base::counters::Counter;
+use crate::replica::report::status::RoutingStatus;
+
+#[derive(Default)]
+pub(super) struct Counts {
+    forwarded: Counter,
+    unanswered: Counter,
+    spanning: Counter,
+    spanning_last: Mutex<Option<Instant>>,
+}
+
+impl RoutingService {
+    /// Counts the outcome of a job that this node routed for one of its clients.
+    pub(crate) fn count_routed(&self, outcome: &Outcome) {
+        match outcome {
+            Ok(result) => self.counts.forwarded.add(result.executed.into()),
+            Err(_) => self.counts.unanswered.add(1),
+        }
+    }
+
+    /// Counts a request that this node executes as a primary, if any of its `slots` has another primary.
+    pub(crate) fn count_if_spanning(&self, mut slots: impl Iterator<Item = u16>) {
+        let primaries = &self.state.read().primaries;
+        if !primaries.has_one_primary()
+            && slots.any(|slot| matches!(primaries.choose(slot), Choice::Other(_)))
+        {
+            self.counts.spanning.add(1);
+            *self.counts.spanning_last.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Returns the status, or `None` if no node has routed a command yet.
+    pub(crate) fn status(&self) -> Option<RoutingStatus> {
+        if !self.is_active.load(SeqCst) {
+            return None;
+        }
+        let lagging = self.lagging_peers();
+        let slow = self.slow_members();
+        let waiting_for = self.outage().unwrap_or_default();
+        let primaries = &self.state.read().primaries;
+        let counts = &self.counts;
+        let seconds_since = |time: Instant| time.elapsed().as_secs_f64();
+        Some(RoutingStatus {
+            route: self.peers.replica.route.to_string(),
+            has_one_primary: primaries.has_one_primary(),
+            primary: primaries.primary_of_all().cloned(),
+            slots: primaries.leads().len() as u64,
+            forwarded: counts.forwarded.get(),
+            unanswered: counts.unanswered.get(),
+            spanning: counts.spanning.get(),
+            spanning_last_s: counts.spanning_last.lock().map(seconds_since),
+            outgrown_s: primaries.outgrown_ms().map(|ms| ms as f64 / 1e3),
+            partition: self.peers.replica.partition.to_string(),
+            needs_majority: primaries.needs_majority(),
+            continuing: primaries.continuing(),
+            is_cut_off: primaries.is_cut_off(),
+            relay: primaries.primary_of_all().and_then(|primary| primaries.relay_to(primary)).cloned(),
+            interruptions: primaries.tenure.interruptions(),
+            lagging,
+            slow,
+            waiting_for,
+        })
+    }
+}

@@ -1,0 +1,458 @@
+//! Purges that owners are owed.
+//!
+//! A node that evicts a write which an owner may lack can no longer send that write, and the owner may serve
+//! an older value. The node therefore *owes* the owner a purge of the key. Debts are also handed to third
+//! nodes, so that they survive the debtor and no node copies the older value in the meantime. Paid debts are
+//! kept until the watermark passes them, for owners that have copied from the creditor.
+
+mod receipts;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rumour_crdt::{ActorId, Hlc};
+use serde::{Deserialize, Serialize};
+
+use super::doubt::Doubt;
+use super::key_filter::{EvictedWrite, KeyHashFilter};
+use crate::base::lite::is_lite;
+use crate::cluster::slot_set::SlotSet;
+use crate::replica::progress::confirmations::Confirmations;
+use receipts::Receipts;
+
+/// Maximum number of creditors for which peers can hand over debts.
+const CREDITORS_LIMIT: usize = 256;
+/// Maximum number of fills that are told apart. The earliest ones count as one.
+const FILLS_LIMIT: usize = 16;
+
+/// Keys of which one owner, the creditor, may hold stale copies.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Debt {
+    pub(crate) keys: KeyHashFilter,
+    slots: SlotSet,
+    /// The time of the earliest evicted write.
+    oldest: Hlc,
+    /// The time of each writer's latest evicted write. The debt is void once all of them are confirmed.
+    writers: BTreeMap<ActorId, Hlc>,
+    /// The nodes that evicted, each with its clock at its latest addition. A debt with a later time is new.
+    /// One with an earlier time is old only for its creditor, because other nodes learn of debts in any order.
+    origins: BTreeMap<ActorId, Hlc>,
+}
+
+/// A debt that is being sent to a peer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Handover {
+    pub(crate) creditor: ActorId,
+    pub(crate) debt: Arc<Debt>,
+    pub(crate) is_paid: bool,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    /// The debt added since the last handover. A payment in flight does not cover it.
+    open: Option<Arc<Debt>>,
+    unpaid: Option<Arc<Debt>>,
+    paid: Option<Arc<Debt>>,
+    /// For each node that evicted, the time through which the creditor has applied its debts. Payments that peers
+    /// report do not count, because they include the debts that the creditor has only inherited from others.
+    settled: BTreeMap<ActorId, Hlc>,
+    /// The local time of the latest payment.
+    paid_at: Hlc,
+    /// The local time of the latest addition.
+    changed: Hlc,
+    /// The origins of the creditor's debts that this node has applied to its own store.
+    applied: BTreeMap<ActorId, Hlc>,
+    /// The union of the debts that this node has applied because it may have copied from the creditor.
+    all_inherited: Option<Arc<Debt>>,
+    /// The latest of those debts, if this node has inherited it, and the epoch up to which it was applied.
+    inherited: Option<(Arc<Debt>, Hlc)>,
+    receipts: Receipts,
+}
+
+/// All debts that one node knows, by creditor.
+#[derive(Debug)]
+pub(crate) struct Debts {
+    me: ActorId,
+    accounts: BTreeMap<ActorId, Account>,
+    /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
+    /// copied from may have been stale, or may have copied from a stale owner in turn.
+    filled: Option<(SlotSet, Hlc)>,
+    /// The slots and the end of each of those fills, oldest first.
+    fills: Vec<(SlotSet, Hlc)>,
+    /// A time that increases with every addition, even while the clock stands still.
+    added: Hlc,
+    additions: u64,
+}
+
+fn raise(times: &mut BTreeMap<ActorId, Hlc>, actor: ActorId, time: Hlc) {
+    let known = times.entry(actor).or_default();
+    *known = (*known).max(time);
+}
+
+impl Debt {
+    /// The time of the latest evicted write.
+    pub(crate) fn until(&self) -> Hlc {
+        self.writers.values().copied().max().unwrap_or_default()
+    }
+
+    /// The time of the earliest evicted write.
+    pub(crate) fn oldest(&self) -> Hlc {
+        self.oldest
+    }
+
+    pub(crate) fn is_well_formed(&self) -> bool {
+        self.keys.is_well_formed()
+    }
+
+    /// Returns whether this debt doubts every copy of a key and epoch that `write` doubts, whatever its version.
+    ///
+    /// Once the debt is applied, this node has such a copy only if it may not drop it, if the copy contained the write,
+    /// or if an owner that is not doubted has sent it since. The copy does not stem from the creditor's stale one then,
+    /// so the creditor's further missed writes say nothing about it.
+    pub(crate) fn covers(&self, slot: u16, hash: u64, epoch: Hlc, write: EvictedWrite) -> bool {
+        let covers = |own: EvictedWrite| epoch <= own.time && [0, write.version].contains(&own.version);
+        self.slots.contains(slot) && self.keys.get(hash).is_some_and(covers)
+    }
+
+    fn is_within(&self, origins: &BTreeMap<ActorId, Hlc>) -> bool {
+        self.origins.iter().all(|(origin, added)| origins.get(origin) >= Some(added))
+    }
+
+    fn is_part_of(&self, other: &Self) -> bool {
+        self.is_within(&other.origins)
+            && other.oldest <= self.oldest
+            && (&self.slots & &!&other.slots).is_empty()
+            && other.keys.includes(&self.keys)
+    }
+
+    fn merge_into(self: &Arc<Self>, other: &mut Option<Arc<Self>>) {
+        let Some(other) = other else { return *other = Some(Arc::clone(self)) };
+        let other = Arc::make_mut(other);
+        other.keys.merge(&self.keys);
+        other.slots = &other.slots | &self.slots;
+        other.oldest = other.oldest.min(self.oldest);
+        self.writers.iter().for_each(|(writer, time)| raise(&mut other.writers, *writer, *time));
+        self.origins.iter().for_each(|(origin, time)| raise(&mut other.origins, *origin, *time));
+    }
+}
+
+impl Account {
+    fn outstanding(&self) -> impl Iterator<Item = &Arc<Debt>> {
+        self.open.iter().chain(&self.unpaid)
+    }
+
+    fn close(&mut self) {
+        self.open.take().into_iter().for_each(|open| open.merge_into(&mut self.unpaid));
+    }
+
+    fn has_paid(&self, debt: &Debt) -> bool {
+        self.paid.as_ref().is_some_and(|paid| debt.is_within(&paid.origins))
+    }
+
+    fn forget_applied(&mut self) {
+        self.applied.clear();
+        self.all_inherited = None;
+        self.receipts.forget_applied();
+    }
+
+    fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
+        debt.merge_into(&mut self.paid);
+        self.paid_at = clock;
+        for (origin, added) in &debt.origins {
+            raise(&mut self.settled, *origin, *added);
+        }
+        if self.unpaid.take_if(|unpaid| unpaid.is_within(&self.settled)).is_some() {
+            self.receipts.forget_unpaid();
+        }
+    }
+}
+
+impl Debts {
+    pub(crate) fn new(me: ActorId) -> Self {
+        Self {
+            me,
+            accounts: BTreeMap::new(),
+            filled: None,
+            fills: Vec::new(),
+            added: Hlc::ZERO,
+            additions: 0,
+        }
+    }
+
+    /// Returns how often an evicted write has been added to a debt.
+    pub(super) fn additions(&self) -> u64 {
+        self.additions
+    }
+
+    /// Returns `false` for a lite node, whose debts would only purge current copies. It is the last holder of no
+    /// answered write, and the owners that lose one record that themselves.
+    fn keeps_debts(&self) -> bool {
+        !is_lite(self.me.get())
+    }
+
+    /// Records that this node has evicted a write that the creditor may lack.
+    pub(crate) fn add(
+        &mut self,
+        creditor: ActorId,
+        slot: u16,
+        hash: u64,
+        writer: ActorId,
+        write: EvictedWrite,
+        clock: Hlc,
+    ) {
+        if !self.keeps_debts() {
+            return;
+        }
+        let account = self.accounts.entry(creditor).or_default();
+        account.changed = clock;
+        let debt = Arc::make_mut(account.open.get_or_insert_with(|| {
+            Arc::new(Debt {
+                keys: Default::default(),
+                slots: SlotSet::none(),
+                oldest: Hlc::MAX,
+                writers: Default::default(),
+                origins: Default::default(),
+            })
+        }));
+        self.additions += 1;
+        debt.keys.insert(hash, write);
+        debt.slots.insert(slot);
+        debt.oldest = debt.oldest.min(write.time);
+        raise(&mut debt.writers, writer, write.time);
+        self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
+        debt.origins.insert(self.me, self.added);
+    }
+
+    /// Owes an owner every purge that this node's evictions have caused so far.
+    pub(crate) fn extend_own_debts_to(&mut self, creditor: ActorId, clock: Hlc) {
+        let mut all = None;
+        let known = self.accounts.values().flat_map(|account| account.outstanding().chain(&account.paid));
+        known.filter(|debt| debt.origins.contains_key(&self.me)).for_each(|debt| debt.merge_into(&mut all));
+        let Some(mut all) = all else { return };
+
+        self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
+        Arc::make_mut(&mut all).origins = BTreeMap::from([(self.me, self.added)]);
+        let account = self.accounts.entry(creditor).or_default();
+        account.changed = clock;
+        all.merge_into(&mut account.open);
+    }
+
+    /// Cancels debts whose writes have been confirmed meanwhile, and forgets those that the watermark has passed.
+    pub(crate) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
+        let floor = confirmations.floor();
+        self.filled.take_if(|(_, until)| *until < floor);
+        // A peer may still know a debt, which this node would apply again if it forgot that it has.
+        let was_filled = self.filled.is_some();
+        self.accounts
+            .retain(|_, account| account.changed >= floor || was_filled && !account.applied.is_empty());
+        for (creditor, account) in &mut self.accounts {
+            if !was_filled {
+                account.inherited = None;
+                account.all_inherited = None;
+            }
+            let is_confirmed = |debt: &Arc<Debt>| {
+                !confirmations.may_have_copied(*creditor, debt.oldest)
+                    && debt
+                        .writers
+                        .iter()
+                        .all(|(writer, time)| confirmations.until(*writer, *creditor) >= *time)
+            };
+            // A former owner can no longer confirm a payment, so a peer's report settles other nodes' debts to it.
+            let is_gone = !confirmations.is_owner(*creditor) && !confirmations.is_joining();
+            let is_reported =
+                |debt: &Arc<Debt>| account.has_paid(debt) && !debt.origins.contains_key(&self.me);
+            if account.outstanding().all(is_confirmed) || is_gone && account.outstanding().all(is_reported) {
+                account.close();
+                account.unpaid.clone().into_iter().for_each(|debt| account.pay(&debt, clock));
+            }
+        }
+    }
+
+    /// Returns the debts to send to a peer. Debts to other creditors are sent together with the peer's own,
+    /// or in a repair.
+    pub(crate) fn handovers(
+        &mut self,
+        peer: ActorId,
+        is_repair: bool,
+        confirmations: &Confirmations,
+    ) -> Vec<Handover> {
+        let mut handovers = Vec::new();
+        if !is_repair && !self.owes(peer) {
+            return handovers;
+        }
+        for (creditor, account) in &mut self.accounts {
+            account.close();
+            let is_inherited =
+                |debt: &Debt| *creditor != peer && confirmations.has_gained_since(peer, debt.oldest);
+            // A paid debt keeps growing, and its receiver would drop the counters of all its keys at each repair.
+            let is_due = |debt: &Debt| is_inherited(debt) && confirmations.needs_paid_debts(peer);
+            let paid = account.paid.iter().filter(|debt| is_due(debt)).map(|debt| (debt, true));
+            let is_wanted = |debt: &Debt| confirmations.is_owner(*creditor) || is_inherited(debt);
+            let unpaid = account.unpaid.iter().filter(|debt| is_wanted(debt)).map(|debt| (debt, false));
+            let handover =
+                |(debt, is_paid)| Handover { creditor: *creditor, debt: Arc::clone(debt), is_paid };
+            handovers.extend(paid.chain(unpaid).map(handover));
+        }
+        handovers
+    }
+
+    /// Records that the creditor has applied a debt. `clock` must be past the clock of its reply.
+    pub(crate) fn note_paid(&mut self, creditor: ActorId, debt: &Arc<Debt>, clock: Hlc) {
+        self.accounts.get_mut(&creditor).into_iter().for_each(|account| account.pay(debt, clock));
+    }
+
+    /// Records a debt from a peer. If this node is the creditor, or was filled after the debt's writes, its
+    /// own copies may be stale: then it returns the slots to purge, and up to which epoch. The purge must be
+    /// followed by [`note_applied`](Self::note_applied).
+    pub(crate) fn take_over(&mut self, handover: &Handover, clock: Hlc) -> Option<(SlotSet, Hlc)> {
+        let Handover { creditor, debt, is_paid } = handover;
+        let has_room = self.accounts.len() < CREDITORS_LIMIT
+            || *creditor == self.me
+            || self.accounts.contains_key(creditor);
+        if !has_room || !self.keeps_debts() {
+            return None;
+        }
+        let account = self.accounts.entry(*creditor).or_default();
+        let is_own = *creditor == self.me;
+        if !*is_paid && !is_own && !debt.is_within(&account.settled) {
+            account.changed = clock;
+            debt.merge_into(&mut account.unpaid);
+        } else if !account.paid.as_ref().is_some_and(|paid| debt.is_part_of(paid)) {
+            account.changed = clock;
+            debt.merge_into(&mut account.paid);
+            account.paid_at = clock;
+        }
+        if is_own && debt.is_within(&account.applied)
+            || account.all_inherited.as_ref().is_some_and(|all| debt.is_part_of(all))
+        {
+            return None;
+        }
+        if is_own {
+            return Some((debt.slots.clone(), Hlc::MAX));
+        }
+        let (slots, until) = self.filled.as_ref().filter(|(_, until)| debt.oldest <= *until)?;
+        Some((&(slots & &debt.slots) & &self.filled_since(debt.oldest), *until))
+    }
+
+    /// Returns the slots whose fill had not ended before `time`.
+    pub(crate) fn filled_since(&self, time: Hlc) -> SlotSet {
+        let recent = self.fills.iter().filter(|(_, until)| time <= *until);
+        recent.fold(SlotSet::none(), |all, (slots, _)| &all | slots)
+    }
+
+    /// Returns an earlier form of an inherited debt, whose [copies](Debt::covers) need no second purge up to the epoch
+    /// `until`. The debt to an absent owner keeps growing, so each repair would otherwise drop the same counters, and
+    /// request the next repair.
+    pub(crate) fn applied_part(
+        &self,
+        handover: &Handover,
+        until: Hlc,
+        confirmations: &Confirmations,
+    ) -> Option<Arc<Debt>> {
+        let account = self.accounts.get(&handover.creditor)?;
+        if handover.debt.is_within(&account.applied) {
+            // This debt has arrived late, so the applied one is no earlier form of it.
+            return None;
+        }
+        let (earlier, _) = account.inherited.as_ref().filter(|(_, applied_until)| *applied_until == until)?;
+        // An origin that did not know this node as an owner owes it nothing directly for the writes that it missed.
+        let has_only_later_additions = |(origin, added): (&ActorId, &Hlc)| {
+            account.applied.get(origin).is_some_and(|applied| {
+                applied >= added || *applied > until && confirmations.was_tracked_by(*origin, *applied)
+            })
+        };
+        handover.debt.origins.iter().all(has_only_later_additions).then(|| Arc::clone(earlier))
+    }
+
+    /// Records that this node has dropped its outdated copies of the keys that a debt names, up to the epoch `until`. A
+    /// debt lists writes that were evicted before an owner received them.
+    pub(crate) fn note_applied(
+        &mut self,
+        Handover { creditor, debt, .. }: &Handover,
+        until: Hlc,
+        clock: Hlc,
+    ) {
+        let account = self.accounts.entry(*creditor).or_default();
+        if *creditor != self.me {
+            debt.merge_into(&mut account.all_inherited);
+            if !debt.is_within(&account.applied) {
+                account.inherited = Some((Arc::clone(debt), until));
+            }
+        }
+        debt.origins.iter().for_each(|(origin, added)| raise(&mut account.applied, *origin, *added));
+        // Nodes that are filled from this one inherit the debt in turn.
+        let own = self.accounts.entry(self.me).or_default();
+        own.changed = clock;
+        own.pay(debt, clock);
+    }
+
+    /// Records all slots of the current fill, in which this node may receive stale copies until the given time.
+    pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
+        let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
+        let before = self.fills.last().map_or_else(SlotSet::none, |(latest, _)| latest & &*filled);
+        self.fills.retain(|(earlier, ended)| *ended > until || !(earlier & &!slots).is_empty());
+        self.fills.push((slots.clone(), until));
+        if self.fills.len() > FILLS_LIMIT {
+            let (oldest, _) = self.fills.remove(0);
+            self.fills[0].0 = &self.fills[0].0 | &oldest;
+        }
+        *ended = until.max(*ended);
+        if !(slots & &!&before).is_empty() {
+            *filled = &*filled | slots;
+            // Debts that were applied before have not covered the new slots.
+            let others = self.accounts.iter_mut().filter(|(creditor, _)| **creditor != self.me);
+            others.for_each(|(_, account)| account.forget_applied());
+        }
+    }
+
+    /// Returns whether this node has taken over all of a debt before.
+    pub(crate) fn knows(&self, Handover { creditor, debt, .. }: &Handover) -> bool {
+        self.accounts.get(creditor).is_some_and(|account| {
+            account.paid.iter().chain(&account.unpaid).any(|known| debt.is_part_of(known))
+        })
+    }
+
+    /// Returns whether any debt is known, paid or not.
+    pub(crate) fn has_any(&self) -> bool {
+        !self.accounts.is_empty()
+    }
+
+    pub(crate) fn owes(&self, creditor: ActorId) -> bool {
+        self.accounts.get(&creditor).is_some_and(|account| account.outstanding().next().is_some())
+    }
+
+    /// How many owners are still owed a purge.
+    pub(crate) fn creditors(&self, confirmations: &Confirmations) -> usize {
+        self.accounts
+            .keys()
+            .filter(|creditor| self.owes(**creditor) && confirmations.is_owner(**creditor))
+            .count()
+    }
+
+    /// Returns the doubt that these debts cast on copies of a key, if any.
+    pub(crate) fn doubt(&self, slot: u16, hash: u64, confirmations: &Confirmations) -> Option<Doubt> {
+        let mut found: Option<Doubt> = None;
+        for (creditor, account) in &self.accounts {
+            for (debt, is_paid) in [(&account.open, false), (&account.unpaid, false), (&account.paid, true)] {
+                let Some((debt, write)) = debt.as_ref().and_then(|debt| Some((debt, debt.keys.get(hash)?)))
+                else {
+                    continue;
+                };
+                let doubt = found.get_or_insert(Doubt::new(write, Vec::new(), Hlc::ZERO));
+                doubt.write = doubt.write.merged(write);
+                doubt.settled = doubt.settled.max(if is_paid { account.paid_at } else { Hlc::ZERO });
+                doubt.lacking.extend((!is_paid).then_some(*creditor));
+                for (suspect, checked) in confirmations.suspects_since(slot, debt.oldest) {
+                    match checked {
+                        Some(checked) => doubt.settled = doubt.settled.max(checked),
+                        None => doubt.lacking.push(suspect),
+                    }
+                }
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,335 @@
+//! Keys in slots that this node does not hold, or holds only partially.
+//!
+//! A node can operate on any key, by first fetching it if other nodes own it. Such a *foreign copy* is
+//! dropped once no local request uses it and the owners have its changes.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+
+use bytes::Bytes;
+use rumour_crdt::{Entry, Stamp, WriteRecord};
+
+use super::coherence::horizon::LossCause;
+use super::layout::record::Record;
+use super::layout::shard::Shard;
+use super::layout::slots::Slot;
+use super::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::base::env::Removal;
+use crate::cluster::slot::{SLOTS, slot_of};
+use crate::cluster::slot_set::SlotSet;
+use crate::replica::progress::{EvictedWrite, Loss};
+
+/// Maximum number of records removed under one shard lock.
+const RECORDS_PER_LOCK: usize = 256;
+
+/// A set of slots that any thread can read while another thread replaces it.
+pub(super) struct Marked {
+    words: Box<[AtomicU64]>,
+    all: AtomicBool,
+}
+
+impl Marked {
+    pub(super) fn all() -> Self {
+        let words = (0..SLOTS / 64).map(|_| AtomicU64::new(u64::MAX)).collect();
+        Self { words, all: AtomicBool::new(true) }
+    }
+
+    pub(super) fn none() -> Self {
+        let marked = Self::all();
+        marked.replace(&SlotSet::none());
+        marked
+    }
+
+    fn replace(&self, slots: &SlotSet) {
+        // Clear the flag first, so that no unmarked slot appears marked while the words change.
+        self.all.store(false, SeqCst);
+        for (word, new) in self.words.iter().zip(slots.words()) {
+            word.store(*new, SeqCst);
+        }
+        self.all.store(slots.is_all(), SeqCst);
+    }
+
+    pub(super) fn remove(&self, slot: usize) {
+        self.all.store(false, SeqCst);
+        self.words[slot / 64].fetch_and(!(1 << (slot % 64)), SeqCst);
+    }
+
+    pub(super) fn is_all(&self) -> bool {
+        self.all.load(Relaxed)
+    }
+
+    pub(super) fn contains(&self, slot: usize) -> bool {
+        self.is_all() || self.words[slot / 64].load(Relaxed) >> (slot % 64) & 1 == 1
+    }
+}
+
+impl Store {
+    /// Sets the slots that this node holds at least partially, and those that it serves because it holds them
+    /// completely.
+    pub(crate) fn hold(&self, holds: &SlotSet, serves: &SlotSet) {
+        self.held.replace(holds);
+        self.served.replace(serves);
+        self.is_gaining.store(false, SeqCst);
+    }
+
+    /// Sets the former slots. Their keys are not released, so that an absent key still counts as removed.
+    pub(crate) fn set_former(&self, slots: &SlotSet) {
+        self.former.replace(slots);
+        self.has_former.store(!slots.is_empty(), SeqCst);
+    }
+
+    /// Sets the slots in which other nodes keep foreign copies. Their dead records are removed only by force.
+    pub(crate) fn set_copied(&self, slots: &SlotSet) {
+        self.copied.replace(slots);
+    }
+
+    /// Returns whether there is any former slot. This check is cheap.
+    pub(crate) fn has_former_slots(&self) -> bool {
+        self.has_former.load(Relaxed)
+    }
+
+    /// Returns the number of former slots.
+    pub(crate) fn count_former_slots(&self) -> usize {
+        self.former.words.iter().map(|word| word.load(Relaxed).count_ones() as usize).sum()
+    }
+
+    pub(crate) fn is_former(&self, slot: usize) -> bool {
+        self.former.contains(slot)
+    }
+
+    /// Returns whether this node holds a key's slot completely.
+    pub(crate) fn serves(&self, key: &[u8]) -> bool {
+        self.served.is_all() || self.served.contains(usize::from(slot_of(key)))
+    }
+
+    /// Returns whether this node holds a slot completely.
+    pub(crate) fn serves_slot(&self, slot: usize) -> bool {
+        self.served.contains(slot)
+    }
+
+    /// Returns whether this node serves every slot. This check is cheap.
+    pub(crate) fn serves_all(&self) -> bool {
+        self.served.is_all()
+    }
+
+    /// Returns whether this node holds every slot. This check is cheap.
+    pub(crate) fn holds_all(&self) -> bool {
+        self.held.is_all()
+    }
+
+    /// Whether a key is in a slot that this node does not hold.
+    pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
+        !self.held.is_all() && !self.held.contains(usize::from(slot_of(key)))
+    }
+
+    pub(crate) fn is_foreign_slot(&self, slot: u16) -> bool {
+        !self.held.contains(usize::from(slot))
+    }
+
+    /// Calls `mint` under the shard's lock if a key is foreign, has no copy here, and no request needs one.
+    pub(crate) fn mint_unstored(&self, key: &[u8], slot: u16, mint: impl FnOnce() -> Stamp) -> Option<Stamp> {
+        let slot = usize::from(slot);
+        let hash = self.digest_key.key_hash(key);
+        let shard = self.shard(slot);
+        let is_needed = self.held.contains(slot) || self.is_former(slot) || self.pins.contains(hash);
+        (!is_needed && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()).then(mint)
+    }
+
+    /// Reports a write that was not stored to the observer, as a copy that is released at once.
+    pub(crate) fn observe_unstored(&self, key: &[u8], record: WriteRecord<'_>) {
+        if let Some(observer) = &self.observer {
+            let entry = record.to_entry();
+            observer.minted(&self.node, key, None, &entry);
+            observer.removed(&self.node, key, &entry, Removal::Released);
+        }
+    }
+
+    /// Returns keys in slots that this node does not hold, starting at the slot `from` and stopping after the
+    /// slot in which `limit` is reached. Also returns the slot to continue with, or `None` at the end.
+    pub(crate) fn foreign_copies(&self, from: u16, limit: usize) -> (Vec<Bytes>, Option<u16>) {
+        let mut foreign_copies = Vec::new();
+        if self.held.is_all() {
+            return (foreign_copies, None);
+        }
+        for index in usize::from(from) / SLOTS_PER_SHARD..SHARDS {
+            let shard = self.lock_shard_for_read(index);
+            for (slot, foreign) in
+                self.foreign_slots(index, &shard).filter(|(slot, _)| *slot >= usize::from(from))
+            {
+                if foreign_copies.len() >= limit {
+                    return (foreign_copies, Some(slot as u16));
+                }
+                foreign_copies.extend(foreign.records().map(|record| Bytes::copy_from_slice(record.key())));
+            }
+        }
+        (foreign_copies, None)
+    }
+
+    /// Returns the slots in which this node has a foreign copy that is not dead.
+    pub(crate) fn live_foreign_slots(&self) -> Vec<u16> {
+        let mut slots = Vec::new();
+        for index in 0..SHARDS {
+            let shard = self.lock_shard_for_read(index);
+            let live =
+                self.foreign_slots(index, &shard).filter(|(_, found)| found.records().any(Record::is_live));
+            slots.extend(live.map(|(slot, _)| slot as u16));
+        }
+        slots
+    }
+
+    /// The keys of all records in a slot, tombstones included.
+    pub(crate) fn record_keys(&self, slot: u16) -> Vec<Bytes> {
+        let shard = self.shard(usize::from(slot));
+        let records = shard.slot(usize::from(slot) % SLOTS_PER_SHARD).records();
+        records.map(|record| Bytes::copy_from_slice(record.key())).collect()
+    }
+
+    /// Drops a foreign copy, and returns whether it did. If `version` is set, only that version is dropped.
+    /// The copy stays while it is [pinned](Self::pin) or `is_queued` reports that an owner may lack it.
+    /// `is_queued` is called under the shard's lock and must not block.
+    pub(crate) fn release(
+        &self,
+        key: &[u8],
+        version: Option<u64>,
+        is_queued: impl Fn(&[u8]) -> bool,
+    ) -> bool {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        self.pins.with(hash, |pin| {
+            let record = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
+            let held = record.map(|record| record.version(shard.actors()));
+            if version.is_none() {
+                pin.acknowledged = held;
+            } else if version == held {
+                pin.fetched = held;
+            }
+        });
+        if self.held.contains(slot) || self.is_in_use(slot, hash, key, is_queued) {
+            return false;
+        }
+        let may_go = |name: &[u8], entry: &Entry| {
+            name == key && version.is_none_or(|version| entry.version() == version)
+        };
+        // An owner whose queue had no room lacks the change, and the other owners may evict it before they notice.
+        if version.is_none() && self.has_evicted_keys() {
+            let written = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|record| {
+                let (time, version) =
+                    record.read(shard.actors(), |entry| (entry.newest().time, entry.version()));
+                EvictedWrite { time, version }
+            });
+            let loss = Loss { is_foreign: true, ..Loss::default() };
+            written.into_iter().for_each(|write| shard.recent.push(slot, hash, self.actor, write, loss));
+            self.memory.note_recent();
+        }
+        self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go) > 0
+    }
+
+    /// Drops a foreign copy even if it is pinned. The requests that have pinned it must fail.
+    pub(crate) fn discard_foreign(&self, key: &[u8]) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let may_go = |name: &[u8], _: &Entry| name == key;
+        self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go);
+    }
+
+    /// Evicts a foreign copy that only disconnected owners lack, if this node's policy allows it and the copy is not in
+    /// use. `is_needed` is called under the shard's lock and must not block.
+    pub(crate) fn evict_foreign(&self, key: &[u8], is_needed: impl Fn(&[u8]) -> bool) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if !self.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {
+            let may_go =
+                |record: &Record, _: &_| record.key() == key && self.may_evict(key, || record.has_expiry());
+            self.remove_record_if(&mut shard, slot, hash, LossCause::Delivered, may_go);
+        }
+    }
+
+    /// Records that an owner may never receive this node's contributions up to the sequence number `seq` from
+    /// this node.
+    pub(crate) fn note_undelivered(&self, seq: u64) {
+        self.memory.undelivered_until.fetch_max(seq, SeqCst);
+    }
+
+    /// Lets the next contribution to a foreign copy continue this node's earlier ones. The copy must contain the
+    /// state of an owner that has every write that this node has released. Otherwise each write would add a
+    /// share or a run of dots to the key for good.
+    pub(crate) fn continue_contributions(&self, key: &[u8], now_ms: u64) {
+        let (slot, hash) = self.locate(key);
+        let since = self.memory.undelivered_until.load(SeqCst);
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let is_broken = |entry: &Entry, _: &_| {
+            let contents = entry.contents();
+            contents.is_some_and(|held| held.unbroken_since() > since && held.last_of(self.actor) > since)
+        };
+        let record = shard.slot(index).find(hash, key).filter(|_| !self.held.contains(slot));
+        if record.and_then(|record| record.with_writes(shard.actors(), is_broken)) == Some(true) {
+            shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
+                entry
+                    .iter_mut()
+                    .filter_map(Entry::contents_mut)
+                    .for_each(|held| held.set_unbroken_since(since));
+            });
+        }
+    }
+
+    /// Drops all entries of a slot that the owners now have, except for the keys that are in use.
+    pub(crate) fn release_slot(&self, slot: u16, is_queued: impl Fn(&[u8]) -> bool) {
+        let slot = usize::from(slot);
+        let keys: Vec<Bytes> = {
+            let shard = self.shard(slot);
+            let records = shard.slot(slot % SLOTS_PER_SHARD).records();
+            records.map(|record| Bytes::copy_from_slice(record.key())).collect()
+        };
+        for keys in keys.chunks(RECORDS_PER_LOCK) {
+            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+            if self.held.contains(slot) {
+                return;
+            }
+            for key in keys {
+                let hash = self.digest_key.key_hash(key);
+                if !self.is_in_use(slot, hash, key, &is_queued) {
+                    let may_go = |name: &[u8], _: &Entry| name == key;
+                    self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go);
+                }
+            }
+        }
+        self.forget_evictions(slot);
+    }
+
+    /// Calls `then` if the key is absent, under the shard's lock so that the key cannot be inserted
+    /// concurrently. Returns whether it did.
+    pub(crate) fn if_absent(&self, key: &[u8], then: impl FnOnce()) -> bool {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let is_gone = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none();
+        if is_gone {
+            then();
+        }
+        is_gone
+    }
+
+    fn is_in_use(&self, slot: usize, hash: u64, key: &[u8], is_queued: impl Fn(&[u8]) -> bool) -> bool {
+        self.is_former(slot)
+            || self.pins.contains(hash)
+            || self.memory.is_changing(slot / SLOTS_PER_SHARD)
+            || is_queued(key)
+    }
+
+    /// How many keys there are in slots that this node does not hold.
+    pub(crate) fn foreign_len(&self) -> usize {
+        if self.held.is_all() {
+            return 0;
+        }
+        let foreign_of = |index: usize| {
+            let shard = self.lock_shard_for_read(index);
+            self.foreign_slots(index, &shard).map(|(_, slot)| slot.records().count()).sum::<usize>()
+        };
+        (0..SHARDS).map(foreign_of).sum()
+    }
+
+    /// Returns the occupied slots of a shard that this node does not hold, with their numbers.
+    fn foreign_slots<'a>(&self, index: usize, shard: &'a Shard) -> impl Iterator<Item = (usize, &'a Slot)> {
+        let numbered = shard.occupied().map(move |(slot, found)| (index * SLOTS_PER_SHARD + slot, found));
+        numbered.filter(|(slot, _)| !self.held.contains(*slot))
+    }
+}

@@ -1,0 +1,191 @@
+//! Opens a record of any form as a [`Draft`], and stores the result.
+
+use std::cell::RefCell;
+
+use rumour_crdt::{ActorId, Draft, Entry, Hlc, Scratch, SoleWriter, Stamp};
+
+use super::compact::Compact;
+use super::packed::Packed;
+use super::{Record, Whole};
+use crate::replica::store::coherence::last_writes::LastWrites;
+use crate::replica::store::layout::actors::Actors;
+
+/// A change to a draft, which returns whether the draft covers it. It is passed the input that the draft may borrow.
+pub(crate) type Rewrite<'a, I> = dyn for<'d> FnMut(&mut Draft<'d>, &'d I) -> bool + 'a;
+
+/// A compact record. If its key has had one writer, the most common changes have a shortcut that needs no draft.
+///
+/// Each method returns the new version, or changes nothing and returns `None`.
+pub(crate) struct SmallRecord<'a> {
+    compact: &'a mut Compact,
+    actors: &'a Actors,
+}
+
+/// The writer of a change, as needed to update a record's [`LastWrites`].
+#[derive(Clone, Copy)]
+pub(in crate::replica::store) struct Authorship {
+    pub(in crate::replica::store) writer: ActorId,
+    /// The time up to which all writes are confirmed.
+    pub(in crate::replica::store) floor: Hlc,
+}
+
+thread_local! {
+    /// The memory of this thread's draft, and the buffer in which its record is built.
+    static WORKSPACE: RefCell<(Scratch, Vec<u8>)> = RefCell::default();
+}
+
+impl SmallRecord<'_> {
+    /// Changes a counter or a collection. `advance` appends the new packed entry and returns its version.
+    #[inline]
+    pub(crate) fn advance(
+        self,
+        advance: impl FnOnce(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64>,
+    ) -> Option<u64> {
+        WORKSPACE.with_borrow_mut(|(_, out)| self.compact.advance(advance, self.actors, out))
+    }
+
+    /// Replaces a value. `mint` receives its stamp, and returns a later stamp of the same actor.
+    #[inline]
+    pub(crate) fn overwrite(
+        self,
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+        mint: impl FnOnce(Stamp) -> Option<Stamp>,
+    ) -> Option<u64> {
+        let stamp = WORKSPACE
+            .with_borrow_mut(|(_, out)| self.compact.overwrite(value, expires_at_ms, mint, self.actors, out));
+        stamp.map(Entry::version_written)
+    }
+}
+
+impl Record {
+    #[inline]
+    pub(in crate::replica::store) fn as_small<'a>(
+        &'a mut self,
+        actors: &'a Actors,
+    ) -> Option<SmallRecord<'a>> {
+        match self {
+            Self::Compact(compact) => Some(SmallRecord { compact, actors }),
+            Self::Whole(_) => None,
+        }
+    }
+
+    /// Changes the record of `key`, whose version is `before`. Returns the new version, or `None` if the change
+    /// needs an entry.
+    pub(in crate::replica::store) fn rewrite<I: ?Sized>(
+        &mut self,
+        key: &[u8],
+        before: u64,
+        by: Authorship,
+        actors: &mut Actors,
+        input: &I,
+        change: &mut Rewrite<'_, I>,
+    ) -> Option<u64> {
+        WORKSPACE.with_borrow_mut(|(scratch, out)| match self {
+            Self::Compact(compact) => {
+                let (mut draft, mut writes) = compact.draft(actors, scratch)?;
+                change(&mut draft, input).then_some(())?;
+                if !draft.has_changed() {
+                    return Some(before);
+                }
+                let version = note_change(&draft, Some(before), by, &mut writes);
+                encode(out, key, compact.access(), &draft, version, &writes, actors)?;
+                drop(draft);
+                compact.assign(out);
+                Some(version)
+            }
+            Self::Whole(whole) => {
+                let Whole { entry, writes, access, .. } = &mut **whole;
+                let mut draft = Draft::of_entry(entry, scratch)?;
+                change(&mut draft, input).then_some(())?;
+                let version = note_change(&draft, Some(before), by, writes);
+                drop(draft);
+                if entry.may_pack()
+                    && let Some(packed) = Packed::encode(key, entry, writes, *access, actors, None)
+                {
+                    *self = Self::Compact(packed);
+                }
+                Some(version)
+            }
+        })
+    }
+
+    /// Like [`rewrite`](Self::rewrite), for an absent key. Returns its record and version, if it was written.
+    pub(in crate::replica::store) fn create<I: ?Sized>(
+        key: &[u8],
+        by: Authorship,
+        actors: &mut Actors,
+        input: &I,
+        change: &mut Rewrite<'_, I>,
+    ) -> Option<Option<(Self, u64)>> {
+        WORKSPACE.with_borrow_mut(|(scratch, out)| {
+            let mut draft = Draft::absent(scratch);
+            let mut writes = LastWrites::default();
+            change(&mut draft, input).then_some(())?;
+            if !draft.has_changed() {
+                return Some(None);
+            }
+            let version = note_change(&draft, None, by, &mut writes);
+            encode(out, key, 0, &draft, version, &writes, actors)?;
+            Some(Some((Self::Compact(Compact::from_bytes(out)), version)))
+        })
+    }
+}
+
+impl Compact {
+    #[inline]
+    fn advance(
+        &mut self,
+        advance: impl FnOnce(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64>,
+        actors: &Actors,
+        out: &mut Vec<u8>,
+    ) -> Option<u64> {
+        let packed = self.is_packed().then(|| self.packed()).filter(Packed::has_one_writer)?;
+        let actor = |number: u16| actors.get(number);
+        let key = SoleWriter::open(&packed.entry, packed.version, &actor)?;
+        out.clear();
+        out.extend_from_slice(&[0; size_of::<u64>()]);
+        let version = advance(&key, out)?;
+        out[..size_of::<u64>()].copy_from_slice(&version.to_le_bytes());
+        self.assign_after_key(out);
+        Some(version)
+    }
+
+    #[inline]
+    fn draft<'a>(&'a self, actors: &Actors, scratch: &'a mut Scratch) -> Option<(Draft<'a>, LastWrites)> {
+        if !self.is_packed() {
+            return Some((Draft::of_register(self.header(actors)?, scratch), LastWrites::default()));
+        }
+        let packed = self.packed();
+        let draft = Draft::of_packed(&packed.entry, &|number| actors.get(number), scratch)?;
+        let writes = packed.writes(draft.newest(), actors);
+        Some((draft, writes))
+    }
+}
+
+/// Returns the draft's version, and adds the write to `writes` if the version is not the one `before`.
+fn note_change(draft: &Draft<'_>, before: Option<u64>, by: Authorship, writes: &mut LastWrites) -> u64 {
+    let version = draft.version();
+    if before != Some(version) {
+        writes.note_stamps(by.writer, draft.header().stamp(), draft.newest(), by.floor);
+    }
+    version
+}
+
+/// Builds in `out` the record that [`Record::new`] would make of the draft's entry, unless that is not compact.
+fn encode(
+    out: &mut Vec<u8>,
+    key: &[u8],
+    access: u16,
+    draft: &Draft<'_>,
+    version: u64,
+    writes: &LastWrites,
+    actors: &mut Actors,
+) -> Option<()> {
+    draft.register().and_then(|header| Compact::write_header(out, key, access, header, actors)).or_else(
+        || {
+            Packed::begin(out, key, access, version, writes, draft.newest(), actors)?;
+            draft.pack(out, &mut |actor| actors.intern(actor)).then_some(())
+        },
+    )
+}
