@@ -29,7 +29,11 @@ FILES = {
         "node/src/replica/progress/watermarks/**",
         "crdt/src/{merkle,reconcile}/**",
     ],
-    "quorums": ["node/src/protocols/reads/{quorum,respond,outcome}.rs", "node/src/engine/{write/blind,remote/consistency_levels}.rs"],
+    "quorums": [
+        "node/src/protocols/reads/read_repair/**",
+        "node/src/protocols/reads/{holders,respond,outcome}.rs",
+        "node/src/engine/{write/blind,remote/consistency_levels}.rs",
+    ],
     "eviction": [
         "node/src/protocols/{eviction,progress}/**",
         "node/src/replica/state/{eviction,removal/owners}.rs",

@@ -100,7 +100,7 @@ impl SyncService {
             _pinned = self.replica.load_for_peer(&mut keys, |at| *at).await;
             session.limit_next_send(keys.len());
         }
-        session.step(&self.replica, Instant::now()).map_err(PeerError::Protocol)
+        session.poll(&self.replica, Instant::now()).map_err(PeerError::Protocol)
     }
 
     /// Processes a reply. Returns the combined size of the request and the reply in bytes.
@@ -122,7 +122,7 @@ impl SyncService {
             }
             _ => None,
         };
-        session.reply(&self.replica, number, reply, Instant::now()).map_err(PeerError::Protocol)?;
+        session.handle_reply(&self.replica, number, reply, Instant::now()).map_err(PeerError::Protocol)?;
         while pinned.is_some() && session.merge(&self.replica) {
             worker::yield_between_steps().await;
         }

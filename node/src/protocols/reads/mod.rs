@@ -6,7 +6,8 @@
 //! - `owner`: fetches keys that other nodes own, from the first owner that answers; `search` picks the next
 //!   node to ask,
 //! - `unseen`: asks all owners for keys whose first writes may still be on their way,
-//! - `quorum`: fetches the latest state that a quorum of the owners knows,
+//! - `read_repair`: fetches the latest state that a quorum of the owners knows, and updates those that are behind,
+//! - `holders`: chooses the nodes to ask,
 //! - `batch` and `request`: batch the reads from one peer, and send them,
 //! - `positions`: waits for replication to deliver the changes of a large key, instead of fetching it.
 //!
@@ -16,13 +17,14 @@ mod batch;
 mod evicted;
 mod export;
 mod fetch;
+mod holders;
 mod keys;
 mod large;
 mod messages;
 mod outcome;
 mod owner;
 mod positions;
-mod quorum;
+mod read_repair;
 mod request;
 mod respond;
 mod scan;

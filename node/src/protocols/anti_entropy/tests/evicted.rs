@@ -25,7 +25,7 @@ fn run_scoped(from: &Replica, to: &Replica, scope: SyncScope) -> Report {
         match next(&mut session, from) {
             Ok((number, request)) => {
                 let reply = answer(to, from, request).expect("it makes sense");
-                session.reply(from, number, reply, Instant::now()).expect("it makes sense");
+                session.handle_reply(from, number, reply, Instant::now()).expect("it makes sense");
             }
             Err(report) => return report,
         }

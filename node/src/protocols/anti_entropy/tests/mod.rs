@@ -44,7 +44,7 @@ fn introduce(a: &Replica, b: &Replica) {
 /// Steps a valid session until it yields a numbered request (`Ok`) or ends (`Err`).
 fn next(session: &mut SyncSession, replica: &Replica) -> Result<(u32, SyncRequest), Report> {
     loop {
-        match session.step(replica, Instant::now()).expect("goes on") {
+        match session.poll(replica, Instant::now()).expect("goes on") {
             Step::Working | Step::Settle => {}
             Step::CompareLarge => panic!("only the service compares large keys"),
             Step::Send(number, request) => return Ok((number, request)),
@@ -87,7 +87,7 @@ fn run_with(
     let mut session = SyncSession::new(b.node.clone(), actor(b), 99, skip_young);
     let (mut bytes, mut asked) = (0, Vec::new());
     for _ in 0..100_000 {
-        match session.step(a, Instant::now()).expect("goes on") {
+        match session.poll(a, Instant::now()).expect("goes on") {
             Step::Working | Step::Settle => {}
             Step::CompareLarge => panic!("only the service compares large keys"),
             Step::Send(number, request) => asked.push((number, request)),
@@ -101,7 +101,7 @@ fn run_with(
                 bytes += wire.len() + back.len();
                 passed(&request, &reply);
                 let reply = codec::decode(&back).expect("decodes");
-                session.reply(a, number, reply, Instant::now()).expect("makes sense");
+                session.handle_reply(a, number, reply, Instant::now()).expect("makes sense");
             }
         }
     }
@@ -175,7 +175,7 @@ fn inbound_session_fetches_entries_and_sends_none() {
     session.exchange.is_inbound = true;
     while let Ok((number, request)) = next(&mut session, &a) {
         let reply = answer(&b, &a, request).expect("valid request");
-        session.reply(&a, number, reply, Instant::now()).expect("valid reply");
+        session.handle_reply(&a, number, reply, Instant::now()).expect("valid reply");
     }
     let report = session.report();
     assert_eq!((report.received, report.sent), (1, 0));
@@ -216,7 +216,7 @@ fn invalid_requests_and_replies_change_nothing() {
     {
         let mut session = begin();
         let (number, _) = next(&mut session, &a).expect("a root");
-        assert!(session.reply(&a, number, reply.clone(), Instant::now()).is_err(), "{reply:?}");
+        assert!(session.handle_reply(&a, number, reply.clone(), Instant::now()).is_err(), "{reply:?}");
     }
     let mut session = begin();
     let listed = loop {
@@ -225,11 +225,11 @@ fn invalid_requests_and_replies_change_nothing() {
             break number;
         }
         let reply = answer(&b, &a, request).expect("makes sense");
-        session.reply(&a, number, reply, Instant::now()).expect("makes sense");
+        session.handle_reply(&a, number, reply, Instant::now()).expect("makes sense");
     };
     let item = VersionItem { at: Position { slot: 20_000, hash: 1 }, version: 1 };
     let nowhere = SyncReply::Versions { items: vec![item], next: None };
-    assert!(session.reply(&a, listed, nowhere, Instant::now()).is_err());
+    assert!(session.handle_reply(&a, listed, nowhere, Instant::now()).is_err());
     assert_eq!(a.export(), before);
 }
 
@@ -345,10 +345,10 @@ fn peers_write_is_fetched_whenever_the_older_tombstone_goes() {
             if step == steps {
                 a.remove_dead_without_members();
             }
-            match session.step(&a, Instant::now()).expect("goes on") {
+            match session.poll(&a, Instant::now()).expect("goes on") {
                 Step::Send(number, request) => {
                     let reply = answer(&b, &a, request).expect("valid request");
-                    session.reply(&a, number, reply, Instant::now()).expect("valid reply");
+                    session.handle_reply(&a, number, reply, Instant::now()).expect("valid reply");
                 }
                 Step::Done(_) if step < steps => return,
                 Step::Done(_) => break,

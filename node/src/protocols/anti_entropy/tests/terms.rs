@@ -73,15 +73,15 @@ fn session_aborts_if_configurations_differ() {
     let by = Some((LINEAGE, RingEpoch::FIRST));
     let (mut session, number) = begin();
     let others = terms(Common { by, ..Common::default() });
-    assert!(session.reply(&a, number, others, Instant::now()).is_err());
+    assert!(session.handle_reply(&a, number, others, Instant::now()).is_err());
     // The peer may report that it has released its former slots, but only once per session.
     let (mut session, number) = begin();
     let moved_on = terms(Common { answerer_moved_on: true, ..Common::default() });
-    assert_eq!(session.reply(&a, number, moved_on.clone(), Instant::now()), Ok(()));
+    assert_eq!(session.handle_reply(&a, number, moved_on.clone(), Instant::now()), Ok(()));
     let Ok((number, SyncRequest::Root { terms: Terms::Full { common, .. }, .. })) = next(&mut session, &a)
     else {
         panic!("it begins again")
     };
     assert!(common.answerer_moved_on);
-    assert!(session.reply(&a, number, moved_on, Instant::now()).is_err());
+    assert!(session.handle_reply(&a, number, moved_on, Instant::now()).is_err());
 }
