@@ -5,9 +5,11 @@
 //! and tuple struct constructors, and enums whose variants are imported) are re-exported instead. The
 //! compiler accepts `deprecated` on a re-export but does not warn about it yet.
 
+use crate::api::cache;
 use crate::base::consistency;
 use crate::replica::report::{events, status};
-use crate::{cache, config, error, internals, membership, placement, values};
+use crate::replica::{config, error};
+use crate::{internals, membership, placement, values};
 
 #[doc(hidden)]
 #[deprecated(note = "use `rumour::CacheError`")]
