@@ -1,12 +1,13 @@
 //! Tests that a key whose owners are down fails only its own request of a pipeline, and that a pipeline waits for
 //! silent owners only once.
 
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroUsize};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rumour::Tuning;
 use rumour::internals::LocalServer;
+use rumour::{NamespaceSettings, Tuning};
+use rumour_sim::Simulation;
 use rumour_sim::cluster::{Cluster, Cut, Writers};
 use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep};
@@ -18,6 +19,7 @@ const QUORUM: &str = "RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM";
 const REQUESTS: usize = 32;
 /// The time in which new members catch up, and in which a crashed member is found to be down.
 const CHANGE_BOUND: Duration = Duration::from_secs(20);
+const WORKER: usize = 3;
 
 #[derive(Debug, Clone, Copy)]
 struct Case {
@@ -145,6 +147,41 @@ fn compare_after_cut(setting: &'static str, requests: &'static [&'static str], s
     assert!(took < slowest + Duration::from_secs(1), "{setting}, {requests:?}: {took:?}, alone {slowest:?}");
     let expected = Vec::from_iter(singles.into_iter().flat_map(|(replies, _)| replies));
     assert_eq!(replies, expected, "{setting}, {requests:?}");
+}
+
+/// Cuts a node of three servers and a worker off, and checks that a pipeline fails as soon as its first request.
+fn refuse_after_cut(node: usize, request: &'static str) {
+    let simulation = Simulation::new(1).nodes(WORKER + 1).configure(|node, builder| {
+        let builder = builder
+            .bootstrap_expect(NonZeroUsize::new(WORKER).unwrap())
+            .namespace(NamespaceSettings::new("locks", "lock:").strong());
+        if node == WORKER { builder.own_nothing() } else { builder }
+    });
+    let ((replies, took), (_, alone)) = output_of(simulation.run(move |cluster| async move {
+        sleep(CHANGE_BOUND).await;
+        let server = LocalServer::new(cluster.engine(node).unwrap());
+        let setting = "RUMOUR.ROUTE LOCAL";
+        let requests = Vec::from_iter((0..6 * REQUESTS).map(|tag| request.replace('#', &tag.to_string())));
+        send(&server, setting, &requests[..1]).await;
+
+        cluster.cut(Cut::BothWays, &[node], &Vec::from_iter((0..=WORKER).filter(|other| *other != node)));
+        tokio::join!(send(&server, setting, &requests[1..]), send(&server, setting, &requests[..1]))
+    }));
+    assert!(replies.iter().all(|reply| reply == "-"), "{request}: {replies:?}");
+    assert!(took < alone + Duration::from_secs(1), "{request}: {took:?}, alone {alone:?}");
+}
+
+#[test]
+fn pipeline_waits_only_once_for_a_silent_lock_group() {
+    refuse_after_cut(0, "GET lock:#");
+    refuse_after_cut(WORKER, "INCR lock:#");
+}
+
+#[test]
+fn pipeline_at_a_cut_off_worker_waits_no_longer_than_one_request() {
+    refuse_after_cut(WORKER, "SET # v");
+    refuse_after_cut(WORKER, "STRLEN #");
+    refuse_after_cut(WORKER, "MSET {#}a 1 {#}b 2");
 }
 
 #[test]

@@ -166,6 +166,13 @@ impl ForwardedCommands {
         (0..self.commands.len()).all(|index| self.answer(index).is_some())
     }
 
+    /// Returns whether no owner has replied to some command.
+    #[cfg(feature = "redis")]
+    pub(crate) fn lacks_replies(&self) -> bool {
+        (0..self.commands.len())
+            .any(|index| !matches!(self.answer(index), Some(ForwardedAnswer::Reply { .. })))
+    }
+
     /// Returns the answer to a command, or `None` if the command had no effect and this node must execute it. That
     /// then holds for the later commands on its key too, if any of them is an update.
     pub(crate) fn answer(&self, index: usize) -> Option<ForwardedAnswer<'_>> {

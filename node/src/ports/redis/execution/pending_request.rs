@@ -126,9 +126,11 @@ impl PendingRequest {
             let access = command.access();
             command.key_args(args).map(|key| engine.level(key, access)).max().unwrap_or_default()
         };
-        // A blind write does not need its keys, unless several owners have to confirm it.
+        // A blind write does not need its keys, unless several owners have to confirm it. At a worker, the fetch also
+        // refuses an overdue write that no owner would confirm.
+        let may_go_unconfirmed = session.has_waited_in_vain && engine.awaits_owners_at(Consistency::One);
         let matters = |command: &Command, args: Args<'_>| {
-            !command.is_blind_write(args) || level_of(command, args) > Consistency::One
+            !command.is_blind_write(args) || may_go_unconfirmed || level_of(command, args) > Consistency::One
         };
         let mut keys = KeyList::new();
         let mut depending = KeyList::new();

@@ -108,7 +108,7 @@ fn request_for(commands: &[Queued]) -> Result<StrongRequest, CommandError> {
 }
 
 fn run(session: &mut Session, request: StrongRequest, commands: Vec<Queued>, is_transaction: bool) {
-    session.defer(move |session, reply| {
+    session.defer_to_lock_group(move |session, reply| {
         Box::pin(async move {
             let reads = commands.iter().filter(|queued| queued.command.has(flag::READONLY));
             reads
@@ -213,7 +213,7 @@ fn watch(session: &mut Session, args: Args<'_>) -> CommandResult {
     }
     let keys = Vec::from_iter(new.keys().cloned());
     session.strong_watches.extend(new);
-    session.defer(move |session, reply| {
+    session.defer_to_lock_group(move |session, reply| {
         Box::pin(async move {
             let states = session.engine.read_strong(keys.clone()).await?;
             session.strong_watches.extend(keys.into_iter().zip(states.iter().map(|state| state.version)));

@@ -16,13 +16,14 @@ pub(crate) struct DeferredReply {
     finish: Finish,
     /// Whether it may wait without a limit, so that the connection must notice when the client disconnects.
     pub(crate) may_block: bool,
+    pub(crate) needs_lock_group: bool,
 }
 
 impl DeferredReply {
     pub(crate) fn new(
         finish: impl for<'a> FnOnce(&'a mut Session, &'a mut Reply<'_>) -> Rest<'a> + Send + 'static,
     ) -> Self {
-        Self { finish: Box::new(finish), may_block: false }
+        Self { finish: Box::new(finish), may_block: false, needs_lock_group: false }
     }
 
     pub(crate) fn blocking(self) -> Self {
@@ -66,5 +67,13 @@ impl Session {
         finish: impl for<'a> FnOnce(&'a mut Self, &'a mut Reply<'_>) -> Rest<'a> + Send + 'static,
     ) {
         self.deferred = Some(DeferredReply::new(finish));
+    }
+
+    /// Like [`defer`](Self::defer), for work that waits for the lock group. It is skipped if that group is silent.
+    pub(crate) fn defer_to_lock_group(
+        &mut self,
+        finish: impl for<'a> FnOnce(&'a mut Self, &'a mut Reply<'_>) -> Rest<'a> + Send + 'static,
+    ) {
+        self.deferred = Some(DeferredReply { needs_lock_group: true, ..DeferredReply::new(finish) });
     }
 }

@@ -78,6 +78,8 @@ pub(crate) struct Session {
     pub(crate) route: Option<Route>,
     /// Whether this node executes the current command as its primary.
     pub(crate) is_routed: bool,
+    /// Whether the requests that have arrived were behind one that other nodes did not answer in time.
+    pub(crate) has_waited_in_vain: bool,
     /// Whether this node executes the commands for another node's client, as an owner.
     pub(crate) is_forwarded: bool,
     /// The primaries that have executed routed writes of this connection.
@@ -137,6 +139,7 @@ impl Session {
             in_script: false,
             route: None,
             is_routed: false,
+            has_waited_in_vain: false,
             is_forwarded: false,
             written_at: BTreeSet::new(),
             forwarded_writes: ForwardedWrites::default(),

@@ -16,7 +16,7 @@ pub(crate) fn fence(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) ->
     if !session.engine.is_strong(&key) {
         return Err(CommandError::NotStrong);
     }
-    session.defer(move |session, reply| {
+    session.defer_to_lock_group(move |session, reply| {
         Box::pin(async move {
             session.invalidate_strong(&key);
             let state = session.engine.read_strong(vec![key]).await?.pop();

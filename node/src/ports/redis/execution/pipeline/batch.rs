@@ -219,7 +219,7 @@ impl Pipeline {
         let Executor { session, transaction, .. } = &mut self.executor;
         let ahead = parser.look_ahead(input, session.authenticated);
         let database = if session.is_forwarded { 0 } else { transaction.database(session.database) };
-        if self.fetched.followers == 0 && session.engine.asks_others() && !self.is_overdue {
+        if self.fetched.followers == 0 && session.engine.asks_others() && !session.has_waited_in_vain {
             let next = self.window.unanswered(parser.ahead(input));
             self.fetched.followers = match database {
                 0 => blind_writes(next, session, transaction),

@@ -41,8 +41,11 @@ impl Pipeline {
         let mut tracking = self.begin_tracking(1);
         let mut key_log = &[][..];
         let began = Instant::now();
+        self.executor.session.engine.forward(&mut forwarded, work.clone(), || work, turn).await;
+        if forwarded.lacks_replies() {
+            self.note_failed_wait(began);
+        }
         let session = &mut self.executor.session;
-        session.engine.forward(&mut forwarded, work.clone(), || work, turn).await;
         let result = match forwarded.answer(0) {
             Some(ForwardedAnswer::Reply { reply: mut rest, owner, .. }) => {
                 for key in forwarded.updated_keys() {

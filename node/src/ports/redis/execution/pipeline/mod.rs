@@ -85,8 +85,7 @@ pub(crate) struct Pipeline {
     spans: CommandSpans,
     routing: routed::Routing,
     delays: abandoned::Delays,
-    /// Whether the requests that have arrived are [overdue].
-    is_overdue: bool,
+    group_failure: Option<Box<overdue::GroupFailure>>,
     blocked: Option<Box<blocking::Blocked>>,
     /// The fingerprint of the latest blocking request, if it has found nothing.
     timed_out: Option<u64>,
@@ -114,7 +113,7 @@ impl Pipeline {
             requests: 0,
             routing: routed::Routing::default(),
             delays: abandoned::Delays::default(),
-            is_overdue: false,
+            group_failure: None,
             blocked: None,
             timed_out: None,
             turns: turns::WaiterTurns::default(),

@@ -9,7 +9,6 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::{Batch, Pipeline};
-use crate::ports::redis::execution::executor::Executor;
 use crate::ports::redis::protocol::Reply;
 use crate::ports::redis::server_state::Client;
 
@@ -121,7 +120,7 @@ impl Pipeline {
             // The holder of a turn may be waiting for the slots that this pipeline has entered.
             session.engine.set_holds_turn(self.window.is_open() || !self.gate.visit.is_empty());
             let began = Instant::now();
-            pending.fetch(&session.engine, self.is_overdue).await;
+            pending.fetch(&session.engine, session.has_waited_in_vain).await;
             session.engine.set_holds_turn(false);
             if pending.fetched.has_errors() || pending.fetched.is_in_doubt() {
                 self.note_failed_wait(began);
@@ -136,12 +135,19 @@ impl Pipeline {
 
     /// Completes the deferred work of the latest request and writes its reply.
     async fn finish_deferred(&mut self, output: &mut BytesMut) {
-        let Executor { session, stats, .. } = &mut self.executor;
-        let Some(deferred) = session.deferred.take() else { return };
+        let Some(deferred) = self.executor.session.deferred.take() else { return };
         let start = output.len();
-        let mut reply = Reply::new(output, session.protocol);
-        let finished = deferred.finish(session, &mut reply).await;
-        stats.error(reply.complete(|_| finished).as_deref());
+        let mut reply = Reply::new(output, self.executor.session.protocol);
+        let finished = match self.group_refusal() {
+            Some(error) if deferred.needs_lock_group => Err(error),
+            _ => {
+                let began = Instant::now();
+                let finished = deferred.finish(&mut self.executor.session, &mut reply).await;
+                self.note_group_result(&finished, began);
+                finished
+            }
+        };
+        self.executor.stats.error(reply.complete(|_| finished).as_deref());
         self.note_unconfirmed(None, start..output.len());
     }
 }

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use rumour_transport::codec;
+use tokio::time::Instant;
 
 use super::Pipeline;
 use crate::base::consistency::Consistency;
@@ -174,12 +175,16 @@ impl Pipeline {
             )
         };
         let work = if self.window.is_short { Work::Short { resp3 } } else { pipeline() };
+        let began = Instant::now();
         engine
             .forward(forwarded, work, pipeline, if takes_turn { TurnUse::Take } else { TurnUse::Follow })
             .await;
         if is_tracking {
             // The owner reports the change too, but the client could read its old copy until then.
             engine.forget_copies(forwarded.updated_keys());
+        }
+        if forwarded.lacks_replies() {
+            self.note_failed_wait(began);
         }
     }
 

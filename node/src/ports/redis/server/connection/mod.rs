@@ -182,7 +182,8 @@ impl Connection<'_> {
             Box::pin(self.resume_with(&chunk)).await?;
             return Ok(!self.admitted.client.closed.is_cancelled());
         }
-        self.pipeline.handle_drained(|| self.stream.readable().now_or_never().is_some());
+        // A socket stays marked as readable after a read that has filled the buffer, so only a peek tells.
+        self.pipeline.handle_drained(|| matches!(self.stream.peek(&mut [0]).now_or_never(), Some(Ok(1))));
         loop {
             if !self.admitted.client.note_wait() && self.unsent.is_empty() {
                 self.await_activity(closed.as_mut()).await;
