@@ -47,6 +47,7 @@ use chitchat::ChitchatHandle;
 use parking_lot::Mutex;
 use rumour_transport::{NodeId, PeerInfo, Transport};
 use tokio::sync::{Notify, broadcast, mpsc, watch};
+use tokio::time::Instant;
 
 use crate::base::certificate::Expiry;
 use crate::cluster::gossip::{DialPlan, Joining, SeedWait};
@@ -113,8 +114,8 @@ struct Seed {
     text: String,
     addrs: Mutex<Vec<SocketAddr>>,
     error: Mutex<Option<String>>,
-    /// Whether a lookup of the name has ended, with or without an address.
-    was_looked_up: std::sync::atomic::AtomicBool,
+    /// When the first lookup of the name ended, with or without an address.
+    looked_up_at: OnceLock<Instant>,
 }
 
 /// The lifecycle state of the node.

@@ -2,13 +2,11 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Runtime, Seed};
 
@@ -31,7 +29,7 @@ impl Seed {
             text: text.to_owned(),
             addrs: parking_lot::Mutex::new(text.parse().into_iter().collect()),
             error: parking_lot::Mutex::default(),
-            was_looked_up: AtomicBool::new(false),
+            looked_up_at: OnceLock::new(),
         }
     }
 }
@@ -62,16 +60,21 @@ impl Runtime {
             }
             *seed.addrs.lock() = addrs;
         }
-        seed.was_looked_up.store(true, Release);
+        seed.looked_up_at.get_or_init(Instant::now);
         self.progress.notify_one();
+    }
+
+    /// Returns when the last of the first lookups ended. That time is in the future while a name server is awaited.
+    pub(super) fn seeds_known_at(&self) -> Instant {
+        let started = self.peers.started;
+        let limit = started + FIRST_LOOKUP_TIMEOUT;
+        let names = self.seeds.iter().filter(|seed| !seed.is_address());
+        names.map(|seed| seed.looked_up_at.get().map_or(limit, |at| limit.min(*at))).max().unwrap_or(started)
     }
 
     /// Returns whether this node has met nobody, and a slow name server may still name its cluster.
     pub(super) fn awaits_name_server(&self) -> bool {
-        let is_pending = |seed: &Seed| !seed.is_address() && !seed.was_looked_up.load(Acquire);
-        self.seeds.iter().any(is_pending)
-            && self.peers.started.elapsed() < FIRST_LOOKUP_TIMEOUT
-            && self.peers.connected().is_empty()
+        Instant::now() < self.seeds_known_at() && self.peers.connected().is_empty()
     }
 
     /// Whether every seed has an address.
@@ -125,7 +128,7 @@ impl Seed {
     async fn look_up(&self, local: Option<SocketAddr>) -> Vec<SocketAddr> {
         let mut lookup = pin!(tokio::net::lookup_host(&self.text));
         let looked_up = timeout(SLOW_LOOKUP, &mut lookup).await;
-        if looked_up.is_err() && !self.was_looked_up.load(Acquire) {
+        if looked_up.is_err() && self.looked_up_at.get().is_none() {
             self.set_error(Some("the name server has not answered yet".to_owned()));
         }
         let looked_up = match looked_up {

@@ -1,49 +1,9 @@
 //! Tests of seeds whose addresses change, and of the reports about seeds that cannot be reached.
 
 use std::net::UdpSocket;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use crate::admin::get;
-use crate::support::{
-    Node, PATIENCE, Spec, TempDir, free_ports, keygen, local, printed_by, wait_for, wait_value,
-};
-
-/// A fake resolver that controls the results of the nodes' name lookups.
-struct Names {
-    resolver: PathBuf,
-    addresses: PathBuf,
-    delay_s: u32,
-}
-
-impl Names {
-    /// Builds the resolver. Lookups get no response until addresses are set.
-    fn new(dir: &TempDir) -> Self {
-        let names = Self {
-            resolver: dir.path().join("resolver.so"),
-            addresses: dir.path().join("addresses"),
-            delay_s: 0,
-        };
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/support/resolver.c");
-        // `cc` is available, because the Rust build uses it as the linker.
-        printed_by(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&names.resolver, &source]));
-        names
-    }
-
-    /// Makes every name resolve to these addresses.
-    fn lead_to(&self, addresses: &[&str]) {
-        let written = self.addresses.with_extension("new");
-        std::fs::write(&written, addresses.join("\n")).expect("the directory takes files");
-        std::fs::rename(written, &self.addresses).expect("the directory takes files");
-    }
-
-    fn start(&self, spec: &Spec) -> Node {
-        spec.start_as(|command| {
-            command.env("LD_PRELOAD", &self.resolver).env("ADDRESSES", &self.addresses);
-            command.env("DELAY_S", self.delay_s.to_string());
-        })
-    }
-}
+use crate::support::{Names, Node, PATIENCE, Spec, TempDir, free_ports, keygen, local, wait_for, wait_value};
 
 #[test]
 fn seed_name_is_resolved_again_until_it_yields_peers() {
@@ -69,13 +29,26 @@ fn seed_name_is_resolved_again_until_it_yields_peers() {
 #[test]
 fn slow_answer_of_a_name_server_is_used() {
     let dir = TempDir::new();
-    let names = Names { delay_s: 5, ..Names::new(&dir) };
-    names.lead_to(&["127.0.0.1"]);
+    let names = Names::slow(&dir);
     let first = Spec::keyed(&dir, "a").serve();
     let second =
         names.start(&Spec::keyed(&dir, "b").with("--seed", &format!("peers.test:{}", first.spec.peer())));
     second.wait_members(&["a healthy", "b healthy"], PATIENCE);
     assert!(!second.log().contains("serves alone"), "{}", second.log());
+}
+
+#[test]
+fn new_nodes_found_no_cluster_while_a_name_server_may_name_theirs() {
+    let dir = TempDir::new();
+    let names = Names::slow(&dir);
+    let first = Spec::keyed(&dir, "a").serve();
+    let name = format!("peers.test:{}", first.spec.peer());
+    let joining = |node| Spec::keyed(&dir, node).with("--bootstrap-expect", "2").with("--seed", &name);
+    let second = names.start(&joining("b"));
+    let third = names.start(&joining("c").seed(second.spec.peer()));
+    for node in [&second, &third] {
+        node.wait_members(&["a healthy", "b healthy", "c healthy"], PATIENCE);
+    }
 }
 
 #[test]

@@ -337,11 +337,12 @@ impl Runtime {
     /// If it is this node's turn, asks the nodes that have no configuration for consent to create the first
     /// one.
     fn campaign(self: &Arc<Self>) {
-        if self.poll_seed_wait() || self.awaits_name_server() {
+        let seeds_known_at = self.seeds_known_at();
+        if self.poll_seed_wait() || Instant::now() < seeds_known_at {
             return;
         }
         // Nodes that restart together must hear from the rest of their cluster before they found another.
-        if !self.has_tried_seeds() && self.peers.started.elapsed() < FOUNDING_TIMEOUT {
+        if !self.has_tried_seeds() && seeds_known_at.elapsed() < FOUNDING_TIMEOUT {
             return;
         }
         let electors = self.replica.cluster.lock().electors();

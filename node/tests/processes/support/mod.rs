@@ -1,6 +1,7 @@
 //! The helpers of the process tests: the shared launcher and client, and what only these tests need.
 
 mod keys;
+mod names;
 mod writer;
 
 use std::ffi::OsStr;
@@ -8,6 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 pub(crate) use keys::{Contents, Type, wait_all_hold, write_keys, written};
+pub(crate) use names::Names;
 pub(crate) use writer::{Writer, check_replies};
 
 pub(crate) use crate::shared::node::{

@@ -3,11 +3,12 @@
 //! A pooler such as PgBouncer may run each transaction in another server session. So nothing is sent outside a
 //! transaction, statements are unnamed, results have built-in types that need no lookup, and settings are `LOCAL`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
@@ -24,6 +25,9 @@ const CONNECTIONS_MAX: usize = 8;
 /// elsewhere by now.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(240);
 
+/// How long a connection may take to open. A resolver usually gives each silent name server 5 s.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+
 pub(super) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
 pub(super) struct Pool {
@@ -31,7 +35,7 @@ pub(super) struct Pool {
     limit: Duration,
     begin: String,
     permits: Semaphore,
-    idle: Mutex<Vec<Connection>>,
+    idle: Arc<Mutex<Vec<Connection>>>,
 }
 
 /// An open transaction. Dropping it, as a timeout does, closes its connection.
@@ -52,7 +56,7 @@ impl Pool {
              SET LOCAL search_path TO DEFAULT; SET LOCAL IntervalStyle TO DEFAULT;
              SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL TimeZone = 'UTC'; SET LOCAL extra_float_digits = 2"
         );
-        Self { settings, limit, begin, permits: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() }
+        Self { settings, limit, begin, permits: Semaphore::new(CONNECTIONS_MAX), idle: Arc::default() }
     }
 
     pub(super) async fn begin(&self) -> Result<Transaction<'_>, Failure> {
@@ -63,7 +67,7 @@ impl Pool {
                 let is_reused = idle.is_some();
                 let connection = match idle {
                     Some(connection) => connection,
-                    None => Connection::open(&self.settings).await?,
+                    None => self.open().await?,
                 };
                 match connection.client.batch_execute(&self.begin).await {
                     Ok(()) => return Ok(Transaction { pool: self, connection, _permit: permit }),
@@ -86,6 +90,23 @@ impl Pool {
             transaction.release();
         }
         rows
+    }
+
+    /// Opens a connection. If the caller stops waiting, the next one gets it, because a new attempt would be as slow.
+    async fn open(&self) -> Result<Connection, Failure> {
+        let settings = self.settings.clone();
+        let idle = Arc::clone(&self.idle);
+        let (opened, connection) = oneshot::channel();
+        tokio::spawn(async move {
+            let Ok(result) = timeout(OPEN_TIMEOUT, Connection::open(&settings)).await else { return };
+            if let Err(Ok(connection)) = opened.send(result) {
+                let mut idle = idle.lock();
+                if idle.is_empty() {
+                    idle.push(connection);
+                }
+            }
+        });
+        connection.await.unwrap_or_else(|_| Err(Failure::no_answer()))
     }
 
     fn take_idle(&self) -> Option<Connection> {
