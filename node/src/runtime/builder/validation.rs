@@ -20,6 +20,7 @@ use crate::replica::namespace::{
 };
 use crate::replica::source::{AttachedSource, Source};
 use crate::replica::state::limits::{PAYLOAD_BYTES_MAX, SETTING_BYTES_MIN, VALUE_BYTES_MAX};
+use crate::replica::store::disk::DiskSettings;
 use crate::replica::store::{EvictionPolicy, MemoryLimit};
 
 /// Below the 30 s that Kubernetes gives a pod by default.
@@ -114,6 +115,7 @@ impl NodeBuilder {
                 than noeviction";
             return Err(NodeError::Config(text.into()));
         }
+        self.disk.as_ref().map_or(Ok(()), DiskSettings::check).map_err(NodeError::Config)?;
         let config = Config {
             name,
             cluster,

@@ -53,3 +53,13 @@ fn check_warns_about_an_ambiguous_value() {
     let said = printed_by(check.env("RUMOUR_REBALANCE_AFTER", "5M"));
     assert_contains(&said, &["are valid", "rebalance_after", "months"]);
 }
+
+#[test]
+fn check_refuses_a_disk_that_a_start_would_refuse() {
+    let dir = TempDir::new();
+    keygen(&dir, "cluster.key");
+    let mut check = rumour(dir.path(), &["config", "check", "--name", "a", "--key-file", "cluster.key"]);
+    let output = check.args(["--max-memory", "1gb", "--disk", "tier", "--max-disk", "0"]).output().unwrap();
+    assert!(!output.status.success());
+    assert_contains(&String::from_utf8_lossy(&output.stderr), &["16 MB or more"]);
+}

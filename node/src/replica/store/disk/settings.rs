@@ -7,6 +7,8 @@ use std::sync::Arc;
 use super::{DiskStorage, DiskTier};
 
 const WRITE_RATE: u64 = 100_000_000;
+/// The minimum size of a folder. It leaves room for the largest record, 9 MiB.
+pub(super) const SIZE_BYTES_MIN: u64 = 16_000_000;
 
 /// Settings for the disk tier, which stores evicted keys. Pass them to
 /// [`NodeBuilder::disk`](crate::NodeBuilder::disk).
@@ -51,6 +53,13 @@ impl DiskSettings {
         self
     }
 
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match self.place {
+            Place::Folder(_) => check_folder_size(self.max_bytes),
+            Place::Given(_) => Ok(()),
+        }
+    }
+
     pub(crate) async fn open(&self) -> Result<DiskTier, String> {
         let storage = match &self.place {
             Place::Given(storage) => storage.clone(),
@@ -63,6 +72,14 @@ impl DiskSettings {
         };
         Ok(DiskTier::new(storage, self.max_bytes, self.write_rate))
     }
+}
+
+pub(super) fn check_folder_size(bytes: u64) -> Result<(), String> {
+    if bytes < SIZE_BYTES_MIN {
+        let megabytes = SIZE_BYTES_MIN / 1_000_000;
+        return Err(format!("{bytes} bytes is too small for the disk tier: give it {megabytes} MB or more"));
+    }
+    Ok(())
 }
 
 impl fmt::Debug for Place {

@@ -20,9 +20,8 @@ use tokio::sync::Semaphore;
 use self::claim::Claim;
 use self::ring::Ring;
 use super::DiskStorage;
+use super::settings::check_folder_size;
 
-/// The minimum size. It leaves room for the largest record, 9 MiB.
-const SIZE_BYTES_MIN: u64 = 16_000_000;
 /// The maximum number of I/O threads. Flash is fast only with many reads in flight. Threads start on demand
 /// and exit when idle.
 const THREADS_MAX: usize = 16;
@@ -46,13 +45,8 @@ impl DiskFolder {
     /// Fails without removing anything if `max_bytes` is below 16 MB, another node uses the folder, or the
     /// marker is damaged or has an unknown version. Also fails if the folder is not writable.
     pub async fn open(dir: &Path, max_bytes: u64) -> io::Result<Self> {
-        if max_bytes < SIZE_BYTES_MIN {
-            let message = format!(
-                "{max_bytes} bytes is too small for the disk tier: give it {} MB or more",
-                SIZE_BYTES_MIN / 1_000_000
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
-        }
+        check_folder_size(max_bytes)
+            .map_err(|message| io::Error::new(io::ErrorKind::InvalidInput, message))?;
         let threads = Threads::new()?;
         let path = dir.to_owned();
         let (claim, file) = threads.run(move || Claim::take(&path)).await.map_err(|error| {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::claim::{MARKER, RECORDS};
 use super::*;
+use crate::replica::store::disk::settings::SIZE_BYTES_MIN;
 
 struct Dir(PathBuf);
 
