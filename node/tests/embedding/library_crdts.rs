@@ -1,7 +1,7 @@
 //! What the types of the crate `crdts` do when a removal meets a later write, as the embedding guide lists it.
 
 use rumour::Node;
-use rumour::crdts::{CmRDT, CvRDT, MVReg, Map, Orswot, PNCounter};
+use rumour::crdts::{CmRDT, CvRDT, GCounter, GSet, LWWReg, MVReg, Map, Orswot, PNCounter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -48,6 +48,25 @@ async fn set_counter_and_register_keep_only_the_later_write() {
         |register| register.apply(register.write(None, register.read_ctx().derive_add_ctx(REMOVER))),
     );
     assert_eq!(Vec::from_iter(register.await.read().val.into_iter().flatten()), [2]);
+}
+
+/// These types have no removal, so the second actor writes instead.
+#[tokio::test]
+async fn types_without_removal_keep_the_writes_of_both_actors() {
+    let counter = after_concurrent_removal::<GCounter<u64>>(
+        |counter, number| counter.apply(counter.inc_many(WRITER, number.into())),
+        |counter| counter.apply(counter.inc(REMOVER)),
+    );
+    assert_eq!(counter.await.read().to_string(), "4");
+
+    let set = after_concurrent_removal::<GSet<u8>>(GSet::insert, |set| set.insert(9));
+    assert_eq!(Vec::from_iter(set.await.read()), [1, 2, 9]);
+
+    let register = after_concurrent_removal::<LWWReg<u8, (u8, u64)>>(
+        |register, number| register.update(number, (number, WRITER)),
+        |register| register.update(9, (1, REMOVER)),
+    );
+    assert_eq!(register.await.val, 2);
 }
 
 /// If this fails after an upgrade of `crdts`, the guide's warning can go.

@@ -119,7 +119,8 @@ impl Cache {
     /// refresh waits for it, and receives the current value if `load` fails.
     /// [`get_or_refresh`](Self::get_or_refresh) does not wait.
     ///
-    /// Later reads at this node see the loaded value, as they see its own writes.
+    /// Later reads at this node see the loaded value, as they see its own writes, unless replication from the key's
+    /// first owner lags.
     /// A write, delete or flush while `load` runs takes precedence over its result, and later callers do not
     /// share that load. The key's first owner coordinates loads, and only one load runs at a time while that
     /// owner is reachable. If it becomes unreachable, or the loading node becomes suspect, a second load may start.

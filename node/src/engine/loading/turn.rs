@@ -307,7 +307,8 @@ impl LoadTurn {
 
     /// Sends the outcome to the other callers on this node.
     fn notify_waiters(&mut self, outcome: LoadOutcome) {
-        if outcome.value().is_some() && !self.engine.serves_key(&self.key) {
+        let has_result = matches!(outcome, LoadOutcome::Value(_) | LoadOutcome::Nothing);
+        if has_result && !self.engine.serves_key(&self.key) {
             // A near copy, or a fetch that began during the load, would show the earlier state.
             self.engine.note_remote_writes(once(&self.key[..]));
         }
