@@ -293,7 +293,7 @@ function memberRow(member, asked) {
   const tone = memberTone(member);
   // Joining and leaving say it all, and "healthy" beside a problem would contradict it.
   const detail = tone !== "busy" && state !== "healthy" && problem && soft(` · ${problem}`);
-  const condition = html("span", {}, state === "healthy" ? (problem ?? state) : state, detail || null);
+  const condition = html("span", {}, state === "healthy" ? (problem ?? "up") : state, detail || null);
   /** @param {Child[]} content */
   const number = (...content) => html("td", { class: "number" }, ...(content[0] ? content : [soft(NONE)]));
   return html(
