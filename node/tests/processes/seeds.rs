@@ -48,6 +48,7 @@ fn new_nodes_found_no_cluster_while_a_name_server_may_name_theirs() {
     let third = names.start(&joining("c").seed(second.spec.peer()));
     for node in [&second, &third] {
         node.wait_members(&["a healthy", "b healthy", "c healthy"], PATIENCE);
+        assert!(!node.log().contains("founded separately"), "{}", node.log());
     }
 }
 
