@@ -1,14 +1,13 @@
-//! Merges entries from peers. Decides which entries must not be resurrected, and what to report to the
-//! sender.
+//! Admits entries from peers. Decides which may be [merged](super::merge), and what to report to the sender.
 
-use rumour_crdt::{ActorId, Contents, Entry, Hlc, Merged, Stamp};
+use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp};
 
 use super::coherence::horizon::LossCause;
 use super::layout::shard::Shard;
-use super::{ReplacedDots, SLOTS_PER_SHARD, Store, apply_flush};
+use super::merge::{Checks, IncomingEntry};
+use super::{SLOTS_PER_SHARD, Store, apply_flush};
 use crate::replica::progress::ANY_WRITER;
 use crate::replica::store::invalidations::Hidden;
-use crate::replica::tracking;
 
 /// How an entry arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,15 +64,6 @@ pub(crate) struct Dead {
     pub(crate) was_live: bool,
 }
 
-/// The checks that an entry passes before it is merged.
-#[derive(Debug, Clone, Copy, Default)]
-struct Checks {
-    /// Whether its sender can be asked for the whole key.
-    may_ask: bool,
-    /// Whether the parts that this node has merged and no longer holds are dead.
-    fences: bool,
-}
-
 /// A key with its slot and hash.
 #[derive(Clone, Copy)]
 pub(super) struct Located<'a> {
@@ -82,10 +72,11 @@ pub(super) struct Located<'a> {
     pub(super) key: &'a [u8],
 }
 
-/// An entry to merge, and the writer to which the change is attributed.
-struct IncomingEntry {
-    entry: Entry,
-    writer: ActorId,
+impl Located<'_> {
+    #[inline]
+    fn is_in(self, shard: &Shard) -> bool {
+        shard.slot(self.slot % SLOTS_PER_SHARD).find(self.hash, self.key).is_some()
+    }
 }
 
 impl Delivery {
@@ -138,21 +129,20 @@ impl Store {
         }
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
-        let index = slot % SLOTS_PER_SHARD;
+        let at = Located { slot, hash, key };
         self.note_if_relayed(slot, &incoming, brought);
         let mut shard = match brought {
             // The caller holds locks that a running script may need, so it must not wait for one.
             Delivery::FromLog => self.lock(slot / SLOTS_PER_SHARD),
-            _ => self.lock_for_merge(Located { slot, hash, key }, &incoming),
+            _ => self.lock_for_merge(at, &incoming),
         };
-        if is_patch && !self.admits_patch(&shard, Located { slot, hash, key }, &incoming) {
+        if is_patch && !self.admits_patch(&shard, at, &incoming) {
             return Applied::NeedsWhole;
         }
-        if let Delivery::FromDisk(hidden) = brought {
-            if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
-                return Applied::Discarded;
-            }
-            self.bury(key, &mut incoming, false, None, |_, _, _, _| hidden);
+        if let Delivery::FromDisk(hidden) = brought
+            && !self.admit_from_disk(&shard, at, &mut incoming, hidden)
+        {
+            return Applied::Discarded;
         }
         // If the entry is hidden, its writer must be notified.
         let is_fetched = !matches!(brought, Delivery::ByReplication(_) | Delivery::BySync(_));
@@ -160,64 +150,19 @@ impl Store {
         if !apply_flush(key, &mut incoming, shard.flushed()) {
             return Applied::Flushed;
         }
-        let at = Located { slot, hash, key };
         self.complete_copy(&mut shard, at, &mut incoming, brought, now_ms);
-        let writer = brought.writer_of(&incoming);
-        let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
-        if has_horizon
-            && self.replaces_fresh_start(&shard, at, incoming.stamp())
-            && !self.is_current(&shard, at, &incoming, brought)
-        {
-            // The held entry would lose to the incoming one, which in turn may have lost to an evicted entry.
-            // Neither can be served.
-            self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |record, _| {
-                record.key() == key && self.may_drop(slot, record)
-            });
-        }
-        let is_absent = has_horizon && shard.slot(index).find(hash, key).is_none();
+        let may_be_evicted = self.check_horizon(&mut shard, at, &incoming, brought);
         // An evicted entry may have been newer.
-        let may_be_overtaken = is_absent && incoming.stamp().time <= shard.recent.horizon(slot);
-        // This node would pass the delta on to the owners as a whole key, and they may have evicted the rest.
-        let is_stray_delta = incoming.is_delta()
-            && self.has_evicted_keys()
-            && !self.held.contains(slot)
-            && shard.slot(index).find(hash, key).is_none();
-        let mut applied = if is_stray_delta || is_absent && !self.is_current(&shard, at, &incoming, brought) {
+        let may_be_overtaken = may_be_evicted && incoming.stamp().time <= shard.recent.horizon(slot);
+
+        let mut applied = if self.is_stray_delta(&shard, at, &incoming)
+            || may_be_evicted && !self.is_current(&shard, at, &incoming, brought)
+        {
             self.discard(&mut shard, at, incoming, now_ms, brought);
             Applied::Discarded
         } else {
-            let is_held = self.held.contains(slot);
-            let checks = Checks {
-                may_ask: is_held && matches!(brought, Delivery::ByReplication(_)),
-                fences: (is_held || self.is_former(slot))
-                    && !matches!(brought, Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_))
-                    && self.would_hold(at, &incoming),
-            };
-            let is_writers_delta = incoming.is_delta() && matches!(brought, Delivery::ByReplication(_));
-            let is_state = incoming.contents().is_some() && !is_writers_delta;
-            if is_state && shard.slot(index).find(hash, key).is_none() {
-                self.compared.forget(hash);
-            }
-            let version =
-                |shard: &Shard| shard.slot(index).find(hash, key).map(|held| held.version(shard.actors()));
-            let before_fetch = (!is_held && brought == Delivery::AsHeld).then(|| version(&shard));
-            let applied = self.merge(
-                &mut shard,
-                at,
-                IncomingEntry { entry: incoming, writer },
-                now_ms,
-                checks,
-                is_collected,
-            );
-            if let Some(before) = before_fetch {
-                let after = version(&shard);
-                self.pins.with(hash, |pin| pin.note_fetched(before, after));
-            }
-            // Under the shard's lock, because another thread may acknowledge this state as soon as it sees it.
-            if is_state && !matches!(&applied, Applied::Merged(merged) if !merged.changed) {
-                self.compared.renew_baseline(hash);
-            }
-            if is_absent && matches!(applied, Applied::Merged(_) | Applied::Fenced(_)) {
+            let applied = self.merge_delivered(&mut shard, at, incoming, now_ms, brought, is_collected);
+            if may_be_evicted && matches!(applied, Applied::Merged(_) | Applied::Fenced(_)) {
                 // Deltas may have arrived before this entry.
                 self.admit_unproven(&mut shard, at, now_ms, |_| true);
             }
@@ -231,11 +176,92 @@ impl Store {
         applied
     }
 
+    /// Returns whether the disk index still lists an entry. If so, makes it a tombstone if it is `hidden`.
+    fn admit_from_disk(
+        &self,
+        shard: &Shard,
+        at: Located<'_>,
+        entry: &mut Entry,
+        hidden: Option<Hidden>,
+    ) -> bool {
+        let listed = shard.slot(at.slot % SLOTS_PER_SHARD).on_disk(at.hash);
+        if listed.is_none_or(|listed| listed.version != entry.version()) {
+            return false;
+        }
+        self.bury(at.key, entry, false, None, |_, _, _, _| hidden);
+        true
+    }
+
+    /// Returns whether a key is absent and may have been evicted. First drops a stored entry that would lose to the
+    /// incoming one, if that may in turn have lost to an evicted entry: neither can be served.
+    #[inline]
+    fn check_horizon(&self, shard: &mut Shard, at: Located<'_>, incoming: &Entry, brought: Delivery) -> bool {
+        let Located { slot, hash, key } = at;
+        if !self.held.contains(slot) || !self.has_horizon(shard, slot, key) {
+            return false;
+        }
+        if self.replaces_fresh_start(shard, at, incoming.stamp())
+            && !self.is_current(shard, at, incoming, brought)
+        {
+            self.remove_record_if(shard, slot, hash, LossCause::Stale, |record, _| {
+                record.key() == key && self.may_drop(slot, record)
+            });
+        }
+        !at.is_in(shard)
+    }
+
+    /// Returns whether this node would pass a delta on to the owners as a whole key. They may have evicted the rest.
+    #[inline]
+    fn is_stray_delta(&self, shard: &Shard, at: Located<'_>, incoming: &Entry) -> bool {
+        incoming.is_delta() && self.has_evicted_keys() && !self.held.contains(at.slot) && !at.is_in(shard)
+    }
+
+    /// Merges an entry with the checks that its delivery needs, and tells the fetches and the comparisons of its key.
+    #[inline]
+    fn merge_delivered(
+        &self,
+        shard: &mut Shard,
+        at: Located<'_>,
+        entry: Entry,
+        now_ms: u64,
+        brought: Delivery,
+        is_collected: impl FnOnce(&Entry, bool) -> bool,
+    ) -> Applied {
+        let Located { slot, hash, key } = at;
+        let is_held = self.held.contains(slot);
+        let is_replicated = matches!(brought, Delivery::ByReplication(_));
+        let checks = Checks {
+            may_ask: is_held && is_replicated,
+            fences: (is_held || self.is_former(slot))
+                && !matches!(brought, Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_))
+                && self.would_hold(at, &entry),
+        };
+        let is_state = entry.contents().is_some() && !(entry.is_delta() && is_replicated);
+        if is_state && !at.is_in(shard) {
+            self.compared.forget(hash);
+        }
+        let version = |shard: &Shard| {
+            shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|held| held.version(shard.actors()))
+        };
+        let before_fetch = (!is_held && brought == Delivery::AsHeld).then(|| version(shard));
+        let writer = brought.writer_of(&entry);
+        let applied = self.merge(shard, at, IncomingEntry { entry, writer }, now_ms, checks, is_collected);
+        if let Some(before) = before_fetch {
+            let after = version(shard);
+            self.pins.with(hash, |pin| pin.note_fetched(before, after));
+        }
+        // Under the shard's lock, because another thread may acknowledge this state as soon as it sees it.
+        if is_state && !matches!(&applied, Applied::Merged(merged) if !merged.changed) {
+            self.compared.renew_baseline(hash);
+        }
+        applied
+    }
+
     /// Returns whether a patch will be merged into a stored state. Discarding or fencing it would treat its edits as
     /// a value.
     fn admits_patch(&self, shard: &Shard, at: Located<'_>, patch: &Entry) -> bool {
         self.held.contains(at.slot)
-            && shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_some()
+            && at.is_in(shard)
             && !self.replaces_fresh_start(shard, at, patch.stamp())
             && !self.progress.has_merged(at.slot, patch.stamp())
     }
@@ -265,109 +291,5 @@ impl Store {
                 );
             }
         }
-    }
-
-    fn merge(
-        &self,
-        shard: &mut Shard,
-        Located { slot, hash, key }: Located<'_>,
-        IncomingEntry { entry: mut incoming, writer }: IncomingEntry,
-        now_ms: u64,
-        Checks { may_ask, fences }: Checks,
-        is_collected: impl FnOnce(&Entry, bool) -> bool,
-    ) -> Applied {
-        // Do this under the lock, so that contributions evicted later are not part of the incoming entry.
-        if let Some(contents) = incoming.contents_mut() {
-            contents.set_unbroken_since(self.contributed_until());
-        }
-        let at = Located { slot, hash, key };
-        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
-        // Apply a due local expiry before the merge, so that no older value becomes visible again.
-        self.expire_if_due(&mut slot, hash, key, now_ms);
-        slot.change = Some((writer, self.floor_time()));
-        slot.modify(hash, key, now_ms, |present| {
-            present.iter_mut().for_each(|entry| self.hide(key, entry));
-            let life_ms = present.as_ref().map_or(now_ms, |held| life_ms(held, &incoming, now_ms));
-            let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(life_ms);
-            // A delta does not show whether its expiry has ended a life that began before the one held here.
-            let brings_past_expiry = |entry: &Entry| {
-                let expiry = incoming.expiry();
-                expiry.at_ms.is_some_and(|at_ms| at_ms <= life_ms) && expiry.stamp != entry.expiry().stamp
-            };
-            let needs_whole = |entry: &Entry| has_ended(entry) || brings_past_expiry(entry);
-            if may_ask && incoming.is_delta() && present.as_ref().is_none_or(needs_whole) {
-                return Applied::NeedsWhole;
-            }
-            let kept = if fences { self.fence(at, present.as_ref(), &incoming, life_ms) } else { None };
-            let lends_value = |held: &Entry| kept.is_none() && held.can_lend_value_to(&incoming);
-            if incoming.is_patch() && !present.as_ref().is_some_and(lends_value) {
-                return Applied::NeedsWhole;
-            }
-            if present.is_none() {
-                let was_live = !incoming.is_dead(now_ms);
-                let is_removed = if was_live {
-                    // The other owners of a former slot would not hear of the removal without a tombstone.
-                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.slot)
-                } else if !self.held.contains(at.slot) && self.pins.contains(hash) {
-                    // A request that has fetched a foreign key needs its state, even if that is dead.
-                    false
-                } else {
-                    is_collected(&incoming, self.has_had(at.slot, hash, &incoming))
-                };
-                if is_removed {
-                    return Applied::Collected(Dead {
-                        version: incoming.version(),
-                        newest: incoming.newest(),
-                        was_live,
-                    });
-                }
-            }
-            let applied = if kept.is_some() { Applied::Fenced } else { Applied::Merged };
-            if let Some(kept) = kept {
-                incoming = kept;
-            }
-            let Some(entry) = present else {
-                incoming.settle();
-                if let Some(observer) = &self.observer {
-                    observer.merged(&self.node, key, None, &incoming, &incoming);
-                }
-                *present = Some(incoming);
-                return applied(Merged { changed: true, ..Merged::default() });
-            };
-            // A peer whose clock is ahead has expired the value before this node.
-            if incoming.is_due(now_ms) && entry.is_visible() && incoming.version() == entry.version() {
-                self.notify_ended(key, tracking::Cause::Expired, Some((entry, entry.newest())));
-            }
-            let before = self.observer.is_some().then(|| entry.clone());
-            if incoming.is_patch() {
-                let Some(whole) = entry.take_patched(&incoming) else { return Applied::NeedsWhole };
-                incoming = whole;
-            }
-            let mut replaced = ReplacedDots::new();
-            let mut is_rebased = false;
-            let kinds = entry.contents().map(Contents::kind).zip(incoming.contents().map(Contents::kind));
-            let changes_type = kinds.is_some_and(|(ours, theirs)| ours != theirs);
-            for (side, other) in [(&*entry, &incoming), (&incoming, &*entry)] {
-                let is_lower = side.stamp() < other.stamp();
-                // Listing the dots of contributions can take as long as reading the whole key.
-                if is_lower || changes_type || has_ended(side) {
-                    replaced.extend(side.dots());
-                } else {
-                    replaced.extend(side.header_dots());
-                }
-                is_rebased |=
-                    is_lower && side.contents().is_some_and(|contents| contents.latest() > other.stamp());
-            }
-            let merged = entry.receive(&incoming, life_ms);
-            self.note_replaced(key, replaced, entry);
-            if let Some(observer) = &self.observer {
-                observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
-            }
-            if is_rebased && merged.changed && self.held.contains(at.slot) && self.may_any_evict() {
-                Applied::Rebased(merged)
-            } else {
-                applied(merged)
-            }
-        })
     }
 }

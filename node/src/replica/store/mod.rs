@@ -22,6 +22,7 @@ mod invalidation;
 pub(crate) mod invalidations;
 mod large_keys;
 mod layout;
+mod merge;
 mod recent_edits;
 mod removal;
 mod rollback;
