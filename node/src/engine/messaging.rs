@@ -49,29 +49,6 @@ impl Engine {
         is_plain && !self.lacks(key, Access::Write) && self.waiting().can_queue_for(key)
     }
 
-    /// Returns whether a read of new entries by a consumer would neither find nor need to record anything.
-    #[cfg(feature = "redis")]
-    pub(crate) fn is_consumer_idle(&self, key: &[u8], group: &[u8], consumer: &[u8]) -> bool {
-        /// How much the idle time of a consumer that keeps blocking may be overstated.
-        const SEEN_AGE_MS_MAX: u64 = 5_000;
-        let now_ms = self.now_ms();
-        let consumer = crate::replica::consumer_groups::ConsumerId::of(consumer);
-        let seen_ms = |entry: &rumour_crdt::Entry| {
-            let (group, _) = crate::replica::consumer_groups::Group::open(
-                rumour_crdt::Stream::of(entry.values()?)?,
-                group,
-            )?;
-            group.consumer(consumer).map(|consumer| consumer.seen_ms)
-        };
-        self.inner.key_state(key, Some(group)).elements == 0
-            && self
-                .inner
-                .store
-                .peek(key, now_ms, seen_ms)
-                .flatten()
-                .is_some_and(|at| now_ms < at.saturating_add(SEEN_AGE_MS_MAX))
-    }
-
     /// Waits until a waiter's next attempt may succeed. Returns `false` at the deadline.
     pub(crate) async fn await_element(&self, waiter: &mut Waiter, deadline: Option<Instant>) -> bool {
         waiter.wait(deadline, |key| self.lacks(key, Access::Write)).await

@@ -14,8 +14,6 @@ mod loading;
 mod locks;
 mod messaging;
 mod namespaces;
-#[cfg(feature = "redis")]
-mod notifying_write;
 #[cfg(any(test, feature = "redis"))]
 mod offline;
 mod operator;
@@ -26,8 +24,6 @@ mod scripts;
 mod slots;
 mod snapshots;
 mod spans;
-#[cfg(feature = "redis")]
-mod status_parts;
 #[cfg(feature = "redis")]
 mod strong;
 #[cfg(test)]
@@ -66,8 +62,6 @@ pub(crate) use loading::source_writes::KeyChange;
 pub(crate) use loading::turn::{LoadAttempt, LoadTurn};
 #[cfg(feature = "admin")]
 pub(crate) use operator::MemberPlace;
-#[cfg(feature = "redis")]
-pub(crate) use read::tracking::ShownVersion;
 pub use read::versioned::VersionedValue;
 pub use remote::consistency_levels::Levels;
 pub use remote::fetch::PinGuard;
@@ -170,7 +164,15 @@ impl Engine {
         }
     }
 
-    fn services(&self) -> &Services {
+    /// Returns this node's state. Reads and writes of keys must go through the engine instead.
+    #[cfg(feature = "redis")]
+    #[inline]
+    pub(crate) fn replica(&self) -> &Arc<Replica> {
+        &self.inner
+    }
+
+    #[inline]
+    pub(crate) fn services(&self) -> &Services {
         &self.links.services
     }
 
@@ -196,6 +198,12 @@ impl Engine {
         prefixes: Vec<bytes::Bytes>,
     ) -> ListenerGuard {
         self.inner.tracked.listen(inbox, skips_own, database, prefixes)
+    }
+
+    /// Attributes later writes through this handle to `listening`.
+    #[cfg(feature = "redis")]
+    pub(crate) fn write_as(&mut self, listening: Option<&ListenerGuard>) {
+        self.listener = listening.map(|listening| listening.id);
     }
 
     /// Returns a handle that counts its key lookups in `lookups`.

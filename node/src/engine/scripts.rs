@@ -1,4 +1,4 @@
-//! What scripts need from the engine: their sources, and keys that they did not declare.
+//! Fetches the keys that a script did not declare, while it waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,30 +9,13 @@ use tokio::time::timeout;
 
 use super::{Access, Engine, Intent, PinGuard};
 use crate::base::worker;
-use crate::protocols::libraries::LibraryService;
-use crate::protocols::long_scripts::LongScriptService;
 use crate::protocols::reads::Wanted;
-use crate::protocols::scripts::ScriptService;
 use crate::replica::error::CacheError;
 
-/// How far the writes of one script may take the store beyond its memory limit.
-const OVERDRAFT_BYTES: u64 = 64 * 1024 * 1024;
 /// How long a script waits for one recall, which gives up on a silent owner after 2 s.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
-    pub(crate) fn scripts(&self) -> &Arc<ScriptService> {
-        &self.services().scripts
-    }
-
-    pub(crate) fn libraries(&self) -> &Arc<LibraryService> {
-        &self.services().libraries
-    }
-
-    pub(crate) fn long_scripts(&self) -> &Arc<LongScriptService> {
-        &self.services().long_scripts
-    }
-
     /// Prepares a key of a served slot that was not fetched, because a script names it only while it runs. Unless
     /// the intent is a plain read, a key that this node may have evicted is recalled while the script waits. A runtime
     /// with one thread cannot wait, so the key counts as missing there, and an update supersedes its evicted state.
@@ -77,15 +60,5 @@ impl Engine {
         self.apply_fetched(&mut pinned, fetched, intent);
         pinned.check(key).map_err(|_| CacheError::Evicted)?;
         Ok(pinned)
-    }
-
-    /// Like [`check_memory`](Self::check_memory), for a script that should not be stopped halfway.
-    pub(crate) fn check_overdraft(&self) -> Result<(), CacheError> {
-        let memory = self.inner.store.memory_use();
-        if memory.used_bytes > memory.max_bytes.saturating_add(OVERDRAFT_BYTES) {
-            self.check_memory()
-        } else {
-            Ok(())
-        }
     }
 }

@@ -10,6 +10,12 @@ use crate::replica::snapshot::{SnapshotError, SnapshotInfo};
 use crate::replica::store::Held;
 
 impl Engine {
+    /// Returns one part of the [status](Self::status), for commands that clients poll. The whole costs far more.
+    #[cfg(feature = "redis")]
+    pub(crate) fn snapshot_status(&self) -> Option<crate::replica::snapshot::SnapshotStatus> {
+        self.control()?.snapshot_status()
+    }
+
     /// Returns the running node if it has snapshots configured.
     pub(crate) fn snapshotter(&self) -> Result<Arc<dyn NodeControl>, SnapshotError> {
         if self.inner.is_lite() {

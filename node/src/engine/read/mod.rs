@@ -1,8 +1,6 @@
 //! Reads of the local replica.
 
 pub(super) mod keyspace;
-#[cfg(feature = "redis")]
-pub(super) mod tracking;
 pub(super) mod versioned;
 
 use bytes::Bytes;

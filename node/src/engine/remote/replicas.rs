@@ -47,58 +47,6 @@ impl Engine {
         }
     }
 
-    /// Like [`wait_for`](Self::wait_for), for the writes that `primary` has executed. Returns `None` if it does
-    /// not respond.
-    #[cfg(feature = "redis")]
-    pub(crate) async fn wait_at(
-        &self,
-        primary: &NodeId,
-        members: usize,
-        deadline: Option<Instant>,
-    ) -> Option<usize> {
-        self.ask_for_holders(&self.routing().member(primary)?, members, deadline).await
-    }
-
-    /// Like [`wait_at`](Self::wait_at), for the updates that the incarnation `owner` has executed.
-    #[cfg(feature = "redis")]
-    pub(crate) async fn wait_at_owner(
-        &self,
-        owner: u64,
-        members: usize,
-        deadline: Option<Instant>,
-    ) -> Option<usize> {
-        self.ask_for_holders(&self.services().peers.by_incarnation(owner)?, members, deadline).await
-    }
-
-    #[cfg(feature = "redis")]
-    pub(crate) fn is_connected_to(&self, incarnation: u64) -> bool {
-        self.services().peers.by_incarnation(incarnation).is_some()
-    }
-
-    #[cfg(feature = "redis")]
-    async fn ask_for_holders(
-        &self,
-        peer: &rumour_transport::Peer,
-        members: usize,
-        deadline: Option<Instant>,
-    ) -> Option<usize> {
-        use crate::protocols::peers::Rpc;
-        /// The longest wait of one request, so that a request does not outlast its client for long.
-        const PATIENCE_LIMIT: Duration = Duration::from_secs(1);
-        loop {
-            let patience = deadline.map_or(PATIENCE_LIMIT, |at| PATIENCE_LIMIT.min(at - Instant::now()));
-            let request = AwaitHolders {
-                members: u32::try_from(members).unwrap_or(u32::MAX),
-                patience_ms: patience.as_millis() as u16,
-                slots: self.written_slots().unwrap_or_else(SlotSet::none),
-            };
-            let holders = request.send(peer, patience + PATIENCE_LIMIT).await.ok()? as usize;
-            if holders >= members || patience < PATIENCE_LIMIT {
-                return Some(holders);
-            }
-        }
-    }
-
     /// Counts the members that hold the writes of this node, for a peer whose client has sent `WAIT`.
     pub(crate) async fn count_holders(
         self,
@@ -108,7 +56,7 @@ impl Engine {
         engine.wait_for(members as usize, Some(Duration::from_millis(patience_ms.into()))).await as u32
     }
 
-    fn written_slots(&self) -> Option<SlotSet> {
+    pub(crate) fn written_slots(&self) -> Option<SlotSet> {
         self.written.as_ref()?.lock().clone()
     }
 

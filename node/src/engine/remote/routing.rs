@@ -1,8 +1,6 @@
-//! What the Redis port and the lists of the embedding API need in order to route commands to primaries.
+//! What callers need in order to route commands to primaries.
 
 use std::sync::Arc;
-#[cfg(feature = "redis")]
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
@@ -30,12 +28,6 @@ impl Engine {
         self.services().execution_lock.clone()
     }
 
-    /// Returns whether other nodes receive this node's writes.
-    #[cfg(feature = "redis")]
-    pub(crate) fn has_peers(&self) -> bool {
-        self.inner.fanout.has_peers()
-    }
-
     /// Returns the number that identifies this run of the node.
     pub(crate) fn incarnation(&self) -> u64 {
         self.inner.incarnation
@@ -61,6 +53,7 @@ impl Engine {
 
     /// Drops the near copies and pending fetches of keys that a primary may just have changed, and notifies the
     /// clients that track them.
+    #[cfg(feature = "redis")]
     pub(crate) fn forget_copies<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let keys = self.notices_for_foreign(keys);
         if !keys.is_empty() {
@@ -94,54 +87,5 @@ impl Engine {
     fn notices_for_foreign<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<(Bytes, Reason)> {
         let foreign = keys.filter(|key| !self.inner.store.serves(key));
         foreign.map(|key| (Bytes::copy_from_slice(key), Reason::default())).collect()
-    }
-}
-
-#[cfg(feature = "redis")]
-impl Engine {
-    /// Calls `run`, whose writes each peer applies together.
-    pub(crate) fn as_unit<R>(&self, run: impl FnOnce() -> R) -> R {
-        self.inner.as_unit(run)
-    }
-
-    /// Returns the number of cached scripts, and their size in bytes.
-    pub(crate) fn script_usage(&self) -> (usize, usize) {
-        self.services().scripts.usage()
-    }
-
-    /// Returns the number of function libraries, and of the functions in them.
-    pub(crate) fn count_libraries(&self) -> (usize, usize) {
-        self.services().libraries.count()
-    }
-
-    /// Returns whether this node owns a key and has its slot's data.
-    pub(crate) fn serves(&self, key: &[u8]) -> bool {
-        self.inner.store.serves(key)
-    }
-
-    /// Returns whether the node or any namespace routes commands.
-    #[inline]
-    pub(crate) fn routes_any(&self) -> bool {
-        self.inner.route != Route::Local || self.inner.namespaces.now().routes_any()
-    }
-
-    /// Returns whether another owner may lack this node's latest write of a key.
-    pub(crate) fn is_replicating(&self, key: &[u8]) -> bool {
-        self.inner.fanout.holds(key)
-    }
-
-    /// Logs, once, that a conditional command on `key` is decided by this node alone.
-    pub(crate) fn suggest_routing(&self, key: &[u8]) {
-        let has_suggested = &self.services().has_suggested_routing;
-        if !has_suggested.load(Relaxed)
-            && self.has_peers()
-            && self.route_of(key) == Route::Local
-            && !has_suggested.swap(true, Relaxed)
-        {
-            tracing::info!(
-                "a client used a conditional write or WATCH: two nodes can both grant the same condition, unless \
-                 you set --route decisions or --route all"
-            );
-        }
     }
 }

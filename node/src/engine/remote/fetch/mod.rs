@@ -263,7 +263,7 @@ impl PinGuard {
 
     /// Returns whether the guard pins any key.
     #[cfg(feature = "redis")]
-    pub(in crate::engine) fn has_pins(&self) -> bool {
+    pub(crate) fn has_pins(&self) -> bool {
         self.keys.is_some()
     }
 

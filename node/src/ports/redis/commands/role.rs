@@ -6,6 +6,8 @@
 use crate::ports::redis::commands::sentinel::address_of;
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
 use crate::ports::redis::server_state::ListedReplica;
+use crate::ports::redis::server_state::cluster_view::is_in_minority;
+use crate::ports::redis::server_state::cluster_view::wants_majority;
 use crate::ports::redis::session::Session;
 
 pub(crate) enum Role {
@@ -18,7 +20,7 @@ impl Role {
         let engine = &session.engine;
         let master = session.server.sentinel.master(engine);
         let is_follower = master.member.as_ref().is_some_and(|member| member.node != *engine.node());
-        let is_unavailable = engine.is_in_minority() || (engine.wants_majority() && !engine.is_serving());
+        let is_unavailable = is_in_minority(engine) || (wants_majority(engine) && !engine.is_serving());
         let reports_replica = is_unavailable || (is_follower && may_expect_replica);
         if reports_replica && !remembers_role(session) {
             let (host, port) = address_of(&master, session);
@@ -67,7 +69,7 @@ pub(crate) fn role(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
         reply.bulk("sentinel");
         reply.array(1);
         reply.bulk(session.server.sentinel.name.as_str());
-    } else if session.engine.clients().expects_replica(session.client.peer.ip()) {
+    } else if session.engine.services().clients.expects_replica(session.client.peer.ip()) {
         reply_once_decided(session, reply, |session, reply| write_role(Role::of(session, true), reply));
     } else {
         write_role(Role::of(session, false), reply);

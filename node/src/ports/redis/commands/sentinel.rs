@@ -5,6 +5,8 @@ use rumour_transport::NodeId;
 use crate::cluster::gossip::{Member, MemberState};
 use crate::ports::redis::commands::cluster::topology::id_of;
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
+use crate::ports::redis::server_state::cluster_view::majority_size;
+use crate::ports::redis::server_state::cluster_view::other_sentinels;
 use crate::ports::redis::server_state::{ListedReplica, Master};
 use crate::ports::redis::session::Session;
 use crate::protocols::routing::MoveError;
@@ -41,7 +43,7 @@ pub(crate) fn replicas(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>)
     session.defer(|session, reply| {
         Box::pin(async move {
             let engine = &session.server.engine;
-            let shared = engine.clients().share_replica_lookup(session.client.peer.ip());
+            let shared = engine.services().clients.share_replica_lookup(session.client.peer.ip());
             let (master, ()) = tokio::join!(session.server.sentinel.living_master(engine), shared);
             write_replicas(&master, session, reply);
             Ok(())
@@ -52,7 +54,7 @@ pub(crate) fn replicas(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>)
 
 pub(crate) fn sentinels(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     check_name(session, args)?;
-    let others = session.engine.other_sentinels();
+    let others = other_sentinels(&session.engine);
     reply.array(others.len());
     for (member, addr) in &others {
         let flags = if is_alive(member) { "sentinel" } else { "s_down,sentinel,disconnected" };
@@ -70,7 +72,7 @@ pub(crate) fn my_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 
 pub(crate) fn check_quorum(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     check_name(session, args)?;
-    let usable = 1 + session.engine.other_sentinels().iter().filter(|(member, _)| is_alive(member)).count();
+    let usable = 1 + other_sentinels(&session.engine).iter().filter(|(member, _)| is_alive(member)).count();
     if session.engine.check_majority().is_ok() {
         reply.simple(&format!("OK {usable} usable Sentinels. This node reaches a majority of the members"));
     } else {
@@ -136,9 +138,9 @@ pub(crate) fn address_of(master: &Master, session: &Session) -> (String, u16) {
 
 fn write_master(master: &Master, session: &Session, reply: &mut Reply<'_>) {
     let (host, port) = address_of(master, session);
-    let others = session.engine.other_sentinels().len().to_string();
+    let others = other_sentinels(&session.engine).len().to_string();
     let replicas = master.replicas(&session.engine).len().to_string();
-    let quorum = session.engine.majority_size().to_string();
+    let quorum = majority_size(&session.engine).to_string();
     let id =
         master.member.as_ref().map_or_else(String::new, |member| run_id(&member.node, member.incarnation));
     let fields = [

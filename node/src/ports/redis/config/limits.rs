@@ -55,14 +55,14 @@ pub enum InvalidBufferLimit {
 impl OutputBufferLimit {
     /// Returns the limit of a running node.
     pub(crate) fn of(engine: &Engine) -> Self {
-        let normal = *engine.clients().reply_limits.lock();
+        let normal = *engine.services().clients.reply_limits.lock();
         Self { normal, pubsub: engine.pubsub().subscribers.limits() }
     }
 
     /// Makes this the limit of a running node's clients, including the present ones.
     pub(crate) fn apply_to(self, engine: &Engine) {
         engine.pubsub().subscribers.set_limits(self.pubsub);
-        *engine.clients().reply_limits.lock() = self.normal;
+        *engine.services().clients.reply_limits.lock() = self.normal;
     }
 
     /// Applies the groups in `text`. The class of replicas has no effect, because none connects to this port.

@@ -8,6 +8,7 @@ use crate::ports::redis::command::{Command, Control, flag};
 use crate::ports::redis::command_table::{COMMANDS, SENTINEL_COMMANDS};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult};
 use crate::ports::redis::server_state::RedisStats;
+use crate::ports::redis::server_state::cluster_view::is_stopping;
 
 impl Executor {
     /// Returns the request's command if it is [coordinated](Command::is_coordinated).
@@ -121,7 +122,7 @@ impl Executor {
     #[cold]
     pub(super) fn sends_away(&mut self, command: &Command) -> bool {
         let session = &mut self.session;
-        session.closing |= session.engine.is_stopping()
+        session.closing |= is_stopping(&session.engine)
             && session.server.has_sockets
             && (session.routes_any() || command.is_coordinated());
         session.closing

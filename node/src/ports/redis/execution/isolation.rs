@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::executor::Executor;
+use super::notifying_write::{begin_notifying_write, lock_for_events};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
 use crate::ports::redis::command::{Command, Control, flag};
@@ -92,7 +93,7 @@ impl Executor {
             && !self.reports_reads()
         {
             let server = Arc::clone(&self.session.server);
-            if let Some(_slot) = server.engine.lock_for_events(key) {
+            if let Some(_slot) = lock_for_events(&server.engine, key) {
                 guard.end_series();
                 return self.run_in_slot(command, args, reply);
             }
@@ -114,7 +115,7 @@ impl Executor {
         let server = Arc::clone(&self.session.server);
         // The batch's time may be earlier than an expiry that another thread has applied since.
         self.session.engine.freeze_time();
-        let _write = server.engine.begin_notifying_write(key, self.session.engine.now_ms());
+        let _write = begin_notifying_write(&server.engine, key, self.session.engine.now_ms());
         let result = self.run_and_notify(command, args, reply);
         self.session.engine.unfreeze_time();
         result

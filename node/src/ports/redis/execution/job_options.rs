@@ -7,6 +7,7 @@ use super::executor::Executor;
 use crate::ports::redis::command::{Command, flag};
 use crate::ports::redis::config::ScriptLimits;
 use crate::ports::redis::protocol::Args;
+use crate::ports::redis::session::ShownVersion;
 use crate::ports::redis::session::{KeyLog, Session};
 use crate::protocols::routing::JobKind;
 
@@ -53,7 +54,7 @@ impl Executor {
     pub(super) fn log_keys_before(&mut self, command: &Command, args: Args<'_>) {
         let Session { key_log: Some(log), engine, .. } = &mut self.session else { return };
         if command.reads_keys() || command.has(flag::WRITE) {
-            command.key_args(args).for_each(|key| log.begin(key, engine.shown_version(key)));
+            command.key_args(args).for_each(|key| log.begin(key, ShownVersion::of(engine, key)));
         }
         if command.reads_keys() {
             command.key_args(args).for_each(|key| log.begin_read(key, engine));
@@ -66,10 +67,12 @@ impl Executor {
             return;
         };
         if command.reads_keys() {
-            command.key_args(args).for_each(|key| log.end_read(key, engine.shown_version(key), *in_script));
+            command
+                .key_args(args)
+                .for_each(|key| log.end_read(key, ShownVersion::of(engine, key), *in_script));
         } else if command.has(flag::WRITE) {
             for key in command.key_args(args) {
-                log.end_write(key, engine.shown_version(key), deferred.is_some());
+                log.end_write(key, ShownVersion::of(engine, key), deferred.is_some());
             }
         }
     }

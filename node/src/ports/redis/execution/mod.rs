@@ -18,6 +18,7 @@ mod isolation;
 mod job_options;
 mod large_results;
 mod notifications;
+mod notifying_write;
 mod pending_request;
 mod pipeline;
 mod plan;

@@ -24,7 +24,7 @@ impl Before {
         let events = session.engine.pubsub().events();
         if command.has(flag::READONLY) && command.categories & category::SCRIPTING == 0 && events.has('m') {
             for key in command.key_args(args) {
-                if session.engine.serves(key) && !session.engine.shows(key) {
+                if session.engine.serves_key(key) && !session.engine.shows(key) {
                     notifications(events, 'm', "keymiss", key).for_each(|message| session.notify(message));
                 }
             }
@@ -53,7 +53,7 @@ impl Before {
                 continue;
             };
             let is_repeated = !reported.insert(key) && !is_rotation;
-            let has_expired = !after.visible && session.engine.has_written_value_expired(key);
+            let has_expired = !after.visible && session.engine.replica().signals.has_deferred(key);
             let exists = after.visible || has_expired;
             if *before == after && !has_expired || !before.visible && !exists || is_repeated {
                 continue;

@@ -101,7 +101,7 @@ impl PendingRequest {
         transaction: &TransactionState,
     ) -> Option<Box<Self>> {
         let unseen = match transaction.open() {
-            _ if !session.authenticated || !session.engine.has_peers() => Vec::new(),
+            _ if !session.authenticated || !session.engine.replica().fanout.has_peers() => Vec::new(),
             Some(open) if command.is(Control::Exec) => unseen_in(session, open.queued().as_slice()),
             Some(_) => Vec::new(),
             None => Vec::from_iter(unseen_by(session, command, args, iter::empty())),

@@ -22,6 +22,10 @@ use crate::ports::redis::scripting::{Flags, Host, Script};
 use crate::ports::redis::session::Session;
 use crate::protocols::libraries::{Callee, Function};
 use crate::protocols::scripts::ScriptOrigin;
+use crate::replica::error::CacheError;
+
+/// How far the writes of one script may take the store beyond its memory limit.
+const OVERDRAFT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// What executes the commands of a script.
 pub(super) trait Target {
@@ -176,7 +180,7 @@ impl<T: Target> Calls<'_, T> {
         }
         if command.has(flag::DENYOOM) {
             if self.is_admitted || self.has_written {
-                session.engine.check_overdraft()?;
+                check_overdraft(&session.engine)?;
             } else {
                 session.engine.check_memory()?;
             }
@@ -209,8 +213,14 @@ impl<T: Target> Host for Calls<'_, T> {
     }
 
     fn runs_long(&mut self) -> Weak<KillSwitch> {
-        let switch =
-            self.target.session().server.engine.long_scripts().register(self.is_function, self.has_written);
+        let switch = self
+            .target
+            .session()
+            .server
+            .engine
+            .services()
+            .long_scripts
+            .register(self.is_function, self.has_written);
         worker::hand_off();
         Arc::downgrade(self.kill_switch.insert(switch))
     }
@@ -237,7 +247,7 @@ impl Target for Executor {
         let mut pins = Vec::new();
         for key in may_lack.then(|| command.key_args(args)).into_iter().flatten() {
             let is_declared = || declared.from(0).any(|declared| declared == key);
-            if engine.serves(key) {
+            if engine.serves_key(key) {
                 // A script decides on what it reads. Its declared keys were recalled before it began.
                 let intent = if command.is_update(args) {
                     Intent::Write
@@ -263,17 +273,19 @@ impl Executor {
     /// there are any.
     pub(super) fn fetch_scripts(&mut self, args: Args<'_>) -> bool {
         let Self { session, transaction, finder, .. } = self;
-        if !session.engine.has_peers() || !session.authenticated {
+        if !session.engine.replica().fanout.has_peers() || !session.authenticated {
             return false;
         }
         let Some(command) = finder.find(args.at(0)) else { return false };
         let lacking = |command: &Command, args: Args<'_>| {
             script_id(args.get(1).filter(|_| command.has(flag::BY_SHA))?)
-                .filter(|id| session.engine.scripts().get(id).is_none())
+                .filter(|id| session.engine.services().scripts.get(id).is_none())
         };
         let lacks_function = |command: &Command, args: Args<'_>| {
             let name = args.get(1).filter(|_| command.has(flag::CALLS_FUNCTION));
-            name.is_some_and(|name| session.engine.libraries().callee(&name.to_ascii_lowercase()).is_none())
+            name.is_some_and(|name| {
+                session.engine.services().libraries.callee(&name.to_ascii_lowercase()).is_none()
+            })
         };
         let (mut ids, lacks_functions) = match transaction.open() {
             None => (Vec::from_iter(lacking(command, args)), lacks_function(command, args)),
@@ -291,14 +303,24 @@ impl Executor {
         session.defer(move |session, _| {
             Box::pin(async move {
                 for id in ids {
-                    session.engine.scripts().find(id).await;
+                    session.engine.services().scripts.find(id).await;
                 }
                 if lacks_functions {
-                    session.engine.libraries().spread().await;
+                    session.engine.services().libraries.spread().await;
                 }
                 Ok(())
             })
         });
         true
+    }
+}
+
+/// Like [`check_memory`](Engine::check_memory), for a script that should not be stopped halfway.
+fn check_overdraft(engine: &Engine) -> Result<(), CacheError> {
+    let memory = engine.replica().store.memory_use();
+    if memory.used_bytes > memory.max_bytes.saturating_add(OVERDRAFT_BYTES) {
+        engine.check_memory()
+    } else {
+        Ok(())
     }
 }

@@ -18,6 +18,7 @@ use crate::ports::redis::acl::Users;
 use crate::ports::redis::command_table::COMMANDS;
 use crate::ports::redis::config::{LogFilter, MasterName, OutputBufferLimit, RedisConfig, ScriptLimits};
 use crate::ports::redis::protocol::{BufferBudget, BufferLimits};
+use crate::ports::redis::server_state::cluster_view::wants_majority;
 use crate::ports::redis::server_state::{IDLE_TIME, RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
 
 /// An error that prevented the server from starting. No port is left open.
@@ -243,7 +244,7 @@ impl RedisDoor {
         server.buffer_budget = self.buffer_budget;
         let server = Arc::new(server);
         let tls = self.tls.as_ref();
-        server.engine.clients().add_port(Arc::<ServerState>::downgrade(&server));
+        server.engine.services().clients.add_port(Arc::<ServerState>::downgrade(&server));
         let redis = self.port.serve(&server, tls, Box::pin(stop.cancelled()));
         let sentinel = serve_sentinel(self.sentinel, &server, tls, &stop);
         let chores =
@@ -262,7 +263,7 @@ async fn serve_sentinel(
     let Some(port) = port else { return };
     let engine = &server.engine;
     tracing::info!(addr = %port.addr, master = %server.sentinel.name, "serving Sentinel clients");
-    engine.announce_sentinel(port.addr);
+    engine.replica().status.set_sentinel_address(port.addr);
     let own_addr =
         engine.members().into_iter().find(|member| member.node == *engine.node()).and_then(|me| me.redis);
     if own_addr.is_some_and(|addr| addr.is_local()) && !port.addr.ip().to_canonical().is_loopback() {
@@ -280,7 +281,7 @@ async fn serve_sentinel(
 /// Closes all connections whenever the node finds itself in a minority. Libraries look for another node after a closed
 /// connection, but not after an error.
 async fn close_clients_when_cut_off(server: &ServerState) {
-    if !server.engine.wants_majority() {
+    if !wants_majority(&server.engine) {
         return;
     }
     let mut views = server.engine.routing().watch_primary();

@@ -14,6 +14,8 @@ use tokio::time::{sleep, timeout};
 use super::connection::{self, Admitted};
 use crate::base::worker;
 use crate::ports::common::DoorTls;
+use crate::ports::redis::server_state::cluster_view::is_stopping;
+use crate::ports::redis::server_state::cluster_view::routes_by_default;
 use crate::ports::redis::server_state::{Client, RedisStats, ServerState};
 
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, and some are soon freed.
@@ -58,7 +60,7 @@ impl Port {
                 () = routing.await_pause(self.resumed_ms) => self.close_after_pause(server).await,
                 accepted = self.listener.accept() => match accepted {
                     // Its first command would close the connection. If it is refused, a load balancer tries another node.
-                    Ok(_) if server.engine.is_stopping() && server.engine.routes_any() => break false,
+                    Ok(_) if is_stopping(&server.engine) && routes_by_default(&server.engine) => break false,
                     Ok((stream, peer)) => self.admit(server, stream, peer, tls, &mut connections),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a Redis connection");

@@ -4,6 +4,7 @@
 mod batch_turns;
 mod client_requests;
 mod clients;
+pub(super) mod cluster_view;
 mod command_stats;
 mod load_turns;
 mod monitors;
@@ -213,10 +214,15 @@ impl ServerState {
         Totals::read(&self.stats, &self.command_stats, &self.engine.memory(), expiry).since(&discounted)
     }
 
+    pub(crate) fn expiry_status(&self) -> ExpiryStatus {
+        let replica = self.engine.replica();
+        replica.store.expiry_use(replica.clock.now_ms())
+    }
+
     /// Restarts the counts that `INFO` reports. The underlying counters are not reset, because metrics read
     /// them too.
     pub(crate) fn reset_totals(&self) {
-        let expiry = self.engine.expiry_status();
+        let expiry = self.expiry_status();
         let mut discounted = self.discounted.lock();
         *discounted = Totals::read(&self.stats, &self.command_stats, &self.engine.memory(), &expiry);
         drop(discounted);

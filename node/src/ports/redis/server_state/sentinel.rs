@@ -17,6 +17,10 @@ use crate::cluster::gossip::{Member, MemberState, RedisAddr};
 use crate::engine::Engine;
 use crate::ports::redis::acl::Users;
 use crate::ports::redis::config::MasterName;
+use crate::ports::redis::server_state::cluster_view::advertised_members;
+use crate::ports::redis::server_state::cluster_view::is_in_minority;
+use crate::ports::redis::server_state::cluster_view::is_stopping;
+use crate::protocols::peers::{Probe, Rpc};
 use crate::protocols::pubsub::{Audience, PublishedMessage, Subscribers};
 
 /// How long a query waits for another node in each step. Clients give a Sentinel a few hundred milliseconds.
@@ -64,7 +68,7 @@ impl Master {
     /// Returns the members that are listed as replicas of this master.
     pub(crate) fn replicas(&self, engine: &Engine) -> Vec<ListedReplica> {
         let Some(master) = &self.member else { return Vec::new() };
-        let members = engine.advertised_members();
+        let members = advertised_members(engine);
         let Some(me) = members.iter().find(|member| member.node == *engine.node()) else { return Vec::new() };
         let list = |member: &Member| {
             Some(ListedReplica {
@@ -75,7 +79,7 @@ impl Master {
         };
         members
             .iter()
-            .filter(|member| member.node != master.node && engine.can_report_replica_role(&member.node))
+            .filter(|member| member.node != master.node && can_report_replica_role(engine, &member.node))
             .filter_map(list)
             .collect()
     }
@@ -94,7 +98,7 @@ impl Sentinel {
     pub(crate) async fn follow(&self, engine: &Engine) {
         let started = Instant::now();
         let mut views = engine.routing().watch_primary();
-        while !engine.is_stopping() {
+        while !is_stopping(engine) {
             let view = views.borrow_and_update().clone();
             // Joining can take minutes, and some clients ask no second Sentinel while the first one answers. An
             // early guess would make subscribers drop their connections to a healthy primary.
@@ -108,7 +112,7 @@ impl Sentinel {
     }
 
     fn refresh(&self, engine: &Engine, primary: Option<&NodeId>) {
-        let members = engine.advertised_members();
+        let members = advertised_members(engine);
         let Some(me) = members.iter().find(|member| member.node == *engine.node()) else { return };
         let Some(master) = choose(me, &members, primary) else { return };
         let before = self.named.send_replace(Some(master.clone()));
@@ -132,7 +136,7 @@ impl Sentinel {
     /// Returns the master as it is known now.
     pub(crate) fn master(&self, engine: &Engine) -> Master {
         let member = self.named.borrow().clone();
-        let is_up = member.is_some() && !(engine.is_serving() && engine.is_in_minority());
+        let is_up = member.is_some() && !(engine.is_serving() && is_in_minority(engine));
         Master { member, is_up }
     }
 
@@ -151,7 +155,7 @@ impl Sentinel {
         if !master.is_up || named.node == *engine.node() {
             return master;
         }
-        let mut members = engine.advertised_members();
+        let mut members = advertised_members(engine);
         if self.has_exited(engine, named).await {
             members.retain(|member| member.node != named.node);
         }
@@ -183,7 +187,7 @@ impl Sentinel {
             return check.has_exited;
         }
         let began = Instant::now();
-        let has_exited = !engine.probe(&member.node, STEP_LIMIT).await && refuses_clients(member).await;
+        let has_exited = !probe(engine, &member.node, STEP_LIMIT).await && refuses_clients(member).await;
         *checked = Some(ExitCheck { node: member.node.clone(), began, has_exited });
         has_exited
     }
@@ -226,6 +230,20 @@ fn choose<'a>(me: &Member, members: &'a [Member], primary: Option<&NodeId>) -> O
         members.iter().filter(|member| is_connected(me, member) && client_addr(me, member).is_some());
     let primary = reachable.clone().find(|member| Some(&member.node) == primary);
     primary.or_else(|| reachable.find(|member| member.state == MemberState::Healthy))
+}
+
+/// Returns whether a member would confirm to a Sentinel client that it is a replica. A member without a Sentinel
+/// port would not.
+fn can_report_replica_role(engine: &Engine, node: &NodeId) -> bool {
+    node == engine.node() || engine.services().peers.view.lock().sentinel(node).is_some()
+}
+
+/// Returns whether a member answers a request within `timeout`.
+async fn probe(engine: &Engine, node: &NodeId, timeout: Duration) -> bool {
+    match engine.services().peers.by_name(node) {
+        Some(peer) => Probe.send(&peer, timeout).await.is_ok(),
+        None => false,
+    }
 }
 
 #[cfg(test)]

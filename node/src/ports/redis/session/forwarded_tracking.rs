@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rumour_transport::codec;
 
+use super::ShownVersion;
 use super::invalidations::Hold;
 use super::key_log::{KeyUse, KeyUses};
+use super::tracking::track_key;
 use super::{Session, TrackingMode};
-use crate::engine::{Access, ShownVersion};
+use crate::engine::Access;
 use crate::replica::tracking::{Reason, Recipient};
 
 /// The number of foreign keys whose versions are remembered for one client. Its own writes to other foreign keys
@@ -55,13 +57,13 @@ impl ForwardedTracking {
 impl Session {
     /// Must be called before a job is forwarded that may write the `written` keys.
     pub(crate) fn begin_forwarded<'a>(&self, written: impl Iterator<Item = &'a [u8]>) -> ForwardedTracking {
-        let notices = self.engine.notices();
+        let notices = self.engine.replica().tracked.notices();
         let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.skips_own) else {
             return ForwardedTracking { notices, ..ForwardedTracking::default() };
         };
         let version = |key: &[u8]| {
-            if self.engine.serves(key) {
-                Some(self.engine.shown_version(key))
+            if self.engine.serves_key(key) {
+                Some(ShownVersion::of(&self.engine, key))
             } else {
                 tracking.foreign_reads.get(key).copied()
             }
@@ -93,7 +95,7 @@ impl Session {
             hold.release(|key| {
                 own_change(key).is_some_and(|change| {
                     known.get(key) == Some(&change.before)
-                        && (!is_broadcast || self.engine.shown_version(key) == change.after)
+                        && (!is_broadcast || ShownVersion::of(&self.engine, key) == change.after)
                 })
             });
             written.iter().for_each(|key| _ = tracking.foreign_reads.remove(key));
@@ -125,7 +127,9 @@ impl Session {
         let Some(tracking) = &self.tracking else { return };
         for key in keys {
             // A key whose slot has just moved here may have changed since the owner read it.
-            if self.engine.serves(key) || !self.engine.track(key, Some(notices), &tracking.listening) {
+            if self.engine.serves_key(key)
+                || !track_key(&self.engine, key, Some(notices), &tracking.listening)
+            {
                 tracking.invalidations.invalidate(key);
             }
         }
@@ -141,8 +145,8 @@ impl Session {
         let Some(tracking) = &mut self.tracking else { return };
         let engine = &self.engine;
         // An owner sends change notices only for the keys that were read from it.
-        let notices = engine.notices();
-        let is_reported = |key: &[u8]| reported.contains(key) && !engine.serves(key);
+        let notices = engine.replica().tracked.notices();
+        let is_reported = |key: &[u8]| reported.contains(key) && !engine.serves_key(key);
         let keys = Vec::from_iter(cached.iter().map(|(key, _)| &key[..]).filter(|key| !is_reported(key)));
         let pins = engine.recall(keys, Access::Read).await;
         for (key, version) in cached {
@@ -152,16 +156,16 @@ impl Session {
             }
             // Track the key before the comparison, so that no change is missed.
             let is_current = if is_reported(&key) {
-                engine.track(&key, Some(notices_before), &tracking.listening)
+                track_key(engine, &key, Some(notices_before), &tracking.listening)
             } else {
-                engine.track(&key, Some(notices), &tracking.listening)
+                track_key(engine, &key, Some(notices), &tracking.listening)
                     && pins.check(&key).is_ok()
-                    && engine.shown_version(&key) == version
+                    && ShownVersion::of(engine, &key) == version
             };
             if !is_current {
                 tracking.listening.untrack(&key);
                 tracking.invalidations.invalidate(&key);
-            } else if tracking.skips_own && !engine.serves(&key) {
+            } else if tracking.skips_own && !engine.serves_key(&key) {
                 if tracking.foreign_reads.len() == FOREIGN_READS_LIMIT {
                     tracking.foreign_reads.clear();
                 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use rumour_transport::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{Engine, ShownVersion};
+use super::ShownVersion;
+use crate::engine::Engine;
 use crate::replica::tracking::{Changed, Inbox, ListenerGuard};
 
 /// The size of a record above which further keys are left out, and the size that a key adds besides its name.
@@ -70,7 +71,11 @@ impl KeyLog {
     pub(crate) fn new(engine: &mut Engine, skips_own: bool) -> Self {
         let others = skips_own.then(Arc::<Inbox>::default);
         Self {
-            others: others.map(|inbox| (engine.listen_to_others(Arc::clone(&inbox)), inbox)),
+            others: others.map(|inbox| {
+                let listening = engine.replica().tracked.listen_to_others(Arc::clone(&inbox));
+                engine.write_as(Some(&listening));
+                (listening, inbox)
+            }),
             ..Self::default()
         }
     }
@@ -89,10 +94,10 @@ impl KeyLog {
 
     /// Must be called after [`begin`](Self::begin), if the command reads the key.
     pub(crate) fn begin_read(&mut self, key: &[u8], engine: &Engine) {
-        if let Some(subscriber) = self.subscriber.filter(|_| engine.serves(key))
+        if let Some(subscriber) = self.subscriber.filter(|_| engine.serves_key(key))
             && let Some((key, _)) = self.uses.keys.get_key_value(key)
         {
-            engine.track_for_peer(subscriber, key);
+            engine.replica().subscriptions.lock().track(subscriber, std::iter::once(&key[..]));
             self.reported.insert(key.clone());
         }
     }
@@ -163,12 +168,14 @@ mod tests {
         let mut engine = other.clone();
         let mut log = KeyLog::new(&mut engine, true);
         for key in [b"a", b"b"] {
-            log.begin(key, engine.shown_version(key));
+            log.begin(key, ShownVersion::of(&engine, key));
             engine.set(key, "own".into(), SetOptions::default()).unwrap();
-            log.end_write(key, engine.shown_version(key), false);
+            log.end_write(key, ShownVersion::of(&engine, key), false);
         }
         other.set(b"b", "other".into(), SetOptions::default()).unwrap();
         let uses: KeyUses = codec::decode(&log.finish(&engine)).unwrap();
-        assert!(uses.keys.values().map(KeyUse::cached_version).eq([Some(engine.shown_version(b"a")), None]));
+        assert!(
+            uses.keys.values().map(KeyUse::cached_version).eq([Some(ShownVersion::of(&engine, b"a")), None])
+        );
     }
 }

@@ -9,15 +9,19 @@ mod key_log;
 mod key_search;
 mod messages;
 mod reply_mode;
+mod shown_version;
 mod tracking;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Bytes, BytesMut};
 use forwarded_writes::ForwardedWrites;
+pub(crate) use forwarded_writes::ask_for_holders;
 use messages::Outgoing;
 use rumour_transport::NodeId;
+pub(crate) use shown_version::ShownVersion;
 use tokio::time::Instant;
 
 use crate::base::counters::Lookups;
@@ -26,6 +30,7 @@ use crate::engine::{Built, Engine, Levels, Writer};
 use crate::ports::redis::acl::User;
 use crate::ports::redis::config::ScriptLimits;
 use crate::ports::redis::protocol::{CommandError, Protocol};
+use crate::ports::redis::server_state::cluster_view::routes_by_default;
 use crate::ports::redis::server_state::{
     Client, InputDetails, ServerState, TrackingDetails, TransactionDetails,
 };
@@ -193,16 +198,26 @@ impl Session {
         self.subscribed && self.protocol == Protocol::Resp2
     }
 
-    /// Suggests routing in the log, unless the conditional command on `key` is routed or the client has chosen.
+    /// Suggests routing once in the log, unless the conditional command on `key` is routed or the client has chosen.
     pub(crate) fn suggest_routing(&self, key: &[u8]) {
-        if !self.is_routed && self.route.is_none() {
-            self.engine.suggest_routing(key);
+        let has_suggested = &self.engine.services().has_suggested_routing;
+        if !self.is_routed
+            && self.route.is_none()
+            && !has_suggested.load(Relaxed)
+            && self.engine.replica().fanout.has_peers()
+            && self.engine.route_of(key) == Route::Local
+            && !has_suggested.swap(true, Relaxed)
+        {
+            tracing::info!(
+                "a client used a conditional write or WATCH: two nodes can both grant the same condition, unless \
+                 you set --route decisions or --route all"
+            );
         }
     }
 
     /// Returns whether the client relies on routing, by its own choice or by that of the node or a namespace.
     pub(crate) fn routes_any(&self) -> bool {
-        self.route.map_or_else(|| self.engine.routes_any(), |route| route != Route::Local)
+        self.route.map_or_else(|| routes_by_default(&self.engine), |route| route != Route::Local)
     }
 
     /// Returns the route of a key on this connection.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::ShownVersion;
 use super::invalidations::Invalidations;
 use super::messages::PUSHED_BYTES_LIMIT;
 use super::{ReplyMode, Session};
 use crate::base::database::name_of;
-use crate::engine::ShownVersion;
+use crate::engine::Engine;
 use crate::ports::redis::protocol::{Protocol, Reply};
 use crate::ports::redis::server_state::Redirect;
 use crate::replica::tracking::{Changed, ListenerGuard};
@@ -88,7 +89,7 @@ impl Session {
     /// overtake the response.
     pub(crate) fn begin_fetch(&mut self) {
         if let Some(tracking) = &mut self.tracking {
-            tracking.fetched_after = Some(self.engine.notices());
+            tracking.fetched_after = Some(self.engine.replica().tracked.notices());
         }
     }
 
@@ -97,7 +98,7 @@ impl Session {
     pub(crate) fn track<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.keeps_copies()) {
             for key in keys {
-                if !self.engine.track(key, tracking.fetched_after, &tracking.listening) {
+                if !track_key(&self.engine, key, tracking.fetched_after, &tracking.listening) {
                     tracking.invalidations.invalidate(key);
                 }
             }
@@ -195,4 +196,18 @@ impl Tracking {
             TrackingMode::Broadcast => false,
         }
     }
+}
+
+/// Notifies a listener of the next change to `key`. Returns `false` if this node might miss that change.
+/// For a foreign key, `fetched_after` is the count of notices from peers before the key was
+/// fetched, or `None` if it was not fetched.
+pub(super) fn track_key(
+    engine: &Engine,
+    key: &[u8],
+    fetched_after: Option<u64>,
+    listening: &ListenerGuard,
+) -> bool {
+    listening.track(key);
+    engine.replica().store.serves(key)
+        || fetched_after.is_some_and(|notices| !engine.replica().tracked.has_notice_after(key, notices))
 }

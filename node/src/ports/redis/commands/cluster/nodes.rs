@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use crate::cluster::gossip::MemberState;
 use crate::ports::redis::commands::cluster::topology::{ReachableNode, Topology, id_of};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
+use crate::ports::redis::server_state::cluster_view::advertised_members;
+use crate::ports::redis::server_state::cluster_view::owned_ranges;
 use crate::ports::redis::session::Session;
 
 /// Returns the number of the cluster's latest configuration, or 0 if there is none yet.
@@ -36,11 +38,11 @@ pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let engine = &session.engine;
     let epoch = epoch(session);
-    let members = engine.advertised_members();
+    let members = advertised_members(engine);
     let mut well = 0;
     let mut suspect = 0;
     let mut lost = 0;
-    for range in engine.owned_ranges().iter().filter(|range| !range.owners.is_empty()) {
+    for range in owned_ranges(engine).iter().filter(|range| !range.owners.is_empty()) {
         let slots = usize::from(range.last - range.first) + 1;
         let is_any = |state: MemberState| {
             members.iter().any(|member| member.state == state && range.owners.contains(&member.node))
@@ -83,7 +85,7 @@ pub(crate) fn my_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 const DIRECTIONS: [&str; 2] = ["to", "from"];
 
 pub(crate) fn links(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let members = session.engine.advertised_members();
+    let members = advertised_members(&session.engine);
     let connected = members.iter().filter_map(|member| Some((&member.node, member.connected_ms?)));
     let connected: Vec<_> = connected.collect();
     reply.array(DIRECTIONS.len() * connected.len());

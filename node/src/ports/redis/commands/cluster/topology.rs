@@ -13,6 +13,8 @@ use crate::cluster::gossip::{Member, MemberState};
 use crate::cluster::placement::OwnedRange;
 use crate::engine::Engine;
 use crate::ports::redis::server_state::Client;
+use crate::ports::redis::server_state::cluster_view::advertised_members;
+use crate::ports::redis::server_state::cluster_view::owned_ranges;
 
 /// A member of the cluster whose Redis port the client can reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +48,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn of(engine: &Engine, client: &Client) -> Self {
-        Self::new(engine.node(), &engine.advertised_members(), &engine.owned_ranges(), client)
+        Self::new(engine.node(), &advertised_members(engine), &owned_ranges(engine), client)
     }
 
     /// Builds the topology for `client`. `members` must include this node.

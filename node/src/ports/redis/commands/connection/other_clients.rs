@@ -128,7 +128,7 @@ fn apply(
     if !session.server.covers_all_clients {
         return finish(session.server.apply(&request), session, reply);
     }
-    let service = session.engine.clients().clone();
+    let service = session.engine.services().clients.clone();
     let mut result = service.apply_here(&request);
     // A client of another machine may have the same loopback address as the one that was meant.
     if session.in_transaction || result.count > 0 && request.filters.iter().any(names_one_client) {

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::ports::redis::commands::arguments::{integer, positive_count, timeout_ms};
 use crate::ports::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::ports::redis::server_state::Unblock;
+use crate::ports::redis::session::ask_for_holders;
 use crate::ports::redis::session::{DeferredReply, Session};
 
 /// Defers the reply until enough members have the writes. In a transaction or a script, replies immediately
@@ -37,8 +38,9 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
             let deadline = timeout.and_then(|it| Instant::now().checked_add(it));
             let at_owners = session.forwarded_writes.wait(engine, members, deadline).await;
             let timeout = deadline.map(|deadline| deadline - Instant::now());
-            let forwarded =
-                session.written_at.iter().map(|primary| engine.wait_at(primary, members, deadline));
+            let forwarded = session.written_at.iter().map(async |primary| {
+                ask_for_holders(engine, &engine.routing().member(primary)?, members, deadline).await
+            });
             let (own, forwarded) = join(engine.wait_for(members, timeout), join_all(forwarded)).await;
             reply.count(forwarded.into_iter().chain([at_owners]).flatten().fold(own, usize::min));
             Ok(())

@@ -10,7 +10,7 @@ pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let engine = &session.engine;
     let delete =
         || args.from(1).try_fold(0, |deleted, key| engine.delete(key).map(|was| deleted + usize::from(was)));
-    reply.count(if args.len() > 2 { engine.as_unit(delete) } else { delete() }?);
+    reply.count(if args.len() > 2 { engine.replica().as_unit(delete) } else { delete() }?);
     Ok(())
 }
 

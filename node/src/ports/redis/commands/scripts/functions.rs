@@ -30,7 +30,7 @@ fn is(word: &[u8], option: &str) -> bool {
 
 /// Returns the function that `FCALL` names, and that name in lower case.
 pub(crate) fn callee(session: &Session, name: &[u8]) -> Result<(Callee, Vec<u8>), CommandError> {
-    let libraries = session.server.engine.libraries();
+    let libraries = &session.server.engine.services().libraries;
     let name = name.to_ascii_lowercase();
     Ok((libraries.callee(&name).ok_or_else(|| other("Function not found"))?, name))
 }
@@ -42,7 +42,7 @@ fn inspect(session: &Session, source: Bytes) -> Result<Library, CommandError> {
 
 /// Returns a future that ends when the connected members have the changes of this node.
 fn spread(session: &Session) -> impl Future<Output = ()> + Send + use<> {
-    let libraries = session.server.engine.libraries().clone();
+    let libraries = session.server.engine.services().libraries.clone();
     async move { libraries.spread().await }
 }
 
@@ -52,7 +52,7 @@ fn add(
     policy: Policy,
     reply: &mut Reply<'_>,
 ) -> CommandResult {
-    session.server.engine.libraries().add(libraries, policy)?;
+    session.server.engine.services().libraries.add(libraries, policy)?;
     let spread = spread(session);
     session.confirm_after(spread, reply);
     Ok(())
@@ -69,7 +69,7 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let library = inspect(session, owned(args.at(last)))?;
     let name = library.name.clone();
     let policy = if last > 2 { Policy::Replace } else { Policy::Append };
-    session.server.engine.libraries().add(vec![library], policy)?;
+    session.server.engine.services().libraries.add(vec![library], policy)?;
     let spread = spread(session);
     if session.in_transaction {
         session.engine.spawn(spread);
@@ -87,7 +87,7 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn delete(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    session.server.engine.libraries().delete(&String::from_utf8_lossy(args.at(2)))?;
+    session.server.engine.services().libraries.delete(&String::from_utf8_lossy(args.at(2)))?;
     let spread = spread(session);
     session.confirm_after(spread, reply);
     Ok(())
@@ -102,7 +102,7 @@ pub(crate) fn flush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 pub(crate) fn dump(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let libraries = session.server.engine.libraries().loadable();
+    let libraries = session.server.engine.services().libraries.loadable();
     reply.bulk(payload::libraries(libraries.iter().map(|library| &library.source[..])));
     Ok(())
 }
@@ -154,7 +154,7 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
             return Err(CommandError::Other(format!("Unknown argument {}", String::from_utf8_lossy(word))));
         }
     }
-    let mut libraries = session.server.engine.libraries().list();
+    let mut libraries = session.server.engine.services().libraries.list();
     libraries.retain(|it| pattern.is_none_or(|pattern| glob::matches(pattern, it.name.as_bytes(), true)));
     reply.array(libraries.len());
     for Library { name, source, functions } in &libraries {
@@ -186,7 +186,7 @@ fn describe(Function { name, description, flags }: &Function, reply: &mut Reply<
 
 /// Handles `FUNCTION STATS`. It waits for a running function like any command, so it never reports one.
 pub(crate) fn stats(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let libraries = session.server.engine.libraries().list();
+    let libraries = session.server.engine.services().libraries.list();
     reply.map(2);
     reply.bulk("running_script");
     reply.null();

@@ -14,7 +14,7 @@ pub(crate) fn function(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>
 
 /// A script runs at its primary, so the other nodes are asked unless one runs here.
 fn kill(session: &mut Session, request: Kill, reply: &mut Reply<'_>) -> CommandResult {
-    let scripts = session.server.engine.long_scripts().clone();
+    let scripts = session.server.engine.services().long_scripts.clone();
     match scripts.kill_here(request) {
         KillOutcome::Idle if !session.in_transaction => {
             session.defer(move |_, reply| {

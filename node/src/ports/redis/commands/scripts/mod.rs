@@ -17,7 +17,7 @@ pub(crate) fn script_id(sha: &[u8]) -> Option<ScriptId> {
 
 /// Returns the cached script that `EVALSHA` names.
 pub(crate) fn cached(session: &Session, sha: &[u8]) -> Result<Script, CommandError> {
-    let source = script_id(sha).and_then(|id| session.server.engine.scripts().get(&id));
+    let source = script_id(sha).and_then(|id| session.server.engine.services().scripts.get(&id));
     let (source, mut sha) = source.zip(<[u8; 40]>::try_from(sha).ok()).ok_or(CommandError::NoScript)?;
     sha.make_ascii_lowercase();
     Ok(Script { sha, source })
@@ -31,7 +31,7 @@ pub(crate) fn compiled(
 ) -> Result<Script, CommandError> {
     let script = Script::new(owned(source));
     session.server.interpret(|interpreter| interpreter.compile(&script))?;
-    let scripts = session.server.engine.scripts();
+    let scripts = &session.server.engine.services().scripts;
     script_id(&script.sha).into_iter().for_each(|id| scripts.insert(id, &script.source, origin));
     Ok(script)
 }
@@ -43,7 +43,8 @@ pub(crate) fn keep_source(session: &Session, command: &Command, args: Args<'_>) 
         let _ = compiled(session, args.at(2), ScriptOrigin::Loaded);
     } else if matches!(command.action, Some(Action::Script))
         && !command.has(flag::BY_SHA | flag::CALLS_FUNCTION)
-        && let Some(source) = args.get(1).filter(|source| !session.engine.scripts().has_recent(source))
+        && let Some(source) =
+            args.get(1).filter(|source| !session.engine.services().scripts.has_recent(source))
     {
         let _ = compiled(session, source, ScriptOrigin::Evaluated);
     }
@@ -66,7 +67,7 @@ pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 /// Handles `SCRIPT EXISTS`. Outside a transaction it also finds the scripts of other nodes.
 pub(crate) fn exists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let ids = Vec::from_iter(args.from(2).map(script_id));
-    let scripts = session.engine.scripts().clone();
+    let scripts = session.engine.services().scripts.clone();
     if session.in_transaction {
         reply.array(ids.len());
         ids.iter().for_each(|id| reply.integer(id.and_then(|id| scripts.get(&id)).is_some().into()));
@@ -93,7 +94,7 @@ pub(crate) fn flush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     if args.len() > 3 || !args.from(2).all(is_mode) {
         return Err(CommandError::Other("SCRIPT FLUSH only support SYNC|ASYNC option".to_owned()));
     }
-    let flushed = session.engine.scripts().flush();
+    let flushed = session.engine.services().scripts.flush();
     session.confirm_after(flushed, reply);
     Ok(())
 }

@@ -10,7 +10,7 @@ const KEY_OVERHEAD_BYTES: usize = 48;
 /// `LATENCY HISTOGRAM [command ...]` replies with cumulative call counts in power-of-two buckets of
 /// microseconds.
 pub(crate) fn histogram(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let mut latencies = session.server.totals(&session.engine.expiry_status()).latencies;
+    let mut latencies = session.server.totals(&session.server.expiry_status()).latencies;
     let names = |asked: &[u8], name: &str| {
         [name, name.split('|').next().unwrap_or(name)]
             .iter()

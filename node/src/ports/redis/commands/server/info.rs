@@ -8,9 +8,11 @@ use tokio::time::Instant;
 
 use super::require_server;
 use crate::base::process::ProcessorTime;
+use crate::engine::Engine;
 use crate::ports::redis::commands::role::{Role, checks_role_by_info, reply_once_decided};
 use crate::ports::redis::commands::sentinel::{address_of, run_id};
 use crate::ports::redis::protocol::{Args, CommandResult, Reply};
+use crate::ports::redis::server_state::cluster_view::other_sentinels;
 use crate::ports::redis::server_state::{Calls, REDIS_VERSION, RedisStats, Totals};
 use crate::ports::redis::session::Session;
 use crate::protocols::pubsub::Topic;
@@ -56,7 +58,7 @@ struct Facts<'a> {
 
 impl Facts<'_> {
     fn expiry(&self) -> &ExpiryStatus {
-        self.expiry.get_or_init(|| self.session.engine.expiry_status())
+        self.expiry.get_or_init(|| self.session.server.expiry_status())
     }
 
     fn totals(&self) -> &Totals {
@@ -148,7 +150,7 @@ fn sentinel(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     let master = session.server.sentinel.master(&session.engine);
     let replicas = master.replicas(&session.engine).len();
     let (host, port) = address_of(&master, session);
-    let sentinels = session.engine.other_sentinels().len() + 1;
+    let sentinels = other_sentinels(&session.engine).len() + 1;
     let status = if master.is_up { "ok" } else { "sdown" };
     text.field("sentinel_masters", 1);
     text.field("sentinel_tilt", 0);
@@ -198,10 +200,10 @@ fn memory(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
             text.field("mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / used as f64));
         }
     }
-    let (scripts, script_bytes) = session.engine.script_usage();
+    let (scripts, script_bytes) = session.engine.services().scripts.usage();
     text.size("used_memory_scripts", script_bytes as u64);
     text.field("number_of_cached_scripts", scripts);
-    let (libraries, functions) = session.engine.count_libraries();
+    let (libraries, functions) = session.engine.services().libraries.count();
     text.field("number_of_functions", functions);
     text.field("number_of_libraries", libraries);
     text.size("maxmemory", entries.max_bytes);
@@ -244,7 +246,7 @@ fn stats(facts: &Facts<'_>, text: &mut Text) {
         text.field(name, subscribers.count_names(topic));
     }
     text.field("pubsub_disconnections", subscribers.disconnected.get());
-    text.field("tracking_total_keys", session.engine.count_tracked_keys());
+    text.field("tracking_total_keys", session.engine.replica().tracked.count());
     let flow = session.server.flow();
     text.field("instantaneous_ops_per_sec", flow.commands);
     for (name, bytes) in
@@ -350,7 +352,7 @@ fn keyspace(facts: &Facts<'_>, text: &mut Text) {
 }
 
 fn namespaces(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
-    for (name, stats) in &session.engine.stats_by_namespace() {
+    for (name, stats) in &session.engine.replica().namespaces.now().all_stats() {
         let NamespaceStats { lookups, hits, misses, writes, evictions, loads, load_errors, stale, .. } =
             stats;
         // The name is user input, so it must not be able to end the field or the line.
@@ -366,8 +368,23 @@ fn namespaces(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
 
 fn rumour(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("node", session.engine.node());
-    text.field("cluster", session.engine.cluster_name());
-    for (name, count) in session.engine.cluster_counts() {
+    text.field("cluster", &session.engine.replica().status.cluster);
+    for (name, count) in cluster_counts(&session.engine) {
         text.field(name, count);
     }
+}
+
+/// Returns the counts that have no equivalent in Redis, by their names in `INFO`.
+fn cluster_counts(engine: &Engine) -> [(&'static str, u64); 7] {
+    let replica = engine.replica();
+    let invalidations = replica.store.invalidations().len();
+    [
+        ("members", engine.members().len() as u64),
+        ("tombstones", replica.store.tombstones() as u64),
+        ("invalidations", invalidations as u64),
+        ("stubs", engine.memory().stubs),
+        ("conflicts", replica.counters.conflicts.get()),
+        ("replication_queued", replica.fanout.queued() as u64),
+        ("sync_sessions", replica.counters.sync_sessions.get()),
+    ]
 }

@@ -24,6 +24,7 @@ use crate::ports::redis::protocol::{
     Args, BufferLimits, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES,
 };
 use crate::ports::redis::server_state::{Client, ServerState};
+use crate::protocols::forwarding::UPDATE_WAIT_LIMIT;
 use crate::protocols::forwarding::{COMMANDS_LIMIT, ForwardedOutcome, Outcomes, Work};
 use crate::protocols::routing::{Job, JobResult};
 use crate::replica::error::CacheError;
@@ -117,7 +118,7 @@ impl QueryExecutor {
                     &commands,
                     &unseen,
                     COMMANDS_LIMIT,
-                    engine.forwarding_patience(from),
+                    forwarding_patience(engine, from),
                 ))
                 .await
             } else {
@@ -232,9 +233,9 @@ fn has_state(
 ) -> bool {
     let is_held = match intent_of(command, args) {
         Intent::Write => recalled.is_some() && engine.reserve(key),
-        intent => engine.has_full_state(key, intent),
+        intent => has_full_state(engine, key, intent),
     };
-    is_held || recalled.is_some_and(|pins| engine.is_recalled(key, pins))
+    is_held || recalled.is_some_and(|pins| is_recalled(engine, key, pins))
 }
 
 /// Executes a read and appends its reply to `output`. Returns `None` and appends
@@ -314,6 +315,25 @@ fn call(
     }
     let (hits, _) = executor.stats.lookups().take();
     (ForwardedOutcome { reply_bytes: (output.len() - start) as u32, is_hit: hits > 0 }, error)
+}
+
+/// Returns whether this node holds the complete state of a key, and can serve a read of it.
+fn has_full_state(engine: &Engine, key: &[u8], intent: Intent) -> bool {
+    engine.replica().store.serves(key) && !engine.lacks(key, intent.search())
+}
+
+/// Returns whether a recall that returned `pins` has found all that the owners hold of an owned key.
+fn is_recalled(engine: &Engine, key: &[u8], pins: &PinGuard) -> bool {
+    engine.serves_key(key)
+        && engine.replica().store.is_pinned(key)
+        && pins.has_pins()
+        && pins.check(key).is_ok()
+}
+
+/// Returns how long updates from the incarnation `sender` may wait here before it takes this node for silent.
+fn forwarding_patience(engine: &Engine, sender: u64) -> Duration {
+    let rtt = engine.services().peers.by_incarnation(sender).map(|peer| peer.rtt());
+    UPDATE_WAIT_LIMIT + 2 * rtt.unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -131,7 +131,7 @@ async fn forwarded_writes_wait_for_compaction_and_keep_their_order() {
     let (_, written) = send("PERSIST n").await.expect("it serves");
     assert_eq!((began.elapsed(), written), (Duration::ZERO, Hlc::ZERO));
     let (first, second) = join(send("INCR n"), send("GETDEL n")).await;
-    assert_eq!(began.elapsed(), engine.forwarding_patience(2));
+    assert_eq!(began.elapsed(), forwarding_patience(&engine, 2));
     assert!(first.is_ok_and(|(_, written)| written > Hlc::ZERO));
     assert_eq!(second.map(|((_, replies), _)| replies), Ok("$1\r\n1\r\n".into()));
 }

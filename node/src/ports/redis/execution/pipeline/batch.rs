@@ -18,6 +18,7 @@ use crate::ports::redis::execution::executor::Executor;
 use crate::ports::redis::execution::pending_request::{PendingRequest, blind_writes};
 use crate::ports::redis::execution::plan::Plan;
 use crate::ports::redis::protocol::{Args, OwnedArgs, Parser};
+use crate::ports::redis::server_state::cluster_view;
 use crate::ports::redis::server_state::{InputDetails, RedisStats};
 
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
@@ -63,7 +64,8 @@ impl Pipeline {
         let mut ended = None;
         let mut commands = 0;
         // Each forwarded request is checked where a routed one would be.
-        let routes_by_default = self.executor.session.engine.routes_any() || self.for_peer.is_some();
+        let routes_by_default =
+            cluster_view::routes_by_default(&self.executor.session.engine) || self.for_peer.is_some();
         self.check_gate();
         self.executor.session.is_routed = false;
         if self.window.is_open() {

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::future::{Either, select};
+use rumour_crdt::{Entry, Stream};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Pipeline;
 use crate::cluster::slot::slot_of;
+use crate::engine::Engine;
 use crate::ports::redis::command::{Command, flag};
 use crate::ports::redis::commands::arguments::owned;
 use crate::ports::redis::commands::streams::last_ids::fetch_last_ids;
@@ -20,6 +22,7 @@ use crate::ports::redis::execution::strong::is_strong;
 use crate::ports::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
 use crate::ports::redis::server_state::Unblock;
 use crate::protocols::waiting::Waiter;
+use crate::replica::consumer_groups::{ConsumerId, Group};
 use crate::replica::waiters::{HOLD_STEP, HOLD_STEP_MAX, Interest};
 
 /// The room for a reply of which it only matters whether it is null.
@@ -177,13 +180,13 @@ impl Pipeline {
         let reader = command.group_reader.and_then(|reader| reader(args));
         let is_shown_empty = |key: &[u8]| {
             let is_empty = match reader {
-                Some((group, consumer)) => engine.is_consumer_idle(key, group, consumer),
+                Some((group, consumer)) => is_consumer_idle(engine, key, group, consumer),
                 None => only_reads || !engine.shows(key),
             };
             is_empty && engine.may_trust_copy(key)
         };
         if is_strong(engine, command, args)
-            || only_reads && (!engine.has_peers() || session.tracking.is_some())
+            || only_reads && (!engine.replica().fanout.has_peers() || session.tracking.is_some())
             || !command.key_args(args).take(if blocked.moves() { 1 } else { usize::MAX }).all(is_shown_empty)
             || !self.is_admitted(command, args)
         {
@@ -276,7 +279,7 @@ impl Pipeline {
         let Some(blocked) = &mut self.blocked else { return };
         let engine = &self.executor.session.engine;
         if blocked.attempts.is_empty() {
-            blocked.begin_round(!engine.has_peers() || engine.routing().has_one_primary());
+            blocked.begin_round(!engine.replica().fanout.has_peers() || engine.routing().has_one_primary());
         }
         self.routing.held.extend(blocked.attempts.pop_front());
     }
@@ -310,4 +313,23 @@ impl Pipeline {
             self.executor.session.client.end_block();
         }
     }
+}
+
+/// Returns whether a read of new entries by a consumer would neither find nor need to record anything.
+fn is_consumer_idle(engine: &Engine, key: &[u8], group: &[u8], consumer: &[u8]) -> bool {
+    /// How much the idle time of a consumer that keeps blocking may be overstated.
+    const SEEN_AGE_MS_MAX: u64 = 5_000;
+    let now_ms = engine.now_ms();
+    let consumer = ConsumerId::of(consumer);
+    let seen_ms = |entry: &Entry| {
+        let (group, _) = Group::open(Stream::of(entry.values()?)?, group)?;
+        group.consumer(consumer).map(|consumer| consumer.seen_ms)
+    };
+    engine.replica().key_state(key, Some(group)).elements == 0
+        && engine
+            .replica()
+            .store
+            .peek(key, now_ms, seen_ms)
+            .flatten()
+            .is_some_and(|at| now_ms < at.saturating_add(SEEN_AGE_MS_MAX))
 }

@@ -22,7 +22,7 @@ impl Pipeline {
     pub(super) fn may_skip_lock(&self, input: &[u8]) -> bool {
         self.is_killing
             || input.last_chunk::<6>().is_some_and(|end| end.eq_ignore_ascii_case(b"kill\r\n"))
-            || self.executor.session.server.engine.long_scripts().is_running()
+            || self.executor.session.server.engine.services().long_scripts.is_running()
     }
 
     /// Answers the next request if it is one of those, and no earlier one is unfinished. Otherwise returns `None`.

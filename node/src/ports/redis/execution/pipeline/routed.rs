@@ -150,8 +150,9 @@ impl Pipeline {
         }
         let keys = || command.key_args(args);
         routing.shows_unqueued = routing.shows_unqueued || keys().any(|key| engine.has_unqueued_change(key));
-        routing.needs_barrier =
-            routing.needs_barrier || routing.shows_unqueued || keys().any(|key| engine.is_replicating(key));
+        routing.needs_barrier = routing.needs_barrier
+            || routing.shows_unqueued
+            || keys().any(|key| engine.replica().fanout.holds(key));
     }
 
     /// Counts a routed request, before it is executed, if some of its keys have another primary.

@@ -164,7 +164,7 @@ impl Pipeline {
         let forwarded = &mut self.window.forwarded;
         let is_tracking = tracking.is_some();
         forwarded.is_tracked = is_tracking;
-        self.window.notices = engine.notices();
+        self.window.notices = engine.replica().tracked.notices();
         let resp3 = *protocol == Protocol::Resp3;
         let database = *database;
         let Levels { read, write } = self.window.levels;

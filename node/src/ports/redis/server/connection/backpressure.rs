@@ -32,7 +32,7 @@ impl Connection<'_> {
             return Ok(false);
         }
         let server = &self.admitted.server;
-        let limits = *server.engine.clients().reply_limits.lock();
+        let limits = *server.engine.services().clients.reply_limits.lock();
         let is_limited = (limits.hard_bytes > 0 || limits.soft_bytes > 0)
             && self.admitted.client.update(|details| !details.is_subscribed() && !details.is_monitor);
         if is_limited && limits.are_exceeded(bytes, &mut self.above_soft_limit_since, Instant::now) {

@@ -8,8 +8,8 @@
 
 use bytes::Bytes;
 
-use super::{Engine, PinGuard};
 use crate::base::slot_locks::LockedSlots;
+use crate::engine::{Engine, PinGuard};
 use crate::replica::Replica;
 
 struct NotifyingWrite<'a> {
@@ -19,26 +19,19 @@ struct NotifyingWrite<'a> {
     pin: Option<PinGuard>,
 }
 
-impl Engine {
-    /// Keeps this node's other writers away from a key. Returns `None` if the write needs the exclusive lock.
-    pub(crate) fn lock_for_events(&self, key: &[u8]) -> Option<LockedSlots<'_>> {
-        self.inner.lock_settled(&[key], |key| self.inner.store.has_unqueued_change(key))
-    }
+/// Keeps this node's other writers away from a key. Returns `None` if the write needs the exclusive lock.
+pub(super) fn lock_for_events<'a>(engine: &'a Engine, key: &[u8]) -> Option<LockedSlots<'a>> {
+    engine.replica().lock_settled(&[key], |key| engine.replica().store.has_unqueued_change(key))
+}
 
-    /// Begins a write at `now_ms` to a key whose slot is locked. Drop the guard once the events are submitted, and
-    /// before the slot is unlocked.
-    pub(crate) fn begin_notifying_write<'a>(&'a self, key: &'a [u8], now_ms: u64) -> impl Sized {
-        let replica = &self.inner;
-        let is_evictable = replica.store.is_evictable(key);
-        let pin = is_evictable.then(|| PinGuard::new(replica, vec![Bytes::copy_from_slice(key)]));
-        replica.signals.defer(key, now_ms.saturating_add(1)..now_ms.saturating_add(Replica::NEAR_EXPIRY_MS));
-        NotifyingWrite { replica, key, pin }
-    }
-
-    /// Returns whether something that the running command has written to `key` has expired already.
-    pub(crate) fn has_written_value_expired(&self, key: &[u8]) -> bool {
-        self.inner.signals.has_deferred(key)
-    }
+/// Begins a write at `now_ms` to a key whose slot is locked. Drop the guard once the events are submitted, and
+/// before the slot is unlocked.
+pub(super) fn begin_notifying_write<'a>(engine: &'a Engine, key: &'a [u8], now_ms: u64) -> impl Sized {
+    let replica = engine.replica();
+    let is_evictable = replica.store.is_evictable(key);
+    let pin = is_evictable.then(|| PinGuard::new(replica, vec![Bytes::copy_from_slice(key)]));
+    replica.signals.defer(key, now_ms.saturating_add(1)..now_ms.saturating_add(Replica::NEAR_EXPIRY_MS));
+    NotifyingWrite { replica, key, pin }
 }
 
 impl Drop for NotifyingWrite<'_> {
@@ -72,8 +65,8 @@ mod tests {
                 key.map().expect("a map").put(b"field", Bytes::from("1"), end_ms);
             });
             put.expect("it serves");
-            assert_eq!(engine.lock_for_events(b"value").is_some(), is_shared);
-            assert_eq!(engine.lock_for_events(b"hash").is_some(), is_shared);
+            assert_eq!(lock_for_events(&engine, b"value").is_some(), is_shared);
+            assert_eq!(lock_for_events(&engine, b"hash").is_some(), is_shared);
         }
     }
 
@@ -85,15 +78,15 @@ mod tests {
         let expired = |at_ms| Signal::Expired(Expiry { at_ms: Some(at_ms), stamp: Stamp::ZERO });
         signals.set_notifying(true);
 
-        let write = engine.begin_notifying_write(b"key", 100);
+        let write = begin_notifying_write(&engine, b"key", 100);
         signals.push(b"key", expired(100));
         signals.push(b"other", expired(101));
         assert_eq!(signals.take().len(), 2);
-        assert!(!engine.has_written_value_expired(b"key"));
+        assert!(!signals.has_deferred(b"key"));
 
         signals.push(b"key", expired(101));
         assert!(signals.take().is_empty());
-        assert!(engine.has_written_value_expired(b"key"));
+        assert!(signals.has_deferred(b"key"));
         drop(write);
         assert_eq!(signals.take(), [(Bytes::from("key"), expired(101))]);
     }
