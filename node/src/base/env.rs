@@ -110,14 +110,17 @@ pub trait Observer: Send + Sync + 'static {
     /// The flush watermark advanced; entries stamped at or before it are deleted.
     fn flushed(&self, node: &NodeId, watermark: Stamp);
     /// A rollback has replaced a key by its state at the new primary, apart from unrouted writes.
-    fn restored(
+    fn restored(&self, _node: &NodeId, _key: &[u8], _before: Option<&Entry>, _after: Option<&Entry>) {}
+    /// Like [`restored`](Self::restored), which it calls by default, with a test for the writes that were routed.
+    fn restored_routed(
         &self,
-        _node: &NodeId,
-        _key: &[u8],
-        _before: Option<&Entry>,
-        _after: Option<&Entry>,
+        node: &NodeId,
+        key: &[u8],
+        before: Option<&Entry>,
+        after: Option<&Entry>,
         _is_routed: &dyn Fn(Stamp) -> bool,
     ) {
+        self.restored(node, key, before, after);
     }
     /// A rollback has lowered the flush watermark.
     fn flush_undone(&self, _node: &NodeId, _watermark: Stamp) {}

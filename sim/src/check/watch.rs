@@ -414,7 +414,7 @@ impl Observer for Watch {
         self.change("a flush", |replica, _| replica.flush(watermark));
     }
 
-    fn restored(
+    fn restored_routed(
         &self,
         node: &NodeId,
         key: &[u8],

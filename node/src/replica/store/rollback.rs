@@ -120,7 +120,7 @@ impl Store {
                 contents.set_unbroken_since(self.contributed_until());
             }
             if let Some(observer) = &self.observer {
-                observer.restored(&self.node, key, before.as_ref(), present.as_ref(), &|stamp| {
+                observer.restored_routed(&self.node, key, before.as_ref(), present.as_ref(), &|stamp| {
                     origins.is_routed(stamp)
                 });
             }
