@@ -88,7 +88,11 @@ impl Confirmed {
         self.0.contains_key(&END_OF_WRITES)
     }
 
+    /// Returns the time through which all owners have the writes. Workers alone prove nothing, because they keep no keys.
     fn lowest(&self) -> Option<Hlc> {
+        if self.0.keys().all(|owner| is_lite(owner.get())) {
+            return None;
+        }
         self.0.values().copied().min()
     }
 }

@@ -49,6 +49,16 @@ fn new_owner_inherits_only_what_all_previous_owners_had() {
 }
 
 #[test]
+fn new_owner_inherits_nothing_from_a_worker() {
+    let worker = ActorId::new(crate::base::lite::incarnation(5, true));
+    let mut confirmations = Confirmations::new(ME);
+    confirmations.track(&connected(&[worker]), at(1));
+    confirmations.report(ME, &confirmed(&[(worker, 100)]), at(100));
+    confirmations.track(&connected(&[worker, NEW]), at(120));
+    assert_eq!(confirmations.until(ME, NEW), Hlc::ZERO);
+}
+
+#[test]
 fn owner_that_was_met_before_the_clock_was_set_inherits_confirmations() {
     let (mut confirmations, now) = (Confirmations::new(ME), Hlc::from_parts(1_000, 0));
     confirmations.track(&connected(&[NEW]), Hlc::ZERO);
