@@ -47,7 +47,7 @@ pub(crate) enum Step {
     /// Announces the snapshot's number. The receiver writes its foreign copies.
     Prepare(u64),
     /// Asks which slots the receiver can write. A node whose location has failed also receives this step in
-    /// place of `Prepare` and `Write`.
+    /// place of `Prepare` and `Write`. A quiet leader receives it from the nodes that check whether its round goes on.
     Offer,
     /// The receiver fetches all data that these incarnations held at these times, and writes these slots.
     /// Repeated until it is done.

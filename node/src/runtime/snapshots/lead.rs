@@ -11,10 +11,9 @@ use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::{ANSWER_TIMEOUT, Outcome, POLL, Party, Snapshots};
+use super::{Outcome, Party, Snapshots};
 use crate::cluster::placement::{Configuration, Owners};
 use crate::cluster::slot_set::SlotSet;
-use crate::protocols::peers::Rpc;
 use crate::replica::error::NotReady;
 use crate::replica::report::events::Event;
 use crate::replica::snapshot::protocol::{Reply, Request, Step};
@@ -29,8 +28,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const CHANGES_LIMIT: usize = 8;
 /// How long to wait for rounds that other nodes lead.
 const BUSY_LIMIT: Duration = Duration::from_secs(6 * 3600);
-/// How often the end of a round is sent again to a party that has not answered it.
-const END_RETRIES_LIMIT: usize = 10;
 const TICK: Duration = Duration::from_millis(250);
 /// Delay before retrying a failed scheduled snapshot, unless the schedule's interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);
@@ -139,7 +136,7 @@ impl Runtime {
             }
             Err(error) => (Err(error), Some(u64::MAX)),
         };
-        join_all(leader.parties.iter().map(|party| leader.end(party, removes_from))).await;
+        join_all(leader.parties.iter().map(|party| leader.ask(party, Step::End { removes_from }))).await;
         outcome
     }
 }
@@ -200,28 +197,6 @@ struct Leader<'a> {
 impl Leader<'_> {
     async fn ask(&self, party: &Party, step: Step) -> Outcome<Reply> {
         self.runtime.call_participant(party, Request::Round(self.round, step)).await
-    }
-
-    /// Ends the round at a party. One that misses this would refuse other rounds and keep its tombstones for minutes, so
-    /// the step is repeated in the background.
-    async fn end(&self, party: &Party, removes_from: Option<u64>) {
-        let step = Step::End { removes_from };
-        if self.ask(party, step.clone()).await.is_ok() || party.peer.is_none() {
-            return;
-        }
-        let request = Request::Round(self.round, step);
-        let incarnation = party.incarnation;
-        let runtime = self.runtime.clone();
-        self.runtime.peers.spawn(async move {
-            for _ in 0..END_RETRIES_LIMIT {
-                sleep(POLL).await;
-                if let Some(peer) = runtime.peers.by_incarnation(incarnation)
-                    && request.send(&peer, ANSWER_TIMEOUT).await.is_ok()
-                {
-                    return;
-                }
-            }
-        });
     }
 
     /// Sends a step to all parties, and records whose location fails.

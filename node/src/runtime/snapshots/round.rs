@@ -10,10 +10,12 @@ use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
 use crate::replica::progress::Transfer;
 use crate::replica::report::events::Event;
-use crate::replica::snapshot::protocol::{Reply, Step};
+use crate::replica::snapshot::protocol::{Reply, Request, Step};
 use crate::replica::snapshot::{Manifest, SnapshotError, SnapshotId};
 use crate::runtime::Runtime;
 
+/// A leader that sends nothing for this long is asked whether the round goes on.
+const QUIET_LIMIT: Duration = Duration::from_secs(10);
 /// A connected leader that sends nothing for this long is assumed to have abandoned the round.
 const SILENCE_LIMIT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 /// How long a node that cannot write waits for the owners to receive its foreign copies.
@@ -35,10 +37,16 @@ pub(super) struct SnapshotRound {
 }
 
 impl Runtime {
-    pub(super) async fn take_step(self: &Arc<Self>, leader: u64, round: u64, step: Step) -> Outcome<Reply> {
+    pub(super) async fn take_step(self: &Arc<Self>, from: u64, round: u64, step: Step) -> Outcome<Reply> {
         let archive = &self.snapshots()?.archive;
+        // A node that is not in the round yet has no time to renew.
+        let _ = self.in_round(round, |present| {
+            if present.leader == from {
+                present.last_request_at = Instant::now();
+            }
+        });
         match step {
-            Step::Join => self.join_round(leader, round).map(|()| Reply::Done),
+            Step::Join => self.join_round(from, round).map(|()| Reply::Done),
             Step::Count => {
                 self.check_not_superseded().await?;
                 let folders = archive.folders().await?;
@@ -122,15 +130,21 @@ impl Runtime {
         Ok(())
     }
 
+    /// Leaves the round once its leader has. The leader's `End` may get lost, or overtake its `Join`, and this node
+    /// would then refuse other rounds and keep its tombstones.
     async fn watch_leader(self: Arc<Self>, leader: u64, round: u64) {
-        let Ok(snapshots) = self.snapshots() else { return };
-        let goes_on = || {
-            let present = snapshots.round.lock();
-            present.as_ref().is_some_and(|present| {
-                present.id.round == round && present.last_request_at.elapsed() < SILENCE_LIMIT
-            })
-        };
-        while goes_on() && self.parties().iter().any(|party| party.incarnation == leader) {
+        while let Ok(silence) = self.in_round(round, |present| present.last_request_at.elapsed())
+            && let Some(party) = self.parties().into_iter().find(|party| party.incarnation == leader)
+            && silence < SILENCE_LIMIT
+        {
+            // Only a node that is in the round answers this step.
+            let enquiry = Request::Round(round, Step::Offer);
+            if silence >= QUIET_LIMIT
+                && party.peer.is_some()
+                && self.call_participant(&party, enquiry).await.is_err()
+            {
+                break;
+            }
             sleep(POLL).await;
         }
         self.leave_round(round);
@@ -140,7 +154,6 @@ impl Runtime {
         let mut present = self.snapshots()?.round.lock();
         let present =
             present.as_mut().filter(|present| present.id.round == round).ok_or_else(|| self.left_round())?;
-        present.last_request_at = Instant::now();
         Ok(step(present))
     }
 
