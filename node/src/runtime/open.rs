@@ -272,7 +272,12 @@ fn cluster(config: &Config, incarnation: u64) -> ClusterConfig {
     let founding = match config.bootstrap_expect {
         _ if config.owns_nothing => Founding::Others,
         Some(nodes) if nodes.get() > 1 => Founding::Together(nodes.get()),
-        _ if config.seeds.is_empty() => Founding::Alone,
+        _ if config.seeds.is_empty() => {
+            tracing::info!(
+                "founding a cluster without seeds: to join a running one, this node needs a seed in it"
+            );
+            Founding::Alone
+        }
         _ => Founding::Others,
     };
     let weight = config.weight;

@@ -175,7 +175,8 @@ impl Cache {
         }
     }
 
-    /// Like [`get_with`](Self::get_with), for a loader that cannot fail.
+    /// Like [`get_with`](Self::get_with), for a loader that cannot fail. For an expiry, the loader returns
+    /// `Loaded::from(value).ttl(time)`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -229,7 +229,8 @@ impl Cache {
     }
 
     /// Sets the value of a key: `cache.set("k", "v").ttl(Duration::from_secs(60)).await?`. Replaces the
-    /// previous value, whatever its type, and its expiry. For a borrowed key, write `cache.key(id).set("v")`.
+    /// previous value, whatever its type, and its expiry. For a borrowed key, write `cache.key(id).set("v")`. The
+    /// cache keeps the value, so pass a borrowed one as `value.to_owned()`.
     ///
     /// Awaiting the request returns whether the value was written. An unconditional write always returns
     /// `true`.

@@ -117,7 +117,7 @@ pub enum CacheError {
     /// [`get_with`](crate::Cache::get_with) was called for a key whose namespace does not allow it.
     #[error(
         "loading is not enabled for the namespace {namespace:?}: set `load_within` (the time limit of a \
-         load) in its settings on every node"
+         load) in its settings on every node. `NodeBuilder::load_by_default` does that for keys outside namespaces"
     )]
     NotLoading {
         /// The namespace.

@@ -18,8 +18,8 @@ pub enum NotReady {
     NotServing(#[from] CacheError),
     /// A majority of the cluster has not yet admitted this incarnation of the node.
     #[error(
-        "this node is not a member of the cluster yet: a majority of the members admits it once it has been \
-         up for 30 s"
+        "this node is not a member of the cluster yet: a majority of the members admits it, at the latest once \
+         it has been up for 30 s"
     )]
     NoMember,
     /// The node does not yet hold all writes that were acknowledged before it became a member. A node with a new

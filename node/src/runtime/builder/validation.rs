@@ -189,7 +189,7 @@ fn attach(
 
 /// Checks that a seed is a socket address or `host:port`. The host is not resolved until it is dialed.
 fn check_seed(seed: &str) -> Result<(), &'static str> {
-    if seed.parse::<SocketAddr>().is_ok() {
+    if seed.parse::<SocketAddr>().is_ok_and(|addr| addr.port() > 0) {
         return Ok(());
     }
     match seed.rsplit_once(':') {

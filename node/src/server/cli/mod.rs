@@ -44,7 +44,7 @@ mod top;
 use std::process::ExitCode;
 
 use clap::builder::Resettable;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use rumour::secrets;
 use rumour::settings::written::Written;
@@ -180,12 +180,11 @@ fn usage_error(error: &clap::Error) -> ExitCode {
             let problem: Vec<&str> =
                 text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
             let problem = problem.join(" ");
-            let after = |start: &str| text.lines().find_map(|line| line.trim().strip_prefix(start));
-            let tip = after("tip: ").map(|tip| format!("; {tip}")).unwrap_or_default();
-            // The usage line starts with the program name and the intended subcommand.
-            let usage = after("Usage: ").unwrap_or("rumour").split(' ');
-            let command = usage.take_while(|word| word.starts_with(char::is_alphabetic)).take(2);
-            let command = command.collect::<Vec<_>>().join(" ");
+            let tip = habit_tip(error).or_else(|| {
+                Some(text.lines().find_map(|line| line.trim().strip_prefix("tip: "))?.to_owned())
+            });
+            let tip = tip.map(|tip| format!("; {tip}")).unwrap_or_default();
+            let command = named_command();
             output::complain(&format!(
                 "{}{tip} (see `{command} --help`)",
                 problem.trim_start_matches("error: ")
@@ -193,6 +192,29 @@ fn usage_error(error: &clap::Error) -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+/// Returns the program's name with the subcommands that the arguments begin with.
+fn named_command() -> String {
+    let root = Cli::command();
+    let mut command = &root;
+    let mut words = vec![root.get_name()];
+    for word in std::env::args_os().skip(1) {
+        let Some(subcommand) = command.find_subcommand(word) else { break };
+        words.push(subcommand.get_name());
+        command = subcommand;
+    }
+    words.join(" ")
+}
+
+/// Names our flag for one that other programs have. Clap would suggest a flag with a similar spelling instead.
+fn habit_tip(error: &clap::Error) -> Option<String> {
+    let flags = match error.get(ContextKind::InvalidArg)?.to_string().as_str() {
+        "--join" | "--peer" | "--peers" => "--seed",
+        "--bind" | "--port" => "--listen for its peers, and --redis for its clients",
+        _ => return None,
+    };
+    Some(format!("a node takes {flags}"))
 }
 
 /// Returns the text of a clap error. If a flag got a file's contents instead of its path, the shell may have split

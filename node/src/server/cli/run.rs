@@ -133,6 +133,7 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
             }
             in_time(server.stop(how), shutdown_signal()).await?
         };
+        tracing::info!("stopped");
         match (failed, left) {
             (Some(error), _) => Err(Failure::failed(error)),
             // `rumour leave` reports the error. With exit code 1, the service manager would restart the node

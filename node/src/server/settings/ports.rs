@@ -132,12 +132,28 @@ impl ClientPorts {
             ));
         }
         let admin = address("admin", args.admin.as_deref().unwrap_or(admin))?;
+        let metrics = address("metrics", args.metrics.as_deref().unwrap_or("off"))?;
+        check_distinct(&[("redis", redis), ("admin", admin), ("sentinel", sentinel), ("metrics", metrics)])?;
         Ok(Self {
-            metrics: address("metrics", args.metrics.as_deref().unwrap_or("off"))?,
+            metrics,
             redis: redis.map(|addr| RedisSetup::of(addr, sentinel, args, watched)).transpose()?,
             admin: admin.map(|addr| AdminSetup::of(addr, args, watched)).transpose()?,
         })
     }
+}
+
+/// Checks that no two flags name the same address. The error of the system would not say who has it.
+fn check_distinct(ports: &[(&str, Option<SocketAddr>)]) -> Result<(), SettingsError> {
+    for (index, (flag, addr)) in ports.iter().enumerate() {
+        if let Some(addr) = addr.filter(|addr| addr.port() > 0)
+            && let Some((other, _)) = ports[..index].iter().find(|(_, other)| *other == Some(addr))
+        {
+            return Err(SettingsError::failed(format!(
+                "--{flag}: cannot bind {addr}, because --{other} has that address"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the address of the Sentinel port, given that of the Redis port.

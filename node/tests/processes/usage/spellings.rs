@@ -55,11 +55,19 @@ fn check_warns_about_an_ambiguous_value() {
 }
 
 #[test]
-fn check_refuses_a_disk_that_a_start_would_refuse() {
+fn check_names_the_cause_of_a_wrong_guess() {
     let dir = TempDir::new();
     keygen(&dir, "cluster.key");
-    let mut check = rumour(dir.path(), &["config", "check", "--name", "a", "--key-file", "cluster.key"]);
-    let output = check.args(["--max-memory", "1gb", "--disk", "tier", "--max-disk", "0"]).output().unwrap();
-    assert!(!output.status.success());
-    assert_contains(&String::from_utf8_lossy(&output.stderr), &["16 MB or more"]);
+    for (flags, cause) in [
+        ("--peers a:7400", "a node takes --seed (see `rumour config check --help`)"),
+        ("--max-memory lots", "(see `rumour config check --help`)"),
+        ("--redis 7000 --admin 7000", "because --redis has that address"),
+        ("--seed 127.0.0.1:0", "expected a seed"),
+        ("--max-memory 1gb --disk tier --max-disk 0", "16 MB or more"),
+    ] {
+        let mut check = rumour(dir.path(), &["config", "check", "--name", "a", "--key-file", "cluster.key"]);
+        let output = check.args(flags.split(' ')).output().unwrap();
+        assert!(!output.status.success(), "{flags}");
+        assert_contains(&String::from_utf8_lossy(&output.stderr), &[cause]);
+    }
 }

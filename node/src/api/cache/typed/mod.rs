@@ -377,7 +377,8 @@ impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
 }
 
 impl<T, C: Encode<T>, K> TypedCache<T, C, K> {
-    /// Sets a value: `users.set("42", &user)?.ttl(ttl).await?`, with the options of [`Cache::set`].
+    /// Sets a value: `users.set("42", &user)?.ttl(ttl).await?`, with the options of [`Cache::set`]. The first `?`
+    /// is for the encoding, and nothing is written without the `.await`.
     ///
     /// # Errors
     /// [`CacheError::Unencodable`] if the value cannot be encoded or would be read back as another value, for

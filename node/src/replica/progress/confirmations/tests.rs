@@ -1,4 +1,5 @@
 use super::*;
+use crate::base::lite::new_incarnation;
 
 const ME: ActorId = ActorId::new(1);
 const WRITER: ActorId = ActorId::new(2);
@@ -50,7 +51,7 @@ fn new_owner_inherits_only_what_all_previous_owners_had() {
 
 #[test]
 fn new_owner_inherits_nothing_from_a_worker() {
-    let worker = ActorId::new(crate::base::lite::incarnation(5, true));
+    let worker = ActorId::new(new_incarnation(5, true));
     let mut confirmations = Confirmations::new(ME);
     confirmations.track(&connected(&[worker]), at(1));
     confirmations.report(ME, &confirmed(&[(worker, 100)]), at(100));

@@ -10,6 +10,7 @@ use crate::cli::Failure;
 use crate::cli::advice::AdminFlags;
 use crate::cli::members::print_problems;
 use crate::cli::output::outln;
+use crate::cli::top::explained_verdict_lines;
 
 pub(super) fn print(
     status: &Status,
@@ -17,7 +18,7 @@ pub(super) fn print(
     overview: Option<&Overview>,
     flags: &AdminFlags,
 ) -> Result<(), Failure> {
-    sections::print_verdict(verdict, flags)?;
+    explained_verdict_lines(verdict).try_for_each(|line| outln!("{}", flags.add_to(&line)))?;
     sections::print_warnings(status, overview, flags)?;
 
     outln!("\n{} in cluster {}, {}", status.node, status.cluster, sections::uptime_and_version(status))?;

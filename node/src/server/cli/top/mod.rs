@@ -14,7 +14,7 @@ use super::admin_client::AdminClient;
 use super::advice::AdminFlags;
 use super::args::QueryArgs;
 use super::output::{outln, print_json};
-pub(super) use screen::verdict_lines;
+pub(super) use screen::{explained_verdict_lines, verdict_lines};
 
 pub(super) fn top(args: &QueryArgs) -> Result<(), Failure> {
     let client = AdminClient::new(&args.door)?;

@@ -1,7 +1,7 @@
 //! Lays out an overview for a screen of any size.
 
 use bytesize::ByteSize;
-use rumour::admin::{MemberOverview, Overview, Sample, Verdict};
+use rumour::admin::{Health, MemberOverview, Overview, Sample, Verdict};
 
 use super::text::{columns, shorten, wrap};
 use crate::cli::output::time_text;
@@ -60,14 +60,31 @@ fn append(lines: &mut Vec<String>, mut section: Vec<String>, height: usize, comm
 
 /// Returns the health verdict and the recommended action, as `top` and `status` print them.
 pub(in crate::cli) fn verdict_lines(verdict: &Verdict) -> impl Iterator<Item = String> {
-    let Verdict { health, may_fail, margins, cause, action, .. } = verdict;
+    lines_with(verdict, &format!(", {} more may fail", verdict.may_fail), "")
+}
+
+/// Like [`verdict_lines`], but says what each margin protects. Scripts may parse the other form.
+pub(in crate::cli) fn explained_verdict_lines(verdict: &Verdict) -> impl Iterator<Item = String> {
+    let keys = match verdict.health {
+        Health::Unavailable => String::new(),
+        Health::Healthy | Health::Degraded => format!("Keys {}. ", survive(verdict.may_fail)),
+    };
+    lines_with(verdict, "", &keys)
+}
+
+fn lines_with(
+    verdict: &Verdict,
+    after_health: &str,
+    before_margins: &str,
+) -> impl Iterator<Item = String> + use<> {
+    let Verdict { health, margins, cause, action, .. } = verdict;
     let cause = cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
-    let summary = format!("{}, {may_fail} more may fail{cause}", health.to_string().to_uppercase());
+    let summary = format!("{}{after_health}{cause}", health.to_string().to_uppercase());
     let margins = margins.map(|margins| {
         let quorums =
             margins.quorums.map_or_else(|| "are unavailable for some or all keys".to_owned(), survive);
         let locks = margins.locks.map_or_else(|| "are unavailable".to_owned(), survive);
-        format!("Quorums {quorums}. Locks {locks}.")
+        format!("{before_margins}Quorums {quorums}. Locks {locks}.")
     });
     [summary].into_iter().chain(margins).chain(action.clone()).map(|line| line.replace(char::is_control, " "))
 }

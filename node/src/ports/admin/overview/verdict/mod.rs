@@ -213,7 +213,9 @@ pub(super) fn judge(
         // With fewer members than replicas, a slot can have all its owners and still lack a copy.
         let has_room = replicas(status).is_some_and(|replicas| replicas <= placed.len());
         let restored = if slots.short == 0 && has_room { ", and no copy is missing" } else { "" };
-        degraded(format!("{} unreachable{restored}", are(&away)), &bring_back)
+        let is_any_listed = status.members.iter().any(|member| away.contains(&&member.node));
+        let state = if is_any_listed { "unreachable" } else { "stopped or unreachable" };
+        degraded(format!("{} {state}{restored}", are(&away)), &bring_back)
     } else if let Some(wrong) = some(MemberProblem::Clock) {
         let cause = format!("{} refusing writes because of a wrong clock", are(&wrong));
         degraded(cause, "Correct the clock there with NTP. Do not restart the node.")
