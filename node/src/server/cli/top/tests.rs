@@ -2,7 +2,7 @@ use rumour::admin::Overview;
 use serde_json::json;
 use unicode_width::UnicodeWidthStr;
 
-use super::screen::{render, verdict_lines};
+use super::screen::{explained_verdict_lines, render, verdict_lines};
 
 fn crowded() -> Overview {
     let member = |number: u32| {
@@ -63,4 +63,14 @@ fn pipe_gets_everything() {
 fn verdict_of_an_older_node_has_no_margins() {
     let verdict = serde_json::from_str(r#"{"health": "healthy", "may_fail": 2}"#).unwrap();
     assert_eq!(Vec::from_iter(verdict_lines(&verdict)), ["HEALTHY, 2 more may fail"]);
+}
+
+#[test]
+fn status_at_a_terminal_says_what_each_margin_protects() {
+    let verdict = r#"{"health": "healthy", "may_fail": 2, "margins": {"quorums": 1, "locks": 1}}"#;
+    let lines = Vec::from_iter(explained_verdict_lines(&serde_json::from_str(verdict).unwrap()));
+    assert_eq!(
+        lines,
+        ["HEALTHY", "Keys survive 2 failures. Quorums survive 1 failure. Locks survive 1 failure."]
+    );
 }
