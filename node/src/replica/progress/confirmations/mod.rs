@@ -90,7 +90,8 @@ impl Confirmed {
 
     /// Returns the time through which all owners have the writes. Workers alone prove nothing, because they keep no keys.
     fn lowest(&self) -> Option<Hlc> {
-        if self.0.keys().all(|owner| is_lite(owner.get())) {
+        let mut owners = self.0.keys().filter(|owner| **owner != END_OF_WRITES).peekable();
+        if owners.peek().is_some() && owners.all(|owner| is_lite(owner.get())) {
             return None;
         }
         self.0.values().copied().min()

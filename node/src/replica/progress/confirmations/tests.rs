@@ -57,6 +57,8 @@ fn new_owner_inherits_nothing_from_a_worker() {
     confirmations.report(ME, &confirmed(&[(worker, 100)]), at(100));
     confirmations.track(&connected(&[worker, NEW]), at(120));
     assert_eq!(confirmations.until(ME, NEW), Hlc::ZERO);
+    confirmations.report(WRITER, &confirmed(&[(worker, 100)]).ended_at(at(100)), at(120));
+    assert_eq!(confirmations.until(WRITER, NEW), Hlc::ZERO, "a last report is no exception");
 }
 
 #[test]
