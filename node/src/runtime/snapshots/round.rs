@@ -133,16 +133,15 @@ impl Runtime {
     /// Leaves the round once its leader has. The leader's `End` may get lost, or overtake its `Join`, and this node
     /// would then refuse other rounds and keep its tombstones.
     async fn watch_leader(self: Arc<Self>, leader: u64, round: u64) {
-        while let Ok(silence) = self.in_round(round, |present| present.last_request_at.elapsed())
+        let is_silent_for =
+            |limit| self.in_round(round, |present| present.last_request_at.elapsed() >= limit);
+        while is_silent_for(SILENCE_LIMIT) == Ok(false)
             && let Some(party) = self.parties().into_iter().find(|party| party.incarnation == leader)
-            && silence < SILENCE_LIMIT
         {
             // Only a node that is in the round answers this step.
             let enquiry = Request::Round(round, Step::Offer);
-            if silence >= QUIET_LIMIT
-                && party.peer.is_some()
-                && self.call_participant(&party, enquiry).await.is_err()
-            {
+            let is_quiet = || party.peer.is_some() && is_silent_for(QUIET_LIMIT) == Ok(true);
+            if is_quiet() && self.call_participant(&party, enquiry).await.is_err() && is_quiet() {
                 break;
             }
             sleep(POLL).await;
