@@ -13,7 +13,7 @@ use crate::ports::redis::protocol::{CommandError, CommandResult};
 use crate::protocols::forwarding::LAG_LIMIT;
 use crate::replica::error::LockError;
 
-/// How long overdue requests are refused without asking the lock group. A busy connection may never run out of requests.
+/// How long overdue requests are refused without asking the lock group.
 const GROUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The latest failure of the lock group. Overdue requests get the same error.
@@ -29,6 +29,12 @@ impl Pipeline {
         self.executor.session.has_waited_in_vain |= self.has_client() && began.elapsed() >= LAG_LIMIT;
     }
 
+    /// Lets requests wait again once all members respond. A busy connection may never run out of requests.
+    pub(super) async fn check_recovery(&mut self) {
+        let session = &mut self.executor.session;
+        session.has_waited_in_vain &= !session.engine.forwarding().silent_peers().await.is_empty();
+    }
+
     /// Records the result of a request that `began` to wait for the lock group then.
     pub(super) fn note_group_result(&mut self, result: &CommandResult, began: Instant) {
         let error = match result {
@@ -36,15 +42,15 @@ impl Pipeline {
             Err(CommandError::Lock(error @ LockError::TooFewMembers { .. })) => error.clone(),
             _ => return,
         };
-        self.note_failed_wait(began);
-        self.group_failure = Some(Box::new(GroupFailure { error, failed_at: Instant::now() }));
+        if self.has_client() && began.elapsed() >= LAG_LIMIT {
+            self.group_failure = Some(Box::new(GroupFailure { error, failed_at: Instant::now() }));
+        }
     }
 
     /// Returns the error for an overdue request that needs the lock group, if that has just failed another.
     pub(super) fn group_refusal(&self) -> Option<CommandError> {
         let GroupFailure { error, failed_at } = self.group_failure.as_deref()?;
-        let is_overdue = self.executor.session.has_waited_in_vain && failed_at.elapsed() < GROUP_RETRY_DELAY;
-        is_overdue.then(|| error.clone().into())
+        (failed_at.elapsed() < GROUP_RETRY_DELAY).then(|| error.clone().into())
     }
 
     /// Call this when all received requests are answered. Later ones wait for their full time, unless they
@@ -52,6 +58,9 @@ impl Pipeline {
     #[inline]
     pub(crate) fn handle_drained(&mut self, have_arrived: impl FnOnce() -> bool) {
         let session = &mut self.executor.session;
-        session.has_waited_in_vain = session.has_waited_in_vain && have_arrived();
+        if (session.has_waited_in_vain || self.group_failure.is_some()) && !have_arrived() {
+            session.has_waited_in_vain = false;
+            self.group_failure = None;
+        }
     }
 }

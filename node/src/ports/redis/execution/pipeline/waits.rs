@@ -114,6 +114,9 @@ impl Pipeline {
         if self.gate.is_needed {
             Box::pin(self.enter_pending_slots()).await;
         }
+        if self.executor.session.has_waited_in_vain {
+            Box::pin(self.check_recovery()).await;
+        }
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
