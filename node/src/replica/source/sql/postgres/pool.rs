@@ -3,6 +3,7 @@
 //! A pooler such as PgBouncer may run each transaction in another server session. So nothing is sent outside a
 //! transaction, statements are unnamed, results have built-in types that need no lookup, and settings are `LOCAL`.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(super) struct Pool {
     limit: Duration,
     begin: String,
     permits: Semaphore,
+    /// Lets one connection go on opening after its caller has given up.
+    late_opening: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Connection>>>,
 }
 
@@ -56,7 +59,14 @@ impl Pool {
              SET LOCAL search_path TO DEFAULT; SET LOCAL IntervalStyle TO DEFAULT;
              SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL TimeZone = 'UTC'; SET LOCAL extra_float_digits = 2"
         );
-        Self { settings, limit, begin, permits: Semaphore::new(CONNECTIONS_MAX), idle: Arc::default() }
+        Self {
+            settings,
+            limit,
+            begin,
+            permits: Semaphore::new(CONNECTIONS_MAX),
+            late_opening: Arc::new(Semaphore::new(1)),
+            idle: Arc::default(),
+        }
     }
 
     pub(super) async fn begin(&self) -> Result<Transaction<'_>, Failure> {
@@ -96,10 +106,18 @@ impl Pool {
     async fn open(&self) -> Result<Connection, Failure> {
         let settings = self.settings.clone();
         let idle = Arc::clone(&self.idle);
-        let (opened, connection) = oneshot::channel();
+        let late_opening = Arc::clone(&self.late_opening);
+        let (mut opened, connection) = oneshot::channel();
         tokio::spawn(async move {
-            let Ok(result) = timeout(OPEN_TIMEOUT, Connection::open(&settings)).await else { return };
-            if let Err(Ok(connection)) = opened.send(result) {
+            let mut opening = pin!(timeout(OPEN_TIMEOUT, Connection::open(&settings)));
+            tokio::select! {
+                biased;
+                () = opened.closed() => {}
+                result = &mut opening => return drop(opened.send(result.unwrap_or_else(|_| Err(Failure::no_answer())))),
+            }
+            if let Ok(_permit) = late_opening.try_acquire()
+                && let Ok(Ok(connection)) = opening.await
+            {
                 let mut idle = idle.lock();
                 if idle.is_empty() {
                     idle.push(connection);
