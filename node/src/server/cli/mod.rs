@@ -180,11 +180,11 @@ fn usage_error(error: &clap::Error) -> ExitCode {
             let problem: Vec<&str> =
                 text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
             let problem = problem.join(" ");
-            let tip = habit_tip(error).or_else(|| {
+            let command = named_command();
+            let tip = habit_tip(error, &command).or_else(|| {
                 Some(text.lines().find_map(|line| line.trim().strip_prefix("tip: "))?.to_owned())
             });
             let tip = tip.map(|tip| format!("; {tip}")).unwrap_or_default();
-            let command = named_command();
             output::complain(&format!(
                 "{}{tip} (see `{command} --help`)",
                 problem.trim_start_matches("error: ")
@@ -208,7 +208,10 @@ fn named_command() -> String {
 }
 
 /// Names our flag for one that other programs have. Clap would suggest a flag with a similar spelling instead.
-fn habit_tip(error: &clap::Error) -> Option<String> {
+fn habit_tip(error: &clap::Error, command: &str) -> Option<String> {
+    if command != "rumour run" && !command.starts_with("rumour config ") {
+        return None;
+    }
     let flags = match error.get(ContextKind::InvalidArg)?.to_string().as_str() {
         "--join" | "--peer" | "--peers" => "--seed",
         "--bind" | "--port" => "--listen for its peers, and --redis for its clients",
