@@ -1,4 +1,5 @@
-//! Merging two states of one key.
+//! Merges two states of one key. For a last-writer-wins register, the later stamp decides the value, and the vector
+//! clocks show whether the two writes were concurrent.
 
 use std::cmp::Ordering;
 use std::mem;

@@ -9,7 +9,9 @@ use crate::base::route::Route;
 use crate::engine::Engine;
 use crate::protocols::routing::RoutingService;
 use crate::replica::ChangeCause;
-use crate::replica::tracking::{Notices, Reason};
+#[cfg(feature = "redis")]
+use crate::replica::tracking::Notices;
+use crate::replica::tracking::Reason;
 
 impl Engine {
     pub(crate) fn routing(&self) -> &Arc<RoutingService> {

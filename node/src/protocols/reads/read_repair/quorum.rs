@@ -2,7 +2,7 @@
 //!
 //! A read gives up, with the best tally that each slot has had, in two cases:
 //!
-//! - **After its first attempt,** if so many owners are known to be down that the level is out of reach. The same holds
+//! - **After a failed attempt,** if so many owners are known to be down that the level is out of reach. The same holds
 //!   for a suspended slot, and for a node that has lost its lease.
 //! - **At its deadline,** `consistency_patience` after its start. Only a large key that is still arriving extends it.
 
