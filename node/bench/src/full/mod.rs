@@ -23,7 +23,7 @@ use clap::builder::RangedU64ValueParser;
 use servers::Setup;
 
 /// Compares three nodes whose memory is full with valkey-server (or else redis-server) with two replicas.
-/// Needs Linux and takes about fifteen minutes. Missed goals are shown in the table. The command fails only if
+/// Needs Linux and takes about twenty minutes. Missed goals are shown in the table. The command fails only if
 /// a scenario cannot run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
