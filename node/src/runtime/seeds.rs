@@ -64,7 +64,8 @@ impl Runtime {
         self.progress.notify_one();
     }
 
-    /// Returns when the last of the first lookups ended. That time is in the future while a name server is awaited.
+    /// Returns the time by which every seed name had been looked up once. While a lookup is still running, returns
+    /// the future time at which the node stops waiting for it.
     pub(super) fn seeds_known_at(&self) -> Instant {
         let started = self.peers.started;
         let limit = started + FIRST_LOOKUP_TIMEOUT;

@@ -33,7 +33,7 @@ impl ReadService {
     /// Fetches and merges these keys from as many owners as `level` requires, and repairs the owners that are
     /// behind. Returns the keys on which an owner was behind.
     ///
-    /// The error has at least one slot. A read without the keys of those slots may succeed.
+    /// The error lists the slots in which too few owners answered. A read of the other keys may succeed.
     pub(crate) fn read_quorum<'a>(
         self: &'a Arc<Self>,
         keys: &'a ReadKeys,
