@@ -43,6 +43,12 @@
 //!
 //! A node needs a `tokio` runtime with timers and network enabled. `docs/internals/architecture.md` is the map of the code.
 
+// The folders below the ports do not depend on which ports are built. The build with all features finds dead code.
+#![cfg_attr(
+    not(feature = "redis"),
+    allow(dead_code, unused_imports, reason = "the Redis port uses these items")
+)]
+
 // The nine folders, from the top down. Each imports only from those below it.
 #[cfg(feature = "settings")]
 mod server;

@@ -51,7 +51,6 @@ impl Lookups {
     }
 }
 
-#[cfg(feature = "redis")]
 impl Lookups {
     /// Marks the client as another node.
     pub(crate) fn set_peer(&self) {

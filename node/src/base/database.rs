@@ -1,7 +1,6 @@
 //! Redis-style numbered databases. Keys of database 0 are stored unchanged; keys of other databases get a
 //! prefix that clients never see.
 
-#[cfg(feature = "redis")]
 use std::borrow::Cow;
 
 /// The number of databases that clients can select.
@@ -9,7 +8,6 @@ pub(crate) const DATABASES: u8 = 16;
 /// An extra database, which clients cannot select, for writes that wait to be sent to sources.
 pub(crate) const JOURNAL: u8 = DATABASES;
 /// A placeholder for a database number that does not exist.
-#[cfg(feature = "redis")]
 pub(crate) const NO_DATABASE: u8 = u8::MAX;
 /// The key prefix of every database except 0. No text key starts with it, because its first byte is invalid
 /// in UTF-8.
@@ -30,7 +28,6 @@ pub(crate) fn database_prefix(database: u8) -> Vec<u8> {
 }
 
 /// Returns the stored key for `name` in `database`.
-#[cfg(feature = "redis")]
 pub(crate) fn key_in(database: u8, name: &[u8]) -> Cow<'_, [u8]> {
     if database == 0 { name.into() } else { [&database_prefix(database), name].concat().into() }
 }
@@ -40,7 +37,7 @@ pub(crate) fn name_of(key: &[u8]) -> &[u8] {
     if database_of(key) == 0 { key } else { &key[RESERVED.len() + 1..] }
 }
 
-#[cfg(all(test, feature = "redis"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -22,7 +22,6 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
 use crate::base::counters::Counter;
-#[cfg(feature = "redis")]
 use crate::base::reserved_keys::ReservedKeys;
 use crate::base::slot_locks::LockedSlots;
 use crate::base::worker::{self, Contention};
@@ -67,7 +66,6 @@ pub(crate) struct ExecutionLock {
     /// Whether slots can be locked. It is set under the exclusive lock, because a batch that began before the node
     /// took part in routing may have unlogged writes that nothing counts.
     may_lock_slots: AtomicBool,
-    #[cfg(feature = "redis")]
     pub(crate) reserved_keys: ReservedKeys,
 }
 
@@ -116,13 +114,11 @@ impl ExecutionLock {
             buffers,
             exclusive_ns: Counter::default(),
             may_lock_slots: AtomicBool::new(false),
-            #[cfg(feature = "redis")]
             reserved_keys: ReservedKeys::default(),
         }
     }
 
     /// Returns the total time for which the lock has been held exclusively.
-    #[cfg(any(feature = "redis", feature = "admin"))]
     pub(crate) fn exclusive_time(&self) -> Duration {
         Duration::from_nanos(self.exclusive_ns.get())
     }
@@ -205,14 +201,12 @@ impl ExecutionLock {
 
 impl ExecutionGuard<'_> {
     /// Returns whether this guard has locked slots. It then cannot become exclusive.
-    #[cfg(any(test, feature = "redis"))]
     pub(crate) fn has_slots(&self) -> bool {
         matches!(self.isolation, Some(Isolation::Slots { .. }))
     }
 
     /// Releases a shared lock during slow work on snapshots. A command that waited to take the lock exclusively would
     /// hold up all others meanwhile.
-    #[cfg(feature = "redis")]
     pub(crate) fn unlocked<R>(&mut self, run: impl FnOnce() -> R) -> R {
         self.end_series();
         if self.isolation.is_some() {
@@ -228,7 +222,6 @@ impl ExecutionGuard<'_> {
     }
 
     /// Like `unlocked`, but also releases a lock that was taken exclusively for a unit, which must have no writes yet.
-    #[cfg(feature = "redis")]
     pub(crate) fn interrupted<R>(&mut self, run: impl FnOnce() -> R) -> R {
         if !matches!(self.isolation, Some(Isolation::Node { .. })) {
             return self.unlocked(run);

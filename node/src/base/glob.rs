@@ -36,7 +36,6 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
 }
 
 /// Returns the pattern, or `None` for the common pattern `*`, which needs no matching.
-#[cfg(feature = "redis")]
 pub(crate) fn selective(pattern: &[u8]) -> Option<&[u8]> {
     (pattern != b"*").then_some(pattern)
 }

@@ -22,7 +22,6 @@ pub(crate) mod operations;
 pub(crate) mod partition;
 pub(crate) mod prefix;
 pub(crate) mod process;
-#[cfg(feature = "redis")]
 pub(crate) mod reserved_keys;
 pub(crate) mod route;
 pub mod secrets;

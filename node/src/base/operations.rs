@@ -141,7 +141,6 @@ impl Operations {
     }
 }
 
-#[cfg(feature = "redis")]
 impl Operations {
     /// Records `count` operations that each lasted `took`.
     pub(crate) fn observe(&self, group: OperationGroup, level: Consistency, count: u64, took: Duration) {
@@ -160,7 +159,7 @@ impl Operations {
     }
 }
 
-#[cfg(all(test, feature = "redis"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -23,7 +23,6 @@ pub(crate) struct Standstill {
 }
 
 /// A guard that lets time run again when it is dropped.
-#[cfg(feature = "redis")]
 pub(crate) struct StandstillGuard<'a> {
     standstill: &'a Standstill,
     /// The enclosing transaction's time, or `RUNNING`.
@@ -40,7 +39,6 @@ impl Default for Standstill {
 impl Standstill {
     /// Stops time, and returns at which time it stands. A script within a transaction keeps that of the
     /// transaction.
-    #[cfg(feature = "redis")]
     pub(crate) fn begin(&self, now_ms: impl Fn() -> u64) -> (StandstillGuard<'_>, u64) {
         let locked = worker::lock_reentrant(&self.lock);
         let before_ms = self.at_ms.load(SeqCst);
@@ -76,7 +74,6 @@ impl Standstill {
     }
 }
 
-#[cfg(feature = "redis")]
 impl StandstillGuard<'_> {
     /// Returns whether time still stands after this guard is dropped.
     pub(crate) fn is_nested(&self) -> bool {
@@ -84,7 +81,6 @@ impl StandstillGuard<'_> {
     }
 }
 
-#[cfg(feature = "redis")]
 impl Drop for StandstillGuard<'_> {
     fn drop(&mut self) {
         self.standstill.at_ms.store(self.before_ms, SeqCst);

@@ -1,18 +1,35 @@
-//! The timeouts that depend on the allowed clock skew.
+//! How long a node waits for a peer. Every such wait is one of the constants here, or is derived from one.
 //!
-//! A node judges the age of a message by the sender's clock in it. Each clock may be the skew away from the median,
-//! so that age can be wrong by twice the skew, in either direction.
+//! [`Timeouts`] has those that depend on the allowed clock skew. A node judges the age of a message by the sender's
+//! clock in it. Each clock may be the skew away from the median, so that age can be wrong by twice the skew.
 
 use std::time::Duration;
+
+/// A wait that a client hardly notices.
+pub(crate) const BRIEF_WAIT: Duration = Duration::from_millis(50);
+/// How long a healthy peer may take to reply or to acknowledge a write, besides three round trips.
+pub(crate) const LAG_LIMIT: Duration = Duration::from_millis(250);
+/// The timeout of a request that a client waits for, and can do without.
+pub(crate) const QUICK_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of an ordinary request.
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a peer may be silent before it is given up.
+pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+/// The timeout of a request that is costly to lose, or that may queue behind other traffic.
+pub(crate) const SLOW_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a transfer may make no progress.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a replication frame may take to be acknowledged, and still count as in time.
+pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time within which a crashed member is disconnected, and a key has a primary again.
+pub(crate) const FAILOVER_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a step of anti-entropy may make no progress. It may need a pass over the peer's store.
+pub(crate) const SYNC_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const DEFAULT_SKEW: Duration = Duration::from_millis(500);
 /// The largest skew that the timeouts allow for. A program may set a far higher limit to switch off the check of its
 /// clocks, and its waits and its tombstones must still end.
 pub(crate) const COVERED_SKEW_MAX: Duration = Duration::from_secs(60);
-/// How long a replication frame may take to be acknowledged, and still count as in time.
-const ACK_TIMEOUT: Duration = Duration::from_secs(15);
-/// The time within which a crashed member is disconnected, and a key has a primary again.
-pub(crate) const FAILOVER_PATIENCE: Duration = Duration::from_secs(30);
 
 const SECOND: Duration = Duration::from_secs(1);
 

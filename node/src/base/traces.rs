@@ -148,7 +148,6 @@ struct Followed {
 #[derive(Debug)]
 pub(crate) struct Tracer {
     sink: Arc<dyn SpanSink>,
-    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only the Redis port begins traces"))]
     share: f64,
     rng: Mutex<SmallRng>,
     follows_any: AtomicBool,
@@ -163,7 +162,6 @@ impl Tracer {
     }
 
     /// Draws the number of commands on a connection up to and including the next traced one.
-    #[cfg(feature = "redis")]
     pub(crate) fn commands_until_next(&self) -> u64 {
         match self.share {
             share if share >= 1.0 => 1,

@@ -105,7 +105,6 @@ fn may_block() -> bool {
 
 /// Blocks the thread until `future` completes, for code that cannot yield. Returns the future instead if no
 /// other thread would drive the runtime meanwhile.
-#[cfg(feature = "redis")]
 pub(crate) fn block_on<F: Future>(future: F) -> Result<F::Output, F> {
     if may_block() { Ok(occupy(|| Handle::current().block_on(future))) } else { Err(future) }
 }

@@ -223,7 +223,6 @@ impl Engine {
 
     /// Returns the reason why quorums fail even if owners respond, if there is one: slots are suspended, or
     /// no majority renews this node's lease.
-    #[cfg(feature = "redis")]
     pub(crate) fn quorum_obstacle(&self) -> Option<String> {
         let steady_ms = self.inner.clock.steady_ms();
         let cluster = self.inner.cluster.lock();

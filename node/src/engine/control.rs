@@ -19,10 +19,6 @@ pub(crate) trait NodeControl: Send + Sync {
     fn fill_status(&self, status: &mut Status);
 
     /// Returns `None` if no snapshots are configured.
-    #[cfg_attr(
-        not(feature = "redis"),
-        allow(dead_code, reason = "only the Redis port needs this part alone")
-    )]
     fn snapshot_status(&self) -> Option<SnapshotStatus>;
 
     /// Describes why seeds and members are not connected, if attempts have failed.

@@ -15,7 +15,6 @@ impl Engine {
     }
 
     /// Returns whether keyspace notifications are on.
-    #[cfg(feature = "redis")]
     #[inline]
     pub(crate) fn notifies(&self) -> bool {
         self.inner.signals.is_notifying()

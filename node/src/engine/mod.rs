@@ -14,7 +14,6 @@ mod loading;
 mod locks;
 mod messaging;
 mod namespaces;
-#[cfg(any(test, feature = "redis"))]
 mod offline;
 mod operator;
 mod read;
@@ -24,7 +23,6 @@ mod scripts;
 mod slots;
 mod snapshots;
 mod spans;
-#[cfg(feature = "redis")]
 mod strong;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -52,12 +50,10 @@ pub use crate::replica::state::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VA
 pub(crate) use crate::replica::state::limits::{check_message_value, check_name};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
 pub(crate) use control::NodeControl;
-#[cfg(feature = "redis")]
 pub(crate) use invalidation::database_tags::DatabaseTags;
 pub(crate) use invalidation::{beginning, matching, tagged, tags_of};
 #[cfg(feature = "tower")]
 pub(crate) use loading::solo::SoloLoad;
-#[cfg(feature = "redis")]
 pub(crate) use loading::source_writes::KeyChange;
 pub(crate) use loading::turn::{LoadAttempt, LoadTurn};
 #[cfg(feature = "admin")]
@@ -66,27 +62,20 @@ pub use read::versioned::VersionedValue;
 pub use remote::consistency_levels::Levels;
 pub use remote::fetch::PinGuard;
 pub(crate) use remote::forwarding::Forwarded;
-#[cfg(feature = "redis")]
 pub(crate) use remote::unseen::Unseen;
 pub use slots::SlotRange;
-#[cfg(feature = "redis")]
 pub(crate) use strong::{StrongError, StrongRequest};
-#[cfg(feature = "redis")]
 pub(crate) use types::group_writer::{GROUP_ITEM_BYTES, GroupWriter};
-#[cfg(feature = "redis")]
 pub(crate) use types::hyperloglog::HyperLogLogError;
 pub(crate) use types::hyperloglog::registers_of;
 pub use types::hyperloglog_writer::HyperLogLogWriter;
 pub use types::list_writer::{End, ListWriter};
-#[cfg(feature = "redis")]
 pub(crate) use types::positioned_bytes;
 pub(crate) use types::routed_lists::{ListChange, ListOperation};
 pub(crate) use types::siblings::{Sibling, siblings_of};
 pub use types::stream_writer::StreamWriter;
-#[cfg(feature = "redis")]
 pub(crate) use types::streams::{StreamMetadata, encode_stream_entry, stream_entry_words};
 pub use types::value_copy::ValueCopy;
-#[cfg(feature = "redis")]
 pub(crate) use write::copy_on_write::Built;
 pub(crate) use write::editor::Editor;
 pub use write::elements::{Elements, element_bytes};
@@ -98,7 +87,6 @@ struct Links {
     services: Services,
     /// The running node. A handle to the cache must not keep it alive.
     control: Option<Weak<dyn NodeControl>>,
-    #[cfg(feature = "redis")]
     strong: std::sync::OnceLock<Box<strong::StrongState>>,
 }
 
@@ -124,7 +112,6 @@ pub struct Engine {
     /// The parent span of the operations on this handle.
     trace: Option<Arc<TraceParent>>,
     /// Copies of entries that this handle reads instead of the current ones.
-    #[cfg(feature = "redis")]
     snapshots: Vec<(bytes::Bytes, rumour_crdt::Entry)>,
 }
 
@@ -138,12 +125,7 @@ impl fmt::Debug for Engine {
 impl Engine {
     pub(crate) fn new(services: Services, control: Option<Weak<dyn NodeControl>>) -> Self {
         let replica = services.peers.replica.clone();
-        let links = Links {
-            services,
-            control,
-            #[cfg(feature = "redis")]
-            strong: std::sync::OnceLock::new(),
-        };
+        let links = Links { services, control, strong: std::sync::OnceLock::new() };
         Self::with_links(replica, Arc::new(links))
     }
 
@@ -159,13 +141,11 @@ impl Engine {
             holds_turn: false,
             lookups: None,
             trace: None,
-            #[cfg(feature = "redis")]
             snapshots: Vec::new(),
         }
     }
 
     /// Returns this node's state. Reads and writes of keys must go through the engine instead.
-    #[cfg(feature = "redis")]
     #[inline]
     pub(crate) fn replica(&self) -> &Arc<Replica> {
         &self.inner
@@ -201,13 +181,11 @@ impl Engine {
     }
 
     /// Attributes later writes through this handle to `listening`.
-    #[cfg(feature = "redis")]
     pub(crate) fn write_as(&mut self, listening: Option<&ListenerGuard>) {
         self.listener = listening.map(|listening| listening.id);
     }
 
     /// Returns a handle that counts its key lookups in `lookups`.
-    #[cfg(feature = "redis")]
     pub(crate) fn counting(self, lookups: &Arc<Lookups>) -> Self {
         Self { lookups: Some(Arc::clone(lookups)), ..self }
     }
@@ -221,19 +199,16 @@ impl Engine {
 
     /// Reads the clock once and uses that time for all operations on this handle until it is
     /// [released](Self::unfreeze_time). Release it soon.
-    #[cfg(feature = "redis")]
     pub(crate) fn freeze_time(&mut self) {
         self.held_ms = Some(self.inner.clock.data_ms());
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn unfreeze_time(&mut self) {
         self.held_ms = None;
     }
 
     /// Calls `run` while time stands still for the handle that `engine` finds in `owner`. Nothing that this
     /// handle can see expires meanwhile, whatever other threads and peers do.
-    #[cfg(feature = "redis")]
     pub(crate) fn at_standstill<T, R>(
         owner: &mut T,
         engine: impl Fn(&mut T) -> &mut Self,

@@ -95,7 +95,6 @@ impl Engine {
         figures
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn operations(&self) -> &crate::base::operations::Operations {
         &self.inner.counters.operations
     }

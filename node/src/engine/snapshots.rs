@@ -11,7 +11,6 @@ use crate::replica::store::Held;
 
 impl Engine {
     /// Returns one part of the [status](Self::status), for commands that clients poll. The whole costs far more.
-    #[cfg(feature = "redis")]
     pub(crate) fn snapshot_status(&self) -> Option<crate::replica::snapshot::SnapshotStatus> {
         self.control()?.snapshot_status()
     }

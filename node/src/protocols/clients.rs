@@ -15,15 +15,15 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::pubsub::BacklogLimits;
+use crate::base::timeouts::{BRIEF_WAIT, QUICK_REPLY_TIMEOUT};
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size at which a node's descriptions end, so that they fit into one message.
 const LINES_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 /// How long a client may take from asking for the replicas to checking the role of one.
 const LOOKUP_LIFETIME: Duration = Duration::from_secs(5);
 /// How long that client waits for the members to confirm its lookup.
-const LOOKUP_WAIT: Duration = Duration::from_millis(50);
+const LOOKUP_WAIT: Duration = BRIEF_WAIT;
 const LOOKUPS_LIMIT: usize = 4096;
 
 /// Acts on the clients that pass all filters.
@@ -144,7 +144,7 @@ impl ClientService {
     pub(crate) async fn apply_elsewhere(&self, request: &ClientRequest, reply: &mut ClientReply) {
         let peers = self.peers.met();
         let replies = join_all(
-            peers.iter().map(|peer| self.peers.unless_silent(peer, request.send(peer, REQUEST_TIMEOUT))),
+            peers.iter().map(|peer| self.peers.unless_silent(peer, request.send(peer, QUICK_REPLY_TIMEOUT))),
         )
         .await;
         replies.iter().flatten().flatten().for_each(|theirs| reply.add(theirs));
@@ -161,7 +161,7 @@ impl ClientService {
         let (confirm, confirmed) = oneshot::channel();
         self.peers.spawn(async move {
             let lookup = ReplicaLookup(source);
-            join_all(peers.iter().map(|peer| lookup.send(peer, REQUEST_TIMEOUT))).await;
+            join_all(peers.iter().map(|peer| lookup.send(peer, QUICK_REPLY_TIMEOUT))).await;
             let _ = confirm.send(());
         });
         let _ = timeout(LOOKUP_WAIT, confirmed).await;

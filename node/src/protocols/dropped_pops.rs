@@ -1,13 +1,12 @@
 //! Counts the tasks that return the elements of dropped list pops, so that new pops and a stop can wait for them.
 
-use std::time::Duration;
-
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
+
 /// New pops wait while this many tasks run. Only the pops that are already in flight can add to that number.
 pub(crate) const TASKS_LIMIT: usize = 1024;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of running tasks. Cloning shares it.
 #[derive(Clone, Default)]
@@ -29,7 +28,7 @@ impl DroppedPops {
 
     /// Waits for all tasks, up to a time limit.
     pub(crate) async fn drain(&self) {
-        if timeout(DRAIN_TIMEOUT, self.await_fewer_than(1)).await.is_err() {
+        if timeout(SLOW_REPLY_TIMEOUT, self.await_fewer_than(1)).await.is_err() {
             tracing::warn!("stopping before the elements of cancelled pops are back in their lists");
         }
     }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::forwarding::ForwardingService;
 use super::invalidation::InvalidationService;
 use crate::base::route::Route;
+use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
 use crate::cluster::gossip::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5, unavailable};
@@ -27,10 +28,10 @@ use crate::replica::loads::{IfBusy, Keep, Kept, Known, LoadDecision, LoadOutcome
 /// whether a load is still running.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
 /// Additional time that a peer has to answer. A peer that misses it is skipped for `SKIP_DURATION`.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(2);
 const SKIP_DURATION: Duration = Duration::from_secs(10);
 /// Timeout for the transfer of a loaded or stale value, which may be large.
-const END_TIMEOUT: Duration = Duration::from_secs(30);
+const END_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(3);
 /// How often a loader that waits for the granter's reply checks whether the granter is suspect.
 const SUSPICION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before retrying a peer that has too many waiting requests.

@@ -3,7 +3,6 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -11,9 +10,8 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::base::kill_switch::KillSwitch;
+use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Kills the running script or function.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -84,7 +82,7 @@ impl LongScriptService {
 
     pub(crate) async fn kill_elsewhere(&self, request: Kill) -> KillOutcome {
         let peers = self.peers.met();
-        let outcomes = join_all(peers.iter().map(|peer| request.send(peer, REQUEST_TIMEOUT))).await;
+        let outcomes = join_all(peers.iter().map(|peer| request.send(peer, QUICK_REPLY_TIMEOUT))).await;
         outcomes.into_iter().flatten().max().unwrap_or(KillOutcome::Idle)
     }
 }

@@ -6,11 +6,9 @@
 //! peer instead. No protocol knows a client, or stores a key anywhere but in the replica.
 
 pub(crate) mod anti_entropy;
-#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only answers its peers"))]
 pub(crate) mod clients;
 pub(crate) mod dropped_pops;
 pub(crate) mod eviction;
-#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards only Rust calls"))]
 pub(crate) mod forwarding;
 pub(crate) mod inspection;
 pub(crate) mod invalidation;
@@ -34,7 +32,6 @@ pub(crate) mod tracking;
 pub(crate) mod waiting;
 
 use std::sync::Arc;
-#[cfg(feature = "redis")]
 use std::sync::atomic::AtomicBool;
 
 use eviction::EvictionService;
@@ -92,7 +89,6 @@ pub(crate) struct Services {
     pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
     /// Whether the log has named the setting `route`.
-    #[cfg(feature = "redis")]
     pub(crate) has_suggested_routing: Arc<AtomicBool>,
 }
 
@@ -124,7 +120,6 @@ impl Services {
             clients: Arc::new(ClientService::new(&peers)),
             routing,
             execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),
-            #[cfg(feature = "redis")]
             has_suggested_routing: Arc::default(),
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone(), forwarding.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),

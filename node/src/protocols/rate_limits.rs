@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
 use crate::replica::rate_limits::{
     BATCH_SHARES, Decision, KeyId, Quota, RateLimitShare, RateLimitStatus, RateTable,
@@ -17,7 +18,6 @@ use crate::replica::rate_limits::{
 
 /// The pause after a message, in which further changes gather. It is part of the documented overshoot.
 const SEND_PAUSE: Duration = Duration::from_millis(5);
-const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two searches for new peers and ended windows.
 const TICK: Duration = Duration::from_millis(100);
 const KEYS_PER_TICK: usize = 2_000;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -13,13 +12,13 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
 
 /// The size of the cached sources at which the least recently used ones are dropped.
 const CACHE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 /// The memory that a cached script takes besides its source.
 const SCRIPT_OVERHEAD_BYTES: usize = 128;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The SHA-1 digest of a script's source.
 pub(crate) type ScriptId = [u8; 20];
@@ -146,7 +145,9 @@ impl ScriptService {
             return Some(source);
         }
         let mut replies = FuturesUnordered::from_iter(
-            peers.iter().map(|peer| self.peers.unless_silent(peer, request.transfer(peer, REQUEST_TIMEOUT))),
+            peers
+                .iter()
+                .map(|peer| self.peers.unless_silent(peer, request.transfer(peer, QUICK_REPLY_TIMEOUT))),
         );
         while let Some(reply) = replies.next().await {
             if let Some(Ok(Some(source))) = reply
@@ -166,7 +167,7 @@ impl ScriptService {
         let service = self.clone();
         async move {
             let flushes = peers.iter().map(|peer| {
-                service.peers.unless_silent(peer, ScriptRequest::Flush.send(peer, REQUEST_TIMEOUT))
+                service.peers.unless_silent(peer, ScriptRequest::Flush.send(peer, QUICK_REPLY_TIMEOUT))
             });
             join_all(flushes).await;
         }

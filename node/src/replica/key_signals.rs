@@ -80,7 +80,6 @@ impl KeySignals {
     }
 }
 
-#[cfg(feature = "redis")]
 impl KeySignals {
     /// Holds back the expiries of a key's fields, and of its value within `ends_ms`, until [`resume`](Self::resume).
     pub(crate) fn defer(&self, key: &[u8], ends_ms: Range<u64>) {

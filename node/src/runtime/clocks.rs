@@ -10,6 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5};
 use crate::replica::clock::{ClockChange, SkewSample};
 use crate::replica::report::events::Event;
@@ -26,7 +27,7 @@ const PEERS_PER_CALM_ROUND: usize = 6;
 /// In a large cluster, more peers are read, so that each has its turn within this many rounds.
 const ROUNDS_PER_TURN: usize = 7;
 /// The timeout for a clock reading. A slower reading is too imprecise to use.
-const READING_TIMEOUT: Duration = Duration::from_secs(2);
+const READING_TIMEOUT: Duration = REPLY_TIMEOUT;
 /// The number of attempts to read the clock of a peer that a join waits for.
 const ATTEMPTS: usize = 3;
 

@@ -13,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::configuration::ConfigOutcome;
 use crate::cluster::gossip::Reported;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
@@ -23,10 +24,9 @@ use crate::replica::progress::OwnerTable;
 const DIAL_TICK: Duration = Duration::from_millis(250);
 /// Pause before a connection whose replication channel broke is closed, so that a lasting fault does not spin.
 const CHANNEL_PAUSE: Duration = Duration::from_secs(1);
-const GREET_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a refused newcomer has to stop before it is treated as a twin, a running node with this node's
 /// name.
-const DUPLICATE_NAME_TIMEOUT: Duration = Duration::from_secs(3);
+const DUPLICATE_NAME_TIMEOUT: Duration = SILENCE_LIMIT;
 /// Maximum number of members listed in a greeting.
 const GREETING_MEMBERS_LIMIT: usize = 1024;
 /// Maximum number of addresses that are named for one cause of failed dials.
@@ -165,7 +165,7 @@ impl Runtime {
         if !self.replica.phase.is_serving() {
             self.measure_with_retries(peer).await;
         }
-        match self.greeting(peer.info()).send(peer, GREET_TIMEOUT).await {
+        match self.greeting(peer.info()).send(peer, SILENCE_LIMIT).await {
             Ok(greeting) => {
                 self.handle_greeting(peer.info(), &greeting);
                 let mut joining = self.joining.lock();

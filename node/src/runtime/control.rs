@@ -10,6 +10,7 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use super::Runtime;
+use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::engine::NodeControl;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5};
 use crate::replica::error::{ForgetError, MaintenanceError};
@@ -17,8 +18,6 @@ use crate::replica::report::status::{Figures, Status};
 use crate::replica::snapshot::{
     Archive, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotStatus,
 };
-
-const FIGURES_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeControl for Runtime {
     fn fill_status(&self, status: &mut Status) {
@@ -56,7 +55,7 @@ impl NodeControl for Runtime {
 
     fn figures(&self) -> BoxFuture<'static, BTreeMap<NodeId, Figures>> {
         let ask = |peer: Peer| async move {
-            let figures = FiguresRequest.send(&peer, FIGURES_TIMEOUT).await.ok()?;
+            let figures = FiguresRequest.send(&peer, QUICK_REPLY_TIMEOUT).await.ok()?;
             Some((peer.node().clone(), figures))
         };
         let asked = join_all(self.peers.met().into_iter().map(ask));

@@ -9,15 +9,15 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep};
 
 use super::Runtime;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::configuration::{StopNotice, StopStage, StopStep};
 use crate::cluster::placement::RingEpoch;
 use crate::protocols::peers::{Jobs, Rpc, Serve, VERSION_5};
 use crate::replica::snapshot::SnapshotError;
 
 const TICK: Duration = Duration::from_millis(10);
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a leaving node waits while its handover makes no progress.
-const HAND_OVER_STALL: Duration = Duration::from_secs(30);
+const HAND_OVER_STALL: Duration = STALL_TIMEOUT.saturating_mul(3);
 /// Takes the place of a longer timeout, whose end an `Instant` may be unable to hold.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long a node waits in total for others that stop with it, apart from their snapshots.
@@ -201,7 +201,7 @@ impl Runtime {
     async fn send_notice(self: Arc<Self>, incarnation: u64) {
         let Some(peer) = self.peers.by_incarnation(incarnation) else { return };
         let notice = self.replica.cluster.lock().stop_notice();
-        if let Ok(reply) = notice.send(&peer, NOTICE_TIMEOUT).await {
+        if let Ok(reply) = notice.send(&peer, STALL_TIMEOUT).await {
             self.replica.cluster.lock().handle_stop_reply(incarnation, &notice, &reply);
         }
     }

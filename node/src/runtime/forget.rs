@@ -2,18 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rumour_crdt::ActorId;
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use super::Runtime;
+use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::error::ForgetError;
 
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of incarnations of one node in a forget request. A node normally knows only a few.
 const INCARNATIONS_LIMIT: usize = 64;
 
@@ -40,7 +39,7 @@ impl Runtime {
         for peer in self.peers.connected() {
             let forgotten = forgotten.clone();
             self.peers.spawn(async move {
-                if let Err(error) = forgotten.send(&peer, REQUEST_TIMEOUT).await {
+                if let Err(error) = forgotten.send(&peer, SLOW_REPLY_TIMEOUT).await {
                     tracing::warn!(peer = %peer.node(), %error, "cannot ask a peer to forget the member");
                 }
             });

@@ -16,12 +16,13 @@ use tokio::time::Instant;
 
 use super::Runtime;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::base::worker;
 use crate::protocols::peers::{Probe, Rpc, malformed, unavailable};
 use crate::protocols::replication;
 
 /// How long the incarnation that holds a contested name has to answer a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+const PROBE_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(6);
 
 /// Gossip digest size above which new nodes are refused: about 600 incarnations. Beyond 65,000 bytes gossip
 /// would fail on all nodes at once. The margin allows for nodes that peers admit concurrently.

@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::Runtime;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::base::worker;
 use crate::protocols::eviction::HotKeysRequest;
 use crate::protocols::peers::Rpc;
 
 const PEERS_TO_QUERY: usize = 3;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of uses credited to the hottest keys. The fill has counted as one or two uses of every other key.
 const USES_MAX: usize = 7;
@@ -38,7 +38,7 @@ impl Runtime {
         let peers = peers.iter().take(PEERS_TO_QUERY);
         // If a request fails, each key is loaded on its first read instead.
         let request = HotKeysRequest(max_bytes);
-        let named = join_all(peers.map(|peer| request.send(peer, ANSWER_TIMEOUT))).await;
+        let named = join_all(peers.map(|peer| request.send(peer, STALL_TIMEOUT))).await;
         while engine.check_ready().is_err() {
             sleep(RECHECK_INTERVAL).await;
         }

@@ -8,6 +8,7 @@ use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Outcome, Runtime};
+use crate::base::timeouts::{SILENCE_LIMIT, STALL_TIMEOUT};
 use crate::cluster::gossip::Reported;
 use crate::protocols::anti_entropy::{Thoroughness, UnderWay};
 use crate::replica::error::NodeError;
@@ -17,13 +18,13 @@ use crate::replica::report::events::Event;
 const SEED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long nodes that have loaded a snapshot wait for each other before they serve.
-const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
+const FOUNDERS_TIMEOUT: Duration = STALL_TIMEOUT;
 
 /// Polling interval of the join task.
 const JOIN_TICK: Duration = Duration::from_millis(50);
 
 /// How long the join waits for a silent peer that has little data. Sync tracks the progress of all other copies.
-const FILL_STALL_TIMEOUT: Duration = Duration::from_secs(3);
+const FILL_STALL_TIMEOUT: Duration = SILENCE_LIMIT;
 
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {

@@ -10,13 +10,14 @@ use tokio::time::{Instant, sleep};
 
 use super::Runtime;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::state::limits::Shortage;
 
 const TICK: Duration = Duration::from_millis(10);
 
 /// How long the join waits for the other members once it has reached one. They may be down.
-const OTHER_MEMBERS_PATIENCE: Duration = Duration::from_millis(500);
+const OTHER_MEMBERS_PATIENCE: Duration = LAG_LIMIT.saturating_mul(2);
 
 const SHORTAGE_TICK: Duration = Duration::from_millis(50);
 /// The longest that an owner holds back its reply to [`WatchShortages`].

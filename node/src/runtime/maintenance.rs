@@ -7,12 +7,11 @@ use futures_util::future::join_all;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 
 use super::Runtime;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::configuration::{MAINTENANCE_LIMIT, Maintenance};
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::error::MaintenanceError;
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Runtime {
     pub(super) async fn start_maintenance(
@@ -48,7 +47,7 @@ impl Runtime {
     /// Sends all maintenance windows to a peer. Returns whether it acknowledged them.
     async fn send_maintenance(&self, peer: &Peer) -> bool {
         let maintenance = self.replica.cluster.lock().maintenance.clone();
-        maintenance.send(peer, REQUEST_TIMEOUT).await.is_ok()
+        maintenance.send(peer, REPLY_TIMEOUT).await.is_ok()
     }
 
     /// Forwards the maintenance windows to a peer. Any member may propose to remove another, so members that

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Runtime;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::gossip::MemberState;
 use crate::protocols::anti_entropy::Thoroughness;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
@@ -34,7 +35,6 @@ const LATE_ROUND_PAUSE: Duration = Duration::from_secs(10);
 /// A single round could miss a purge that is paid between two of its answers.
 const CALM_ROUNDS: u32 = 2;
 const PREDECESSOR_TICK: Duration = Duration::from_millis(50);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks a peer to repair and purge the sender without delay. The reply says whether it has nothing left to do.
 #[derive(Debug, Serialize, Deserialize)]
@@ -125,7 +125,7 @@ impl Runtime {
         }
         let mut asked = Vec::new();
         for peer in &peers {
-            asked.push(Settle.send(peer, REQUEST_TIMEOUT));
+            asked.push(Settle.send(peer, REPLY_TIMEOUT));
         }
         let replies = join_all(asked).await;
         let mut is_busy = replies.iter().any(|reply| matches!(reply, Ok(false)));

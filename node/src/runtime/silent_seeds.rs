@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Runtime;
-use super::forget::REQUEST_TIMEOUT;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::gossip::{SilentNode, WaitState};
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::error::{ForgetError, NotReady};
@@ -104,7 +104,7 @@ impl Runtime {
         for peer in self.peers.connected_owners() {
             let request = ForgetSeed(seed.to_owned());
             self.peers.spawn(async move {
-                if let Err(error) = request.send(&peer, REQUEST_TIMEOUT).await {
+                if let Err(error) = request.send(&peer, SLOW_REPLY_TIMEOUT).await {
                     tracing::warn!(peer = %peer.node(), %error, "cannot ask a peer to forget the seed");
                 }
             });

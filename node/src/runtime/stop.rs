@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::departure::{Departure, Release, WAIT_BUDGET};
 use super::{Outcome, Runtime};
+use crate::base::timeouts::{BRIEF_WAIT, LAG_LIMIT, QUICK_REPLY_TIMEOUT, SLOW_REPLY_TIMEOUT, STALL_TIMEOUT};
 use crate::cluster::configuration::StopStage;
 use crate::cluster::gossip::Reported;
 use crate::protocols::anti_entropy::Thoroughness;
@@ -19,9 +20,9 @@ use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::error::NodeError;
 
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
-const DRAIN_STALL: Duration = Duration::from_secs(5);
+const DRAIN_STALL: Duration = SLOW_REPLY_TIMEOUT;
 /// Time limit for the rest of a drain, once the links have sent what was queued at its start.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 /// Drain time limit in a hurried stop. A process that is asked to stop is expected to exit within ten
 /// seconds, unless it hands its slots over.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
@@ -29,11 +30,11 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 const RECOUNT_PATIENCE: Duration = Duration::from_millis(500);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 /// The longest wait for the answers to the last notice, and again for those to the goodbye.
-const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+const GOODBYE_TIMEOUT: Duration = QUICK_REPLY_TIMEOUT;
 /// How long a stop waits for the replies to forwarded commands. It is shorter than `GOODBYE_TIMEOUT`.
-const FORWARDED_TIMEOUT: Duration = Duration::from_millis(500);
+const FORWARDED_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(2);
 const _: () = assert!(FORWARDED_TIMEOUT.as_millis() < GOODBYE_TIMEOUT.as_millis());
-const PAUSE_TIMEOUT: Duration = Duration::from_millis(300);
+const PAUSE_TIMEOUT: Duration = BRIEF_WAIT.saturating_mul(6);
 
 impl Runtime {
     /// Stops the node because of `error`. Writes and gossip end, and waiters receive the error.
@@ -204,7 +205,6 @@ impl Runtime {
     async fn close(&self) {
         self.hand_over_commands().await;
         self.replica.phase.close();
-        #[cfg(feature = "redis")]
         self.services.routing.await_routed().await;
         self.services.forwarding.drain_forwarded(None, FORWARDED_TIMEOUT).await;
         self.services.locks.retire().await;

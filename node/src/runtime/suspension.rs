@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Runtime;
 use crate::base::consistency::Consistency;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::base::worker;
 use crate::cluster::configuration::Notice;
 use crate::cluster::placement::RingEpoch;
@@ -19,11 +20,10 @@ use crate::replica::config::HANDED_KEYS_LIMIT;
 use crate::replica::outbox::{AckTracker, OutboundChange, Priority};
 use crate::replica::report::events::Event;
 
-const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of keys drained per batch. A batch fits even into a queue that is full of client writes.
 const DRAIN_KEYS: usize = HANDED_KEYS_LIMIT / 2;
 /// How long a batch may take to reach a quorum before it is resent.
-const DRAIN_BATCH_TIMEOUT: Duration = Duration::from_secs(20);
+const DRAIN_BATCH_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 const RETRY: Duration = Duration::from_millis(250);
 
 impl Runtime {
@@ -37,7 +37,7 @@ impl Runtime {
             };
             self.peers.spawn(async move {
                 // A request that fails is repeated.
-                if matches!(request.send(&peer, LEASE_TIMEOUT).await, Ok(true))
+                if matches!(request.send(&peer, STALL_TIMEOUT).await, Ok(true))
                     && runtime.replica.cluster.lock().lease_granted(member, request, asked_ms)
                 {
                     runtime.replica.progress_changed.notify_waiters();

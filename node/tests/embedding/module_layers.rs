@@ -124,6 +124,21 @@ fn modules_import_only_from_lower_layers() {
 }
 
 #[test]
+fn timeouts_of_protocols_derive_from_the_table() {
+    let mut own = Vec::new();
+    for file in rust_files(&source().join("protocols")) {
+        let text = fs::read_to_string(&file).expect("it is text");
+        let constants = text.lines().filter_map(|line| line.split_once(": Duration = Duration::from_"));
+        for (name, _) in constants {
+            if ["TIMEOUT", "PATIENCE", "STALL"].iter().any(|word| name.ends_with(word)) {
+                own.push(format!("{}: {name}", file.display()));
+            }
+        }
+    }
+    assert!(own.is_empty(), "derive these from a constant in base/timeouts.rs: {own:#?}");
+}
+
+#[test]
 fn import_scanner_expands_groups_and_skips_comments_and_tests() {
     let text = "use crate::{a::b, c::{d, e}};\n// use crate::no;\nfn f() { super::g::h() }\n#[cfg(test)]\nmod tests { use crate::no; }";
     let found = imports(text);

@@ -48,6 +48,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use crate::base::lite::is_lite;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::agreement::{Acceptor, Learned, Proposal, ProposalProgress, Reply, Request};
 use crate::cluster::placement::{Configuration, Owners, Replicas, Share};
 use crate::cluster::slot_set::SlotSet;
@@ -80,7 +81,7 @@ pub(crate) use voters::Voters;
 /// The interval at which an attempt resends unanswered requests.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The total time limit of an attempt.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const ATTEMPT_TIMEOUT: Duration = SILENCE_LIMIT;
 /// The backoff after the first failed attempt. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 /// The maximum backoff.

@@ -7,6 +7,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{ATTEMPT_TIMEOUT, ClusterConfig, Peer};
+use crate::base::timeouts::{REPLY_TIMEOUT, STALL_TIMEOUT};
 use crate::cluster::placement::{Configuration, MEMBERS_LIMIT, Share};
 
 /// The delay between proposers. The first connected member proposes immediately, and each further one this
@@ -18,9 +19,9 @@ const FEW_SUCCESSORS_TURNS: u32 = 7;
 const GATHERING: Duration = Duration::from_secs(4);
 /// How long departures wait for other stopping members to ask for their removal too. A later request needs a second
 /// move of slots, which may outlast the time for the handover.
-const UNDECIDED_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+const UNDECIDED_STOP_TIMEOUT: Duration = REPLY_TIMEOUT;
 /// How long departures wait for a member that stays to become a voter of the lock group.
-const NEW_VOTER_TIMEOUT: Duration = Duration::from_secs(10);
+const NEW_VOTER_TIMEOUT: Duration = STALL_TIMEOUT;
 
 /// The addition, removal or replacement of one member.
 pub(super) struct Change {

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::blocker::DOWN_REPORT_DELAY;
 use super::{ClusterConfig, ConfigProgress};
 use crate::base::consistency::Consistency;
-#[cfg(feature = "redis")]
 use crate::base::consistency::Tally;
 use crate::cluster::placement::Share;
 
@@ -27,7 +26,6 @@ impl ClusterConfig {
     }
 
     /// Returns the tally of a slot whose read would have to wait for some of the `silent` incarnations.
-    #[cfg(feature = "redis")]
     pub(crate) fn shortfall_without(
         &self,
         silent: &[u64],

@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use super::suspension::Move;
 use super::{ClusterConfig, StopStage};
 use crate::base::consistency::Consistency;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::placement::{Configuration, Share};
 use crate::cluster::slot_set::SlotSet;
 
 /// How long a stop waits for a node's answer, before it counts that node as down.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = SILENCE_LIMIT;
 
 /// What a stopping node does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,6 @@ pub use error::LockError;
 pub(crate) use image::Image;
 pub(crate) use machine::Machine;
 pub(crate) use prefixes::StrongPrefixes;
-#[cfg(feature = "redis")]
 pub(crate) use state::bucket_of;
 pub(crate) use state::{LeaseRange, Readings, STATE_BYTES_LIMIT, State};
 pub use status::{ClaimInfo, LockInfo, LockList, LockStatus, LockTable, LockUsage};

@@ -17,12 +17,10 @@ pub(crate) struct Owners {
     /// The former owners. The rows are empty if the configuration has no predecessor.
     before: Rows,
     kinds: OnceLock<Kinds>,
-    #[cfg(feature = "redis")]
     ranges: OnceLock<Arc<[OwnedRange]>>,
 }
 
 /// Consecutive slots with the same owners, [in order](Owners::in_order).
-#[cfg(feature = "redis")]
 #[derive(Debug)]
 pub(crate) struct OwnedRange {
     pub(crate) first: u16,
@@ -77,7 +75,6 @@ impl Owners {
             before: Rows::new(configuration, former),
             configuration: configuration.clone(),
             kinds: OnceLock::new(),
-            #[cfg(feature = "redis")]
             ranges: OnceLock::new(),
         }
     }
@@ -87,7 +84,6 @@ impl Owners {
     }
 
     /// Returns all slots with their owners. The result is cached, because cluster clients poll it.
-    #[cfg(feature = "redis")]
     pub(crate) fn ranges(&self) -> Arc<[OwnedRange]> {
         let name = |owner: u8| self.configuration.members()[usize::from(owner)].node.clone();
         let ranges = self.ranges.get_or_init(|| {

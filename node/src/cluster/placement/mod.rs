@@ -38,7 +38,6 @@ pub use configuration::{
 pub(crate) use group::{
     Doubt, GroupRecord, HeritageId, LogPosition, Origin, Quiet, VOTERS_LIMIT, incarnations,
 };
-#[cfg(feature = "redis")]
 pub(crate) use lookup::OwnedRange;
 pub(crate) use lookup::Owners;
 use rendezvous::{Field, Spread};

@@ -4,7 +4,6 @@ mod survey;
 mod verify;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::Entry;
@@ -12,12 +11,10 @@ use rumour_transport::NodeId;
 
 use super::Engine;
 use crate::base::database::{database_of, name_of};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::slot::slot_of;
 use crate::replica::report::inspection::{Inspection, KeyCopy, KeyName};
 use survey::Survey;
-
-/// How long a look-up waits for a silent owner. The command line and the page wait 5 s for the result.
-const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 /// The copies of one key, by owner.
 type OwnerCopies = BTreeMap<NodeId, KeyCopy>;

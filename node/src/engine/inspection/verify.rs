@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep};
 
 use super::survey::{Answer, Survey};
 use super::{OwnerCopies, differ, key_name};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
 use crate::protocols::inspection::{KEYS_LIMIT, NameKeys, SlotDigests, SlotVersions, VersionPage};
 use crate::replica::report::inspection::Verification;
 
-const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a copy must stay unchanged and different, in addition to the replication lag.
 const LASTING: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ impl Engine {
     pub fn verify(&self) -> BoxFuture<'static, Result<Verification, String>> {
         let engine = self.clone();
         Box::pin(async move {
-            let survey = Survey::new(&engine, SILENCE_LIMIT)?;
+            let survey = Survey::new(&engine, STALL_TIMEOUT)?;
             let verifier =
                 Verifier { engine, survey, suspects: BTreeMap::new(), report: Verification::default() };
             Ok(verifier.run().await)

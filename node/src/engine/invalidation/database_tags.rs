@@ -28,7 +28,6 @@ impl DatabaseTags {
     ///
     /// # Errors
     /// [`CacheError::InvalidTags`](crate::CacheError::InvalidTags).
-    #[cfg(feature = "redis")]
     pub(crate) fn named<'a>(
         database: u8,
         names: impl Iterator<Item = &'a [u8]> + Clone,
@@ -80,7 +79,6 @@ impl DatabaseTags {
     }
 
     /// Returns one hash per tag.
-    #[cfg(feature = "redis")]
     pub(crate) fn distinct(&self) -> &[u64] {
         if self.portable.is_empty() { &self.prefixed } else { &self.portable }
     }

@@ -101,7 +101,6 @@ impl Engine {
     }
 
     /// Returns the hashes of a value's tags.
-    #[cfg(feature = "redis")]
     pub(crate) fn tags(&self, key: &[u8]) -> Vec<u64> {
         let shown = |entry: &Entry| {
             if entry.kind(self.now_ms()).is_some() { entry.tags().hashes().to_vec() } else { Vec::new() }

@@ -2,13 +2,10 @@
 
 use bytes::Bytes;
 use rumour_crdt::Kind;
-#[cfg(feature = "redis")]
 use rumour_crdt::reconcile::Position;
 
-#[cfg(feature = "redis")]
 use crate::base::database::DATABASES;
 use crate::engine::Engine;
-#[cfg(feature = "redis")]
 use crate::protocols::reads::ExportPage;
 use crate::protocols::reads::{ListedPage, ScanScope};
 use crate::replica::error::CacheError;
@@ -56,21 +53,18 @@ impl Engine {
     }
 
     /// Like [`list_keys`](Self::list_keys), for this node's memory.
-    #[cfg(feature = "redis")]
     pub(crate) fn list_keys_in_memory(&self, selection: &KeySelection) -> ListedPage {
         let (next, keys) = self.inner.store.list_memory(selection, self.now_ms());
         (if next < selection.cursors.end { next } else { 0 }, keys)
     }
 
     /// Returns whether this node's memory holds all keys of `scope`, apart from writes in flight.
-    #[cfg(feature = "redis")]
     pub(crate) fn has_all_in_memory(&self, scope: ScanScope) -> bool {
         !self.has_evicted_keys() && (scope == ScanScope::Node || self.serves_all())
     }
 
     /// Returns the first keys of the cluster from `start` on, in all databases. They include those that only
     /// another owner or a disk still holds.
-    #[cfg(feature = "redis")]
     pub(crate) async fn export_page(&self, start: Position) -> Result<ExportPage, CacheError> {
         self.check_serving()?;
         self.services().reads.export_page(start).await
@@ -84,26 +78,22 @@ impl Engine {
     }
 
     /// Returns a random key of a database from this node's memory, if a few draws find one.
-    #[cfg(feature = "redis")]
     pub(crate) fn sample_key(&self, database: u8, chance: u64) -> Option<Bytes> {
         self.check_serving().ok()?;
         self.inner.store.sample_key(database, chance, self.now_ms())
     }
 
     /// Returns whether this node has weight 0, so that its local keys say nothing about the cluster's.
-    #[cfg(feature = "redis")]
     pub(crate) fn owns_nothing(&self) -> bool {
         self.inner.is_lite()
     }
 
     /// Returns, for each database, the number of local keys with a value and how many of them have an expiry.
-    #[cfg(feature = "redis")]
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
         self.inner.store.databases()
     }
 
     /// Returns the number of local keys with a value in one database. It omits flushed keys that await their sweep.
-    #[cfg(feature = "redis")]
     pub(crate) fn database_len(&self, database: u8) -> usize {
         let store = &self.inner.store;
         if database != 0

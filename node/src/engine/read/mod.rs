@@ -31,7 +31,6 @@ impl Engine {
 
     /// The non-generic body of [`read`](Self::read), so that it is compiled only once.
     fn look(&self, key: &[u8], look: &mut dyn FnMut(Option<View<'_>>)) {
-        #[cfg(feature = "redis")]
         if self.has_snapshots()
             && let Some(entry) = self.snapshot(key)
         {
@@ -55,7 +54,6 @@ impl Engine {
     }
 
     /// Prefetches the memory of the first few `keys` into the CPU cache, to speed up their lookups.
-    #[cfg(feature = "redis")]
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.inner.store.prefetch(keys);
     }
@@ -101,20 +99,17 @@ impl Engine {
     }
 
     /// Returns the memory that the local record of `key` takes, in bytes.
-    #[cfg(feature = "redis")]
     pub(crate) fn record_bytes(&self, key: &[u8]) -> Option<usize> {
         self.inner.store.record_bytes(key)
     }
 
     /// Returns the number of elements in the local collection under `key`. For a small collection or any
     /// other type, returns at most 1.
-    #[cfg(feature = "redis")]
     pub(crate) fn elements(&self, key: &[u8]) -> usize {
         self.inner.store.elements(key)
     }
 
     /// Calls `read` with the local value of `key`, if it has one. This counts as no lookup or use of the key.
-    #[cfg(feature = "redis")]
     pub(crate) fn peek<R>(&self, key: &[u8], read: impl FnOnce(View<'_>) -> Option<R>) -> Option<R> {
         let now_ms = self.now_ms();
         self.inner

@@ -104,14 +104,12 @@ impl Engine {
 
     /// Returns whether the handle must be recreated because a namespace change has altered whether other
     /// owners take part.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_outdated(&self) -> bool {
         self.tracker.is_some() != self.asks_others()
     }
 
     /// Returns whether other owners could take part when this handle was created. Faster than
     /// [`asks_others`](Self::asks_others).
-    #[cfg(feature = "redis")]
     pub(crate) fn is_tracked(&self) -> bool {
         self.tracker.is_some()
     }
@@ -174,7 +172,6 @@ impl Engine {
     }
 
     /// Returns the error for each slot of these keys whose owners are too silent to reach `level`.
-    #[cfg(feature = "redis")]
     pub(crate) async fn find_unreachable(
         &self,
         keys: &[&[u8]],

@@ -36,7 +36,6 @@ impl Engine {
     }
 
     /// Returns whether this node owns a slot and has its data.
-    #[cfg(feature = "redis")]
     #[inline]
     pub(crate) fn serves_slot(&self, slot: u16) -> bool {
         self.inner.store.serves_slot(slot.into())
@@ -77,7 +76,6 @@ impl Engine {
         self.awaits_owners_at(Consistency::One)
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn loads_key(&self, key: &[u8]) -> bool {
         self.inner.namespaces.now().loads_key(key)
     }
@@ -98,7 +96,6 @@ impl Engine {
     ) {
         let services = self.services();
         // The owner's notifications must follow those of this node's earlier writes.
-        #[cfg(feature = "redis")]
         if !work.is_short() && self.notifies() {
             Box::pin(services.pubsub.settle_all()).await;
         }
@@ -174,7 +171,6 @@ impl Engine {
     }
 
     /// Sets whether the fetches of this handle belong to a pipeline that has forwarded commands and is not complete.
-    #[cfg(feature = "redis")]
     pub(crate) fn set_holds_turn(&mut self, holds_turn: bool) {
         self.holds_turn = holds_turn;
     }

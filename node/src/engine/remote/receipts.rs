@@ -31,7 +31,6 @@ impl Engine {
     }
 
     /// Returns whether this thread has writes that cannot be logged before their unit ends. Logs any others.
-    #[cfg(feature = "redis")]
     pub(crate) fn has_unfinished_unit(&self) -> bool {
         !self.inner.append_buffered()
     }

@@ -9,7 +9,6 @@ use crate::base::route::Route;
 use crate::engine::Engine;
 use crate::protocols::routing::RoutingService;
 use crate::replica::ChangeCause;
-#[cfg(feature = "redis")]
 use crate::replica::tracking::Notices;
 use crate::replica::tracking::Reason;
 
@@ -55,7 +54,6 @@ impl Engine {
 
     /// Drops the near copies and pending fetches of keys that a primary may just have changed, and notifies the
     /// clients that track them.
-    #[cfg(feature = "redis")]
     pub(crate) fn forget_copies<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let keys = self.notices_for_foreign(keys);
         if !keys.is_empty() {

@@ -20,7 +20,6 @@ pub(super) mod routed_lists;
 pub(super) mod siblings;
 pub(super) mod stream_editor;
 pub(super) mod stream_writer;
-#[cfg(feature = "redis")]
 pub(super) mod streams;
 pub(super) mod value_copy;
 

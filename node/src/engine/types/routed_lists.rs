@@ -232,7 +232,6 @@ impl Engine {
         let mut own = self.at(self.levels);
         let level = operation.keys().map(|key| own.level(key, Access::Write)).max().unwrap_or_default();
         let keys = SmallVec::<[&[u8]; 2]>::from_iter(operation.keys());
-        #[cfg(feature = "redis")]
         if visit.is_none() && self.borrow_execution_lock().reserved_keys.has_any() {
             let waited = self.borrow_execution_lock().reserved_keys.await_keys(&keys).await;
             // Only the sender knows whether its caller is still waiting.

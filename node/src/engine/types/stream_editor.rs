@@ -1,6 +1,5 @@
 //! The changes to the elements of a stream, whichever form the key has. Those to a draft cannot fail.
 
-#[cfg(feature = "redis")]
 use rumour_crdt::Selection;
 use rumour_crdt::{PayloadRef, Stream};
 
@@ -16,7 +15,6 @@ impl Editor<'_, '_> {
         }
     }
 
-    #[cfg(feature = "redis")]
     pub(in crate::engine) fn now_ms(&self) -> u64 {
         match self {
             Self::Draft { now_ms, .. } => *now_ms,
@@ -37,7 +35,6 @@ impl Editor<'_, '_> {
         Ok(())
     }
 
-    #[cfg(feature = "redis")]
     pub(in crate::engine) fn remove_selected(&mut self, selection: Selection) -> Result<(), CacheError> {
         match self {
             Self::Draft { .. } if selection.is_empty() => {}

@@ -36,7 +36,6 @@ enum Shown {
 
 impl Shown {
     /// Returns the number of elements, or 1 for a value that is not a collection.
-    #[cfg(feature = "redis")]
     fn len(&self) -> usize {
         match self {
             Self::Text(_) => 1,
@@ -91,7 +90,6 @@ impl ValueCopy {
         Self { shown, expiry, is_persistent, tags: view.tags().clone(), database: None }
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn elements(&self) -> usize {
         self.shown.len()
     }

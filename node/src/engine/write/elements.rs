@@ -102,7 +102,6 @@ impl<'a, P: Payload> Elements<'a, P> {
     }
 
     /// Removes several elements. If there are many, the runtime moves other tasks off this thread.
-    #[cfg(feature = "redis")]
     pub(crate) fn remove_all<'n>(&mut self, names: impl ExactSizeIterator<Item = &'n [u8]>) {
         /// The number of removals that take about a millisecond.
         const MANY: usize = 250;

@@ -4,7 +4,6 @@
 //! result. Every write ends in [`Engine::finish_write`].
 
 pub(super) mod blind;
-#[cfg(feature = "redis")]
 pub(super) mod copy_on_write;
 pub(super) mod editor;
 pub(super) mod elements;
@@ -156,7 +155,6 @@ impl Engine {
     }
 
     /// Like [`set`](Self::set) without a condition, for a value that the caller would have to copy.
-    #[cfg(feature = "redis")]
     pub(crate) fn set_borrowed(
         &self,
         key: &[u8],

@@ -88,7 +88,6 @@ impl ConnectionPermit {
     /// it must. Requests of an unauthenticated client (`is_unauthenticated`) count only for its address, or anyone
     /// could throttle all clients.
     #[inline]
-    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only the Redis port has rates"))]
     pub(crate) fn spend(&self, requests: u64, is_unauthenticated: bool) -> Option<Instant> {
         if !self.admission.has_rate.load(Relaxed) {
             return None;

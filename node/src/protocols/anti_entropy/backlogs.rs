@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep};
 use super::SyncService;
 use super::gate::{BACKLOG_PATIENCE, BACKLOG_WAIT_LIMIT};
 use super::turns::{PAUSE_MIN, pause_since};
+use crate::base::timeouts::{REPLY_TIMEOUT, SLOW_REPLY_TIMEOUT};
 use crate::protocols::peers::{Rpc, Serve, VERSION_5, actor_of};
 
 /// A backlog that ends sooner than this is not announced.
 const NOTICE_DELAY: Duration = Duration::from_millis(100);
 /// How long a node that has returned waits for writers to reconnect and announce their backlogs.
-pub(super) const NOTICE_PATIENCE: Duration = Duration::from_secs(2);
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NOTICE_PATIENCE: Duration = REPLY_TIMEOUT;
 
 /// Says whether the sender's log has a backlog for the receiver, which no other peer should send too.
 #[derive(Debug, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ impl SyncService {
             let has_more = is_large && self.replica.fanout.lacks_unlogged(peer.node());
             if has_backlog || notified.contains(&actor_of(&peer)) && !has_more {
                 self.peers.spawn(async move {
-                    let _ = BacklogNotice(has_backlog).send(&peer, NOTICE_TIMEOUT).await;
+                    let _ = BacklogNotice(has_backlog).send(&peer, SLOW_REPLY_TIMEOUT).await;
                 });
             }
         }

@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep};
 use super::backlogs::NOTICE_PATIENCE;
 use super::turns::{PAUSE_MAX, is_far, pause_since};
 use super::{SyncService, Thoroughness};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::protocols::peers::{PeerError, actor_of};
 
 /// How long a fill waits for the keys that writers are sending. Its own source may be much faster.
-const REQUESTED_PATIENCE: Duration = Duration::from_secs(30);
+const REQUESTED_PATIENCE: Duration = STALL_TIMEOUT.saturating_mul(3);
 
 impl SyncService {
     pub(super) async fn copy_from(

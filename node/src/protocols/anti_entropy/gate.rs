@@ -9,12 +9,14 @@ use std::time::Duration;
 use rumour_crdt::ActorId;
 use tokio::time::Instant;
 
+use crate::base::timeouts::{SLOW_REPLY_TIMEOUT, SYNC_STALL_TIMEOUT};
+
 /// A log has a backlog if it takes longer than this to deliver a change.
 pub(super) const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
 /// A backlog stops delaying sessions after this many rounds in which it has not shrunk.
 const STEADY_ROUNDS: u32 = 3;
 /// How long a backlog delays sessions unless a round leaves it smaller. Another peer may have a far better link.
-pub(super) const BACKLOG_PATIENCE: Duration = Duration::from_secs(300);
+pub(super) const BACKLOG_PATIENCE: Duration = SYNC_STALL_TIMEOUT.saturating_mul(5);
 /// The longest wait for backlogs. Each one that shrinks is finite, but those of several writers can overlap forever.
 pub(super) const BACKLOG_WAIT_LIMIT: Duration = Duration::from_secs(1_800);
 /// How long a writer's notice of its backlog is valid.
@@ -26,7 +28,7 @@ const FIRST_NOTICE_WITHIN: Duration = Duration::from_millis(1_500);
 /// A longer gap between two ticks shows that this node was paused.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 /// How long a source may be silent before another peer takes its place.
-const SOURCE_STALL: Duration = Duration::from_secs(5);
+const SOURCE_STALL: Duration = SLOW_REPLY_TIMEOUT;
 /// How long a fill counts as running without progress. It leaves time to replace a source.
 const FILL_STALL: Duration = SOURCE_STALL.saturating_mul(2);
 /// Once this many copies of a fill have failed midway, a source that fails is passed over.

@@ -20,6 +20,7 @@ use super::backlogs::NOTICE_PATIENCE;
 use super::sending::await_units;
 use super::turns::{PAUSE_MAX, PAUSE_MIN};
 use super::{SETTLED_AFTER, STALE, SyncService, SyncSession, merge_with};
+use crate::base::timeouts::SYNC_STALL_TIMEOUT;
 use crate::base::worker;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, malformed, unavailable};
 use crate::protocols::reads::{DifferenceRequest, PeerCopy, Positions, ReadKey};
@@ -35,9 +36,8 @@ const COMPARISONS_LIMIT: usize = 8;
 pub(super) const OFFERS_LIMIT: usize = 32;
 /// Maximum size that one pull counts for in the pace of sessions. A faulty peer may report any.
 const PACED_BYTES_LIMIT: usize = 256 * 1024 * 1024;
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A last resort. The peer's pull fails by itself when it stalls, and its progress is not visible here.
-const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
+const PULL_TIMEOUT: Duration = SYNC_STALL_TIMEOUT.saturating_mul(60);
 
 /// A large local key that differs from the peer's.
 pub(super) struct DifferingKey {
@@ -183,7 +183,7 @@ impl SyncService {
         let is_copy = exchange.set_aside.is_some();
         let earlier = Vec::from_iter(keys.iter().map(|it| Outline::of(&self.replica, &it.key.name)));
         let request = OutlineRequest(keys.iter().map(|differing| differing.key.name.clone()).collect());
-        let (outlines, bytes) = request.transfer_counted(link, STALL_TIMEOUT).await?;
+        let (outlines, bytes) = request.transfer_counted(link, SYNC_STALL_TIMEOUT).await?;
         if outlines.len() != keys.len() {
             return Err(PeerError::Protocol(super::OUT_OF_ORDER));
         }
@@ -291,7 +291,7 @@ impl SyncService {
         let asked = replica.store.compared.next_number();
         let bytes = &AtomicUsize::new(0);
         let ask = |request| async move {
-            let (reply, size) = SyncDifference(request).transfer_counted(link, STALL_TIMEOUT).await?;
+            let (reply, size) = SyncDifference(request).transfer_counted(link, SYNC_STALL_TIMEOUT).await?;
             bytes.fetch_add(size, Relaxed);
             Ok(reply)
         };
@@ -302,7 +302,7 @@ impl SyncService {
 
         // Merging deltas that are on their way would end this node's baseline, and cause another comparison.
         if let Some(positions) = &positions {
-            self.reads.await_positions(positions, key.at.slot, Instant::now() + STALL_TIMEOUT).await;
+            self.reads.await_positions(positions, key.at.slot, Instant::now() + SYNC_STALL_TIMEOUT).await;
         }
         let sender = EntrySender { actor: actor_of(link), read: clock };
         let entries = [(key.name.clone(), theirs)];

@@ -8,11 +8,10 @@ use tokio::time::{Instant, timeout};
 
 use super::SyncRequest;
 use super::messages::SyncReply;
+use crate::base::timeouts::SYNC_STALL_TIMEOUT;
 use crate::protocols::peers::{PeerError, Rpc};
 use crate::replica::Replica;
 
-/// How long one step may make no progress.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which a message that waits for the log checks whether that is still of use.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -41,9 +40,9 @@ pub(super) async fn ask(
         await_units(replica, link.node(), Some(link)).await?;
     }
     let (reply, bytes) = if is_bulk(&request) {
-        request.transfer_counted(link, STEP_TIMEOUT).await?
+        request.transfer_counted(link, SYNC_STALL_TIMEOUT).await?
     } else {
-        request.send_counted(link, STEP_TIMEOUT).await?
+        request.send_counted(link, SYNC_STALL_TIMEOUT).await?
     };
     Ok(Answered { number, reply, bytes })
 }

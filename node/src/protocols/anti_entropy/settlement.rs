@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::messages::Stage;
 use super::{DebtOffer, Purge, Settlement, SyncService, version_5};
+use crate::base::timeouts::{ACK_TIMEOUT, LAG_LIMIT, SYNC_STALL_TIMEOUT};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::protocols::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
@@ -19,10 +20,8 @@ use crate::replica::outbox::HandoffStatus;
 use crate::replica::progress::{Handover, later};
 use crate::replica::store::{Purged, SlotContents};
 
-/// How long a settlement or a purge may make no progress. Either may require a pass over the peer's store.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
+const CONFIRMATION_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(3);
 /// Number of debts sent concurrently. Each takes at most 4 MB.
 const PURGE_CONCURRENCY: usize = 4;
 /// Pause before debts are sent again after a failure.
@@ -31,7 +30,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a repair sends restored writes before it fails. Their keys may be parked again while it waits.
 const RESTORED_ROUNDS: usize = 8;
 /// How long the end of a repair waits for its large entries while no link is sending them.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
+const HANDOVER_TIMEOUT: Duration = ACK_TIMEOUT.saturating_mul(3);
 /// The number of keys and slots that a pass over the store visits between two yields.
 const VISITS_PER_STEP: usize = 4096;
 
@@ -40,7 +39,7 @@ impl SyncService {
     pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, PeerError> {
         self.peers.track_owners();
         let request = self.settlement(stage);
-        let (paid, reply) = tokio::join!(self.pay(peer, stage), request.transfer(peer, TIMEOUT));
+        let (paid, reply) = tokio::join!(self.pay(peer, stage), request.transfer(peer, SYNC_STALL_TIMEOUT));
         let reply = reply?;
         self.apply_settlement(actor_of(peer), &reply)?;
         paid.map(|()| reply.horizon)
@@ -137,7 +136,7 @@ impl SyncService {
             }
             let Handover { creditor, debt, is_paid } = handover;
             let purge = Purge { clock: self.replica.clock.send_time(), creditor, debt: &*debt, is_paid };
-            let clock = self.peers.advance_clock_past(purge.transfer(peer, TIMEOUT).await?)?;
+            let clock = self.peers.advance_clock_past(purge.transfer(peer, SYNC_STALL_TIMEOUT).await?)?;
             if creditor == owner {
                 store.progress().handle_debt_paid(creditor, &debt, clock);
             }
@@ -163,7 +162,7 @@ impl SyncService {
         let Some(fingerprint) = handover.fingerprint() else { return Ok(true) };
         let offer =
             DebtOffer { clock: self.replica.clock.send_time(), creditor: handover.creditor, fingerprint };
-        let Some(clock) = offer.send(peer, TIMEOUT).await? else { return Ok(true) };
+        let Some(clock) = offer.send(peer, SYNC_STALL_TIMEOUT).await? else { return Ok(true) };
         self.peers.advance_clock_past(clock)?;
         Ok(false)
     }

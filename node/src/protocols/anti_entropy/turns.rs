@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::gate::{BACKLOG_LAG, SessionFacts, SessionGate};
-use super::sending::STEP_TIMEOUT;
 use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
+use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SYNC_STALL_TIMEOUT};
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, unavailable};
 use crate::protocols::reads::is_transferring;
 
@@ -25,12 +25,12 @@ const LARGE_BYTES: u64 = 256 * 1024;
 /// The round-trip time from which a peer counts as being in another region.
 const FAR: Duration = Duration::from_millis(30);
 /// How long a fill waits for a member of its own zone to connect.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;
 /// The bounds of the pause between two queries, which grows with the wait.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long a session's large keys may make no progress. One may wait for another peer's copy, and then be decoded.
-const ARRIVAL_STALL: Duration = Duration::from_secs(300);
+const ARRIVAL_STALL: Duration = SYNC_STALL_TIMEOUT.saturating_mul(5);
 
 /// Asks a peer what a session with it would have to wait for.
 #[derive(Debug, Serialize, Deserialize)]
@@ -280,7 +280,7 @@ impl SyncService {
 
     pub(super) async fn query(&self, link: &Peer) -> Result<TurnReply, PeerError> {
         let query = TurnQuery { is_large: self.is_large(), is_copying: self.is_copying() };
-        query.send(link, STEP_TIMEOUT).await
+        query.send(link, SYNC_STALL_TIMEOUT).await
     }
 
     /// Returns a number that rises while peers are being filled, also by other nodes.

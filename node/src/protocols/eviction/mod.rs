@@ -3,7 +3,6 @@
 mod task;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::ActorId;
@@ -13,13 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use super::anti_entropy::SyncService;
 use super::progress::ProgressService;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::base::worker;
 use crate::protocols::peers::{Jobs, Peers, Rpc, Serve, VERSION_5, actor_of};
 use crate::replica::Replica;
 use crate::replica::store::{Hint, HotKeys};
 pub(crate) use task::EvictionHost;
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports reads to another owner, which replies with the positions of the keys that it wants.
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,7 +78,7 @@ impl EvictionService {
             let peer = peer.clone();
             self.jobs.spawn(&self.peers, EvictionJob::SendHints(actor_of(&peer)), async move {
                 let hints = ReadHints(owned);
-                let lacking = hints.send(&peer, REQUEST_TIMEOUT).await.unwrap_or_default();
+                let lacking = hints.send(&peer, REPLY_TIMEOUT).await.unwrap_or_default();
                 let lacking = lacking.into_iter().take(hints.0.len());
                 for key in lacking.filter_map(|at| service.replica.store.hinted_key(at)) {
                     service.replica.fanout.offer_to(peer.node(), &key);

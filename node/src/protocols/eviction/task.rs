@@ -10,6 +10,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep};
 
 use super::{EvictionJob, EvictionService};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::anti_entropy::Thoroughness;
 use crate::protocols::peers::actor_of;
 use crate::protocols::progress::PollReason;
@@ -21,9 +22,8 @@ const IDLE_TICK: Duration = Duration::from_millis(500);
 /// Writers that are asked for confirmations in one round, on average.
 const WRITERS_PER_TICK: usize = 16;
 /// An owner lags while its confirmed time is more than `LAG_MS` behind. It is repaired after lagging for
-/// `LAG_TIMEOUT`.
+/// `SILENCE_LIMIT`.
 const LAG_MS: u64 = 2_000;
-const LAG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum time after a sync session with a peer before this task starts another one.
 const SESSION_PAUSE: Duration = Duration::from_secs(3);
 
@@ -109,7 +109,8 @@ impl EvictionService {
             if watched.synced.is_some_and(|synced| now - synced < SESSION_PAUSE) {
                 continue;
             }
-            let care = if now - watched.kept_up > LAG_TIMEOUT || self.replica.progress().needs_repair(owner) {
+            let care = if now - watched.kept_up > SILENCE_LIMIT || self.replica.progress().needs_repair(owner)
+            {
                 Thoroughness::Everything
             } else if self.replica.progress().owes_purge(owner)
                 || self.replica.store.is_comparison_due(owner, now)

@@ -167,7 +167,6 @@ impl ForwardedCommands {
     }
 
     /// Returns whether no owner has replied to some command.
-    #[cfg(feature = "redis")]
     pub(crate) fn lacks_replies(&self) -> bool {
         (0..self.commands.len())
             .any(|index| !matches!(self.answer(index), Some(ForwardedAnswer::Reply { .. })))

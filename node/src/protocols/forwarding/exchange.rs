@@ -10,12 +10,12 @@ use rumour_transport::Peer;
 use tokio::time::{Instant, sleep};
 
 use super::links::{Affinity, Link};
-use super::prober::{Prober, QUIET_LIMIT, SILENCE_LIMIT};
+use super::prober::{Prober, QUIET_LIMIT};
 use super::queue::{BatchResult, CommandBatch, Patience};
 use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Payload, SlotVisit};
+use crate::base::timeouts::{REPLY_TIMEOUT, SILENCE_LIMIT};
 use crate::base::traces::SpanKind;
 use crate::protocols::peers::{PeerError, Rpc};
-use crate::protocols::reads::ANSWER_TIMEOUT;
 
 /// An owner that owes a reply is probed once it has been late for this long.
 const PROBE_DELAY: Duration = Duration::from_millis(10);
@@ -59,7 +59,7 @@ impl ForwardingService {
         // The owner would return invalidated data otherwise.
         let has_invalidations = tokio::select! {
             biased;
-            has_all = self.invalidation.bring_up_to_date(peer, Instant::now() + ANSWER_TIMEOUT) => has_all,
+            has_all = self.invalidation.bring_up_to_date(peer, Instant::now() + REPLY_TIMEOUT) => has_all,
             () = prober.await_silence(quiet, patience.silent) => false,
         };
         if !has_invalidations {
@@ -68,7 +68,7 @@ impl ForwardingService {
 
         // An update that is reported as lost must be too old to begin.
         let timeouts = &self.replica.clock.timeouts;
-        let at_least = if batch.has_updates { timeouts.update_timeout } else { ANSWER_TIMEOUT };
+        let at_least = if batch.has_updates { timeouts.update_timeout } else { REPLY_TIMEOUT };
         let at_most = if batch.work.is_short() { at_least } else { timeouts.routed_timeout };
         batch.is_sent = true;
         let reply = tokio::select! {
@@ -138,7 +138,7 @@ impl ForwardingService {
             // Commands on the slots that this node holds may run here next, without asking anyone.
             if !held.is_empty() {
                 let updated = self.links.lock().updated_elsewhere(held, self.replica.incarnation, now);
-                Box::pin(self.await_updates(self.replica.incarnation, &updated, now + ANSWER_TIMEOUT)).await;
+                Box::pin(self.await_updates(self.replica.incarnation, &updated, now + REPLY_TIMEOUT)).await;
             }
         }
         batch.resolve(result);

@@ -33,6 +33,7 @@ use self::prober::{Prober, lag_limit};
 use self::queue::{Health, Patience};
 use super::invalidation::InvalidationService;
 use super::reads::ReadService;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::protocols::peers::Peers;
 use crate::replica::Replica;
 
@@ -42,16 +43,13 @@ pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };
 pub(crate) use payload::{INLINE_BYTES_LIMIT, KeepPayload, LARGE_BYTES, Payload, PayloadPart, UploadPart};
-pub(crate) use prober::{LAG_LIMIT, QUIET_LIMIT, SILENCE_LIMIT};
-#[cfg(feature = "redis")]
+pub(crate) use prober::QUIET_LIMIT;
 pub(crate) use queue::COMMANDS_LIMIT;
 pub(crate) use turns::TurnUse;
 
 /// How long an owner may keep updates waiting, besides two round trips. Its reply then arrives within the lag limit.
 pub(crate) const UPDATE_WAIT_LIMIT: Duration = Duration::from_millis(200);
 const _: () = assert!(UPDATE_WAIT_LIMIT.as_millis() < LAG_LIMIT.as_millis());
-/// How long an owner may take to confirm that it has replicated its updates, besides its lag limit.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of forwarding that all clients of a node share.
 pub(crate) struct ForwardingService {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::ForwardingService;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::state::limits::VALUE_BYTES_MAX;
 
@@ -26,8 +27,6 @@ const KEPT_BYTES_LIMIT: usize = 2 * VALUE_BYTES_MAX;
 /// How long a payload is kept after the latest request that names it.
 const KEPT_FOR: Duration = Duration::from_secs(20);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the transfer of a part may make no progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const NOT_KEPT: &str = "the payload is no longer kept";
 
 /// The incarnation that a payload comes from, and its number there.

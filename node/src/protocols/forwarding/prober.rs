@@ -9,15 +9,12 @@ use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::protocols::peers::{PeerError, Peers, Probe, Rpc};
 
 /// The time without a reply after which a peer is probed before it is sent writes.
-pub(crate) const QUIET_LIMIT: Duration = Duration::from_millis(500);
-/// How long a peer may be silent before its commands are given up.
-pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+pub(crate) const QUIET_LIMIT: Duration = LAG_LIMIT.saturating_mul(2);
 const _: () = assert!(QUIET_LIMIT.as_millis() < SILENCE_LIMIT.as_millis());
-/// How long a peer may take to reply or to acknowledge a write, besides three round trips.
-pub(crate) const LAG_LIMIT: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) fn lag_limit(peer: &Peer) -> Duration {

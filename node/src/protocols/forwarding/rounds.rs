@@ -11,11 +11,11 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::commands::{ForwardedAnswer, ForwardedCommands, Part};
-use super::prober::LAG_LIMIT;
 use super::queue::{CommandBatch, Health};
 use super::sender::LinkSender;
 use super::turns::{EarlierTurns, ForwardingTurn, TurnUse};
 use super::{ForwardingService, Site, SlotVisit, Work};
+use crate::base::timeouts::LAG_LIMIT;
 use crate::base::traces::Tracer;
 
 /// After this many rounds, or this much time, the client's node fetches the keys of the remaining commands.

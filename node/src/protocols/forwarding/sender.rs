@@ -10,8 +10,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::ForwardingService;
 use super::links::Link;
-use super::prober::{Prober, SILENCE_LIMIT};
+use super::prober::Prober;
 use super::queue::{CommandBatch, OwnerQueue, Patience};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::reads::gather;
 
 /// The pause before each probe of an owner that has failed.

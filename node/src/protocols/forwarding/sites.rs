@@ -7,8 +7,9 @@ use rumour_transport::Peer;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::prober::{LAG_LIMIT, Prober, SILENCE_LIMIT};
+use super::prober::Prober;
 use super::{ForwardingService, Site, SlotVisit};
+use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::protocols::reads::RECHECK_INTERVAL;
 
 /// A peer counts as unreachable once a probe has been unanswered for this long, besides three round trips. Requests then
@@ -28,7 +29,6 @@ impl ForwardingService {
     }
 
     /// Returns the incarnations of the connected members that leave a probe unanswered. Only the first call waits for them.
-    #[cfg(feature = "redis")]
     pub(crate) async fn silent_peers(&self) -> Vec<u64> {
         let check = async |peer: Peer| {
             let responds = self.prober(&peer).responds(super::QUIET_LIMIT, super::lag_limit(&peer)).await;

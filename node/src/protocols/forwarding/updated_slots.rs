@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::links::Affinity;
 use super::{
-    AwaitDelivery, AwaitReplication, ForwardingService, HasMerged, SPREAD_TIMEOUT, SlotVisit,
-    UNDECLARED_SLOT, lag_limit,
+    AwaitDelivery, AwaitReplication, ForwardingService, HasMerged, SlotVisit, UNDECLARED_SLOT, lag_limit,
 };
+use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, REPLY_TIMEOUT};
 use crate::cluster::slot::slot_of;
 use crate::protocols::peers::{Rpc, Serve};
-use crate::protocols::reads::{ANSWER_TIMEOUT, ForwardedUpdates, RECHECK_INTERVAL, Search};
+use crate::protocols::reads::{ForwardedUpdates, RECHECK_INTERVAL, Search};
 
 impl ForwardedUpdates for ForwardingService {
     fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
@@ -48,7 +48,7 @@ impl ForwardedUpdates for ForwardingService {
 impl ForwardingService {
     /// Waits until `site` has these updates. If that takes too long, later requests do not wait for them again.
     async fn await_or_give_up(&self, site: u64, updated: BTreeMap<u16, Affinity>) {
-        if !self.await_updates(site, &updated, Instant::now() + ANSWER_TIMEOUT).await {
+        if !self.await_updates(site, &updated, Instant::now() + REPLY_TIMEOUT).await {
             let mut links = self.links.lock();
             updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
         }
@@ -78,7 +78,7 @@ impl ForwardingService {
 
     /// Waits until the members that do not lag have received the earlier writes of a peer.
     pub(crate) async fn await_spread_from(&self, peer: &Peer) {
-        let _ = AwaitReplication.send(peer, SPREAD_TIMEOUT + lag_limit(peer)).await;
+        let _ = AwaitReplication.send(peer, QUICK_REPLY_TIMEOUT + lag_limit(peer)).await;
     }
 
     /// Waits until a primary has the updates that other owners have made to the visited slots. Their barriers do not
@@ -132,7 +132,7 @@ impl ForwardingService {
 
     async fn await_delivery(&self, site: u64, writer: u64) -> bool {
         let Some(peer) = self.peers.by_incarnation(writer) else { return false };
-        AwaitDelivery(site).send(&peer, ANSWER_TIMEOUT).await.unwrap_or(false)
+        AwaitDelivery(site).send(&peer, REPLY_TIMEOUT).await.unwrap_or(false)
     }
 
     async fn await_merged(&self, site: u64, writer: u64, written: Hlc) {

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::base::consistency::{Consistency, Tally};
 use crate::base::fault_points::Limit;
+use crate::base::timeouts::{BRIEF_WAIT, QUICK_REPLY_TIMEOUT, REPLY_TIMEOUT};
 use crate::cluster::configuration::ConfigProgress;
 use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::Replica;
@@ -30,10 +31,8 @@ use crate::replica::store::invalidations::{Invalidation, SendSchedule};
 
 /// Maximum number of invalidations per request. Few of them are patterns or prefixes.
 const INVALIDATIONS_PER_REQUEST: usize = 4096;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an invalidation that cannot succeed still waits, so that its error counts the owners that answer.
-const TALLY_PATIENCE: Duration = Duration::from_millis(50);
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+const TALLY_PATIENCE: Duration = BRIEF_WAIT;
 /// Delay before retrying a peer that did not acknowledge its invalidations.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
 
@@ -161,7 +160,7 @@ impl InvalidationService {
     pub(crate) async fn flush_invalidations(&self) {
         let mut peers = self.peers.met();
         peers.retain(|peer| self.peers.exchanges_data_with(peer));
-        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        let deadline = Instant::now() + QUICK_REPLY_TIMEOUT;
         join_all(
             peers.iter().map(|peer| self.peers.unless_silent(peer, self.bring_up_to_date(peer, deadline))),
         )
@@ -173,7 +172,7 @@ impl InvalidationService {
     #[cfg(feature = "tower")]
     pub(crate) async fn await_connected(&self) {
         let last = self.replica.store.invalidations().last();
-        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        let deadline = Instant::now() + QUICK_REPLY_TIMEOUT;
         self.replica.store.invalidations().mark_awaited(last);
         self.awaited_everywhere.fetch_max(last, SeqCst);
         self.replica.invalidated.notify_waiters();
@@ -246,7 +245,7 @@ impl InvalidationService {
         floors: Vec<Invalidation>,
     ) -> Result<InvalidationAck, PeerError> {
         let request = Invalidated { clock: self.replica.clock.send_time(), invalidations, floors };
-        let ack = request.transfer(peer, ANSWER_TIMEOUT).await?;
+        let ack = request.transfer(peer, REPLY_TIMEOUT).await?;
         self.replica.follow(ack.clock, Stamp::ZERO);
         self.replica.reported(peer.info().incarnation, ack.progress, ack.clock);
         Ok(ack)

@@ -11,7 +11,6 @@ mod echoes;
 mod stored;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::RwLock;
@@ -19,6 +18,7 @@ use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::error::CacheError;
 pub(crate) use catalog::{Catalog, Library, Policy};
@@ -26,7 +26,6 @@ use catalog::{Refusal, Summary};
 #[cfg(feature = "scripts")]
 pub(crate) use {calls::Callee, catalog::Function};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of requests in one comparison. Two suffice unless the differences exceed a message.
 const ROUNDS_LIMIT: usize = 4;
 
@@ -86,7 +85,6 @@ impl LibraryService {
     }
 
     /// Returns the number of libraries, and of the functions in them.
-    #[cfg(feature = "redis")]
     pub(crate) fn count(&self) -> (usize, usize) {
         let catalog = &self.state.read().catalog;
         (catalog.libraries().count(), catalog.libraries().map(|(_, library)| library.functions.len()).sum())
@@ -149,7 +147,7 @@ impl LibraryService {
         for _ in 0..ROUNDS_LIMIT {
             let has = self.state.read().catalog.summary();
             let request = LibraryExchange { has, news, is_passed_on };
-            let reply = request.transfer(peer, REQUEST_TIMEOUT).await;
+            let reply = request.transfer(peer, REPLY_TIMEOUT).await;
             let (has_learned, theirs) =
                 match reply.and_then(|reply| Ok((self.accept(reply.news)?, reply.has))) {
                     Ok(step) => step,

@@ -7,13 +7,14 @@ use tokio::time::Instant;
 
 use super::LockService;
 use super::recover::LEADERLESS_LIMIT;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::lock_group::attendance::{Attendance, Change};
 use crate::cluster::lock_group::command::{Answer, Query};
 use crate::cluster::lock_group::{LockError, LockList, LockStatus, State, with_margin};
 use crate::cluster::placement::{Doubt, GroupRecord, Share, VOTERS_LIMIT};
 
 /// How long a listing waits for the leader. The command line waits five seconds for the admin port.
-const LIST_LIMIT: Duration = Duration::from_secs(3);
+const LIST_LIMIT: Duration = SILENCE_LIMIT;
 /// How long readiness waits for a promotion at most, in case the leader cannot reach this node.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(60);
 

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::messages::{Ask, Probed, Reply};
 use super::raft::{Failure, time_for};
 use super::{LockService, TICK, Target};
+use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::configuration::TooFewMembers;
 use crate::cluster::lock_group::client::InFlight;
 use crate::cluster::lock_group::command::{
@@ -21,7 +22,7 @@ use crate::cluster::lock_group::{LockError, voters, with_margin};
 use crate::cluster::placement::GroupRecord;
 
 /// How long a request waits for the group. It outlasts an election.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const PATIENCE: Duration = SLOW_REPLY_TIMEOUT;
 /// The first and the longest pause between attempts to reach a leader.
 const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 

@@ -8,11 +8,10 @@ use tokio::time::sleep;
 
 use super::{Peers, Probe, Rpc};
 use crate::base::lite::is_lite;
+use crate::base::timeouts::LAG_LIMIT;
 
 /// The wait before each probe. Even a request to a silent peer has this long to be sent.
 const PROBE_PAUSE: Duration = Duration::from_millis(50);
-/// How long a lite peer may take to answer a probe, besides three round trips.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Long enough for the owners to repair each other, and to remove the tombstones that a peer has held back.
 const BAN_TIME: Duration = Duration::from_secs(20);
 
@@ -28,7 +27,7 @@ impl Peers {
 
     async fn await_silence(&self, peer: &Peer) {
         let incarnation = peer.info().incarnation;
-        let patience = PROBE_TIMEOUT + 3 * peer.min_rtt();
+        let patience = LAG_LIMIT + 3 * peer.min_rtt();
         sleep(PROBE_PAUSE).await;
         while !self.silent.is_running(incarnation) && Probe.send(peer, patience).await.is_ok() {
             sleep(PROBE_PAUSE).await;

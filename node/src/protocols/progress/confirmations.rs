@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::ProgressService;
+use crate::base::timeouts::{BRIEF_WAIT, REPLY_TIMEOUT};
 use crate::protocols::peers::{Rpc, Serve, VERSION_5, actor_of, unavailable};
 use crate::replica::progress::Confirmed;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for each of its last acknowledgements and the replies to its last report.
-const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+const LAST_REPORT_TIMEOUT: Duration = BRIEF_WAIT.saturating_mul(6);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Asks a writer how far the other owners have its writes. Carries the sender's clock.
@@ -49,7 +49,7 @@ impl Rpc for LastConfirmation {
 impl ProgressService {
     pub(super) async fn ask_for_confirmations(self: Arc<Self>, writer: Peer) {
         let request = Confirm(self.replica.clock.send_time());
-        if let Ok(Confirmation { clock, confirmed }) = request.send(&writer, REQUEST_TIMEOUT).await
+        if let Ok(Confirmation { clock, confirmed }) = request.send(&writer, REPLY_TIMEOUT).await
             && let Ok(clock) = self.peers.advance_clock_past(clock)
         {
             self.replica.progress().handle_report(actor_of(&writer), &confirmed, clock);

@@ -3,7 +3,6 @@
 mod confirmations;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
@@ -11,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
 use crate::base::lite::is_lite;
+use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::placement::Lineage;
 use crate::protocols::invalidation::InvalidationService;
 use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, actor_of};
@@ -19,7 +19,6 @@ use crate::replica::progress::{DeliveryReport, DeliveryRequest, Layer, later};
 use crate::replica::store::Evictable;
 pub(crate) use confirmations::{Confirm, LastConfirmation};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many late reports in a row get a lite writer banned. The connection of a dead one times out sooner.
 const LATE_REPORTS_LIMIT: usize = 3;
 
@@ -44,7 +43,7 @@ impl Rpc for MergedRequest {
 
 impl MergedRequest {
     pub(crate) async fn ask(replica: &Replica, peer: &Peer) -> Result<(Hlc, Vec<Layer>), PeerError> {
-        Self(replica.merged_lineage(), replica.evictable()).send(peer, REQUEST_TIMEOUT).await
+        Self(replica.merged_lineage(), replica.evictable()).send(peer, SLOW_REPLY_TIMEOUT).await
     }
 }
 
@@ -94,17 +93,17 @@ impl ProgressService {
 
     async fn ask_for_report(self: Arc<Self>, writer: Peer, request: DeliveryRequest, slot_changes: u64) {
         if self.replica.store.invalidations().is_full() {
-            self.invalidation.bring_up_to_date(&writer, Instant::now() + REQUEST_TIMEOUT).await;
+            self.invalidation.bring_up_to_date(&writer, Instant::now() + SLOW_REPLY_TIMEOUT).await;
         }
         for _ in 0..LATE_REPORTS_LIMIT {
-            let retry_at = Instant::now() + REQUEST_TIMEOUT;
+            let retry_at = Instant::now() + SLOW_REPLY_TIMEOUT;
             let keeps_up = self.fetch_report(&writer, request.clone(), slot_changes).await;
             // A new connection is excused, and so is a large transfer while tombstones have room.
             let excused_at = writer.bulk_moved_at().filter(|_| !request.is_pressed).unwrap_or(writer.since());
             if keeps_up
                 || !is_lite(writer.info().incarnation)
                 || !writer.is_open()
-                || excused_at.elapsed() < REQUEST_TIMEOUT
+                || excused_at.elapsed() < SLOW_REPLY_TIMEOUT
             {
                 return;
             }
@@ -115,8 +114,8 @@ impl ProgressService {
 
     /// Returns whether the writer has answered in time, and has delivered all but its latest writes.
     async fn fetch_report(&self, writer: &Peer, request: DeliveryRequest, slot_changes: u64) -> bool {
-        let Ok(report) = request.send(writer, REQUEST_TIMEOUT).await else { return false };
-        let keeps_up = report.settled.at <= later(report.delivered.at, REQUEST_TIMEOUT);
+        let Ok(report) = request.send(writer, SLOW_REPLY_TIMEOUT).await else { return false };
+        let keeps_up = report.settled.at <= later(report.delivered.at, SLOW_REPLY_TIMEOUT);
         if let Ok(clock) = self.peers.advance_clock_past(report.clock) {
             self.replica.handle_delivery_report(actor_of(writer), request, slot_changes, report, clock);
         }

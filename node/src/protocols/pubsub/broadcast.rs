@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::log::{MessageBatch, Published};
 use super::senders::ReceiveProgress;
 use super::{Audience, PubSubService, PublishedMessage};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 
-const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size above which a batch yields to small requests, and times out only if it makes no progress.
 const BULK_BYTES: usize = 64 * 1024;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -24,7 +24,6 @@ const TICK: Duration = Duration::from_secs(1);
 /// The interval at which the expiries that are left to other nodes are checked.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// The size of the incomplete messages above which even notifications make their writers wait.
-#[cfg(feature = "redis")]
 const OPEN_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 
 /// Consecutive messages of one node. The reply has the number of receivers of each.
@@ -92,7 +91,6 @@ impl PubSubService {
     }
 
     /// Like [`settle`](Self::settle), for all messages that this node has submitted so far.
-    #[cfg(feature = "redis")]
     pub(crate) async fn settle_all(&self) {
         if let Some(end) = self.end_of_incomplete() {
             self.await_complete(end).await;
@@ -111,7 +109,6 @@ impl PubSubService {
     }
 
     /// Disconnects the subscribers of all nodes, because a failed primary may not have sent a message.
-    #[cfg(feature = "redis")]
     pub(crate) async fn announce_loss(self: &Arc<Self>) {
         let receipt = self.submit(PublishedMessage {
             audience: Audience::Loss,
@@ -122,7 +119,6 @@ impl PubSubService {
     }
 
     /// Returns whether callers that need no count must also [settle](Self::settle), to keep the queue bounded.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_congested(&self) -> bool {
         self.log.lock().open_bytes() > OPEN_BYTES_LIMIT
     }
@@ -217,9 +213,9 @@ impl PubSubService {
             messages: messages.iter().map(|published| PublishedMessage::clone(&published.message)).collect(),
         };
         let sent = if messages.iter().map(|it| it.message.bytes()).sum::<usize>() > BULK_BYTES {
-            request.transfer(peer, SEND_TIMEOUT).await
+            request.transfer(peer, STALL_TIMEOUT).await
         } else {
-            request.send(peer, SEND_TIMEOUT).await
+            request.send(peer, STALL_TIMEOUT).await
         };
         match sent {
             Ok(counts) => {
@@ -247,7 +243,7 @@ impl PubSubService {
         for peer in peers {
             let request = Received(progress.clone());
             // A peer that misses the report gets another one when it reconnects.
-            self.peers.spawn(async move { drop(request.send(&peer, SEND_TIMEOUT).await) });
+            self.peers.spawn(async move { drop(request.send(&peer, STALL_TIMEOUT).await) });
         }
     }
 

@@ -2,20 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-#[cfg(feature = "redis")]
-use std::time::Duration;
 
 use bytes::Bytes;
-#[cfg(feature = "redis")]
 use futures_util::future::join_all;
 use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use super::{PubSubService, Topic};
+use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
-
-#[cfg(feature = "redis")]
-const CENSUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks for names that have subscribers. The reply has each with its number of subscribers.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,11 +46,10 @@ impl PubSubService {
     }
 
     /// Counts at this node and at the members that answer in time.
-    #[cfg(feature = "redis")]
     pub(crate) async fn count_everywhere(&self, census: &Census) -> BTreeMap<Bytes, u64> {
         let peers = self.peers.met();
         let replies = join_all(
-            peers.iter().map(|peer| self.peers.unless_silent(peer, census.send(peer, CENSUS_TIMEOUT))),
+            peers.iter().map(|peer| self.peers.unless_silent(peer, census.send(peer, QUICK_REPLY_TIMEOUT))),
         )
         .await;
         let mut counts = self.count_here(census);

@@ -98,7 +98,6 @@ impl Kept {
     }
 
     /// Removes and returns the expiries of a whole key.
-    #[cfg(feature = "redis")]
     pub(super) fn take(&mut self, key: &[u8]) -> Vec<Signal> {
         let Some(signals) = self.signals.get_mut(key) else { return Vec::new() };
         let taken = signals.extract_if(.., |(signal, _)| *signal != Signal::FieldsExpired);

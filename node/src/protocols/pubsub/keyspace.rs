@@ -1,10 +1,8 @@
 //! Keyspace notifications: the setting that all nodes share, and the messages for an event.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-#[cfg(feature = "redis")]
 use futures_util::future::join_all;
 use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
@@ -13,9 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{Audience, PubSubService, PublishedMessage};
 use crate::base::database::{DATABASES, database_of, name_of};
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
-
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the messages for an event of a class, as far as the setting asks for them.
 pub(crate) fn notifications<'a>(
@@ -78,7 +75,6 @@ impl PubSubService {
     }
 
     /// Changes the setting here at once. The returned future ends when the connected members have it.
-    #[cfg(feature = "redis")]
     pub(crate) fn set_events(self: &Arc<Self>, events: KeyspaceEvents) -> impl Future<Output = ()> + use<> {
         let before = self.setting.lock().stamp;
         self.adopt(EventSetting { stamp: self.peers.replica.clock.mint(Some(before)), events });
@@ -97,7 +93,7 @@ impl PubSubService {
     async fn send_setting(&self, peer: &Peer) {
         let setting = *self.setting.lock();
         if setting.stamp > Stamp::ZERO
-            && let Err(error) = setting.send(peer, SPREAD_TIMEOUT).await
+            && let Err(error) = setting.send(peer, REPLY_TIMEOUT).await
         {
             tracing::debug!(peer = %peer.node(), %error, "a member did not accept notify-keyspace-events");
         }

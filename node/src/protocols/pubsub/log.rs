@@ -67,7 +67,6 @@ impl Log {
     }
 
     /// Returns the size of the messages that are not complete.
-    #[cfg(feature = "redis")]
     pub(super) fn open_bytes(&self) -> usize {
         self.open_bytes
     }

@@ -23,14 +23,11 @@ use super::routing::RoutingService;
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::protocols::peers::Peers;
 pub(crate) use backlog_limits::BacklogLimits;
-#[cfg(feature = "redis")]
 pub(crate) use broadcast::PublishReceipt;
 pub(crate) use broadcast::{Broadcast, Received};
 pub(crate) use census::Census;
 pub(crate) use keyspace::EventSetting;
-#[cfg(feature = "redis")]
 pub(crate) use keyspace::notifications;
-#[cfg(feature = "redis")]
 pub(crate) use subscribers::BacklogGauge;
 pub(crate) use subscribers::{
     Audience, Loss, PublishedMessage, Subscriber, SubscriberDelivery, Subscribers, Topic,

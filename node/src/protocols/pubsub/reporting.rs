@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use super::expiries::{Kept, Verdict, id_of};
 use super::keyspace::notifications;
 use super::{Audience, PubSubService, PublishedMessage};
-use crate::base::timeouts::FAILOVER_PATIENCE;
+use crate::base::timeouts::{FAILOVER_PATIENCE, SLOW_REPLY_TIMEOUT};
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::routing::Primary;
 use crate::replica::key_signals::Signal;
 
 /// The time within which all members notice a crash. Until then, the first to notice it finds a relay to the primary.
-const RELAY_PATIENCE: Duration = Duration::from_secs(5);
+const RELAY_PATIENCE: Duration = SLOW_REPLY_TIMEOUT;
 
 impl PubSubService {
     /// Publishes the expiries that the store has signalled, or keeps them for later.
@@ -27,7 +27,6 @@ impl PubSubService {
 
     /// Like [`submit_signals`](Self::submit_signals), after a command has written `keys`. Their expiries cannot be
     /// left to the primary, because they must precede the command's events.
-    #[cfg(feature = "redis")]
     pub(crate) fn submit_signals_before<'a>(self: &Arc<Self>, keys: impl Iterator<Item = &'a [u8]>) {
         let mut kept = self.kept.lock();
         self.submit_or_keep(&mut kept);

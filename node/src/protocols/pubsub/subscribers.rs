@@ -15,7 +15,6 @@ use crate::base::glob;
 use crate::replica::tracking::Inbox;
 
 /// The memory that the subscriptions of one subscriber may take, and the part of it besides each name.
-#[cfg(feature = "redis")]
 const NAMES_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 const NAME_OVERHEAD_BYTES: usize = 256;
 /// The memory that a message takes besides its channel and its payload.
@@ -114,11 +113,9 @@ impl Mailbox {
 }
 
 /// Shows the size of the messages that wait for a subscriber.
-#[cfg(feature = "redis")]
 #[derive(Debug, Default)]
 pub(crate) struct BacklogGauge(std::sync::Weak<Mailbox>);
 
-#[cfg(feature = "redis")]
 impl BacklogGauge {
     pub(crate) fn bytes(&self) -> usize {
         self.0.upgrade().map_or(0, |mailbox| mailbox.backlog.lock().bytes)
@@ -197,19 +194,16 @@ impl Subscribers {
         count
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn limits(&self) -> BacklogLimits {
         self.table.read().limits
     }
 
     /// Sets the limits of all subscribers, including the present ones.
-    #[cfg(feature = "redis")]
     pub(crate) fn set_limits(&self, limits: BacklogLimits) {
         self.table.write().limits = limits;
     }
 
     /// Returns how many subscribers would receive a message.
-    #[cfg(feature = "redis")]
     pub(crate) fn count_receivers(&self, message: &PublishedMessage) -> usize {
         let mut count = 0;
         self.table.read().for_each_receiver(message, |_, _| count += 1);
@@ -226,7 +220,6 @@ impl Subscribers {
     }
 
     /// Returns the number of names that have a subscriber.
-    #[cfg(feature = "redis")]
     pub(crate) fn count_names(&self, topic: Topic) -> usize {
         self.table.read().names[topic as usize].len()
     }
@@ -284,12 +277,10 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    #[cfg(feature = "redis")]
     pub(crate) fn gauge(&self) -> BacklogGauge {
         BacklogGauge(Arc::downgrade(&self.mailbox))
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn has_room_for<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         self.names_bytes + names.map(|name| name.len() + NAME_OVERHEAD_BYTES).sum::<usize>()
             <= NAMES_BYTES_LIMIT

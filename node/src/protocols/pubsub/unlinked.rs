@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use super::PubSubService;
 use super::senders::ReceiveProgress;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Rpc, Serve, VERSION_6};
 
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks how far the receiver has received the messages of these incarnations.
 #[derive(Debug, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ impl PubSubService {
         let query = ReceivedQuery(unlinked.iter().map(|peer| peer.incarnation).collect());
         let service = self.clone();
         self.peers.spawn(async move {
-            if let Ok(progress) = query.send(&witness, QUERY_TIMEOUT).await {
+            if let Ok(progress) = query.send(&witness, SILENCE_LIMIT).await {
                 service.compare_progress(progress);
             }
         });

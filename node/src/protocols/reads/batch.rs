@@ -13,9 +13,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::request::LargeKeys;
-use super::{
-    ANSWER_TIMEOUT, Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted, is_transferring,
-};
+use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted, is_transferring};
+use crate::base::timeouts::{BRIEF_WAIT, REPLY_TIMEOUT};
 use crate::protocols::peers::PeerError;
 
 /// Number of in-flight requests to a peer at which further reads are queued.
@@ -25,7 +24,7 @@ const IN_FLIGHT_LIMIT: usize = 2;
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Timeout of a batch, in addition to three round trips. After it, the reads are sent individually, because a
 /// large value for one of them may be delaying the rest.
-const BATCH_TIMEOUT: Duration = Duration::from_millis(100);
+const BATCH_TIMEOUT: Duration = BRIEF_WAIT.saturating_mul(2);
 /// Maximum number of times that a growing batch waits for the other tasks.
 const GATHER_YIELDS: usize = 4;
 
@@ -131,8 +130,8 @@ impl ReadService {
         mut deadline: Instant,
     ) -> Result<(), PeerError> {
         // The transfer of another key may have used up the time. Callers enforce absolute deadlines themselves.
-        if given.held.iter().any(|answer| answer.lag.is_some()) && is_transferring(peer, ANSWER_TIMEOUT) {
-            deadline = deadline.max(Instant::now() + ANSWER_TIMEOUT);
+        if given.held.iter().any(|answer| answer.lag.is_some()) && is_transferring(peer, REPLY_TIMEOUT) {
+            deadline = deadline.max(Instant::now() + REPLY_TIMEOUT);
         }
         let answers = || keys.iter().zip(&given.held);
         // Each read waits by itself, so that a large key does not delay the rest of its batch.

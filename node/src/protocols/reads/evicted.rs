@@ -15,6 +15,7 @@ use super::{
     Fetched, Given, Intent, KeyAnswer, RECHECK_INTERVAL, ReadKey, ReadKeys, ReadService, TRANSFER_GRACE,
     Wanted, is_transferring,
 };
+use crate::base::timeouts::{LAG_LIMIT, QUICK_REPLY_TIMEOUT};
 use crate::cluster::gossip::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::protocols::peers::{Probe, Rpc, actor_of};
@@ -23,10 +24,9 @@ use crate::replica::progress::{OwnerCopy, RecallAnswers, RecallVerdict};
 
 /// How long a suspect owner may take to answer, in addition to three round trips. A plain read waits no longer for
 /// any owner, because a miss does no harm.
-pub(super) const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const OWNER_TIMEOUT: Duration = LAG_LIMIT;
 /// How long confirmations may take to show that a copy is current, in addition to six round trips.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const CONFIRMATION_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(3);
 
 type Answers = SmallVec<[(ActorId, KeyAnswer); 2]>;
 
@@ -249,7 +249,7 @@ impl ReadService {
     /// Waits until a peer answers a probe, or is disconnected.
     pub(super) async fn await_probe(&self, incarnation: u64) {
         while let Some(peer) = self.peers.by_incarnation(incarnation)
-            && Probe.send(&peer, PROBE_TIMEOUT).await.is_err()
+            && Probe.send(&peer, QUICK_REPLY_TIMEOUT).await.is_err()
         {
             sleep(RECHECK_INTERVAL).await;
         }

@@ -13,13 +13,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
 use super::{Fetched, Intent, RECHECK_INTERVAL, ReadKey, ReadService, TRANSFER_GRACE, Wanted};
+use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SLOW_REPLY_TIMEOUT};
 use crate::replica::tracking::Notices;
 
 /// How long a fetch may take, over all peers, unless large keys are arriving.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = SLOW_REPLY_TIMEOUT;
 /// How long a fetch waits for this node to catch up if no other node answers. Catching up is quick in a new
 /// cluster.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = QUICK_REPLY_TIMEOUT;
 /// The purpose of a fetch.
 type Need = (Wanted, Intent);
 /// Fetches in flight, by their keys' hashes. Requests with the same key and need wait for the same answer.

@@ -52,7 +52,6 @@ use crate::replica::Replica;
 
 pub(super) use batch::gather;
 pub(crate) use export::ExportRequest;
-#[cfg(feature = "redis")]
 pub(crate) use export::{ExportPage, KeyCopy};
 pub(crate) use keys::{ReadKey, ReadKeys};
 pub(crate) use messages::{
@@ -68,8 +67,6 @@ pub(crate) use transfers::TransferQuery;
 
 /// Maximum number of keys in one request.
 pub(super) const KEYS_LIMIT: usize = 1024;
-/// How long a peer may take to answer.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an operation may exceed its deadline while its large keys [make progress](transfers).
 const TRANSFER_GRACE: Duration = Duration::from_secs(3600);
 /// Delay before a check or a request is repeated.

@@ -12,9 +12,9 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    ANSWER_TIMEOUT, Fetched, Given, RECHECK_INTERVAL, ReadKey, ReadService, TRANSFER_GRACE, Wanted,
-    is_transferring,
+    Fetched, Given, RECHECK_INTERVAL, ReadKey, ReadService, TRANSFER_GRACE, Wanted, is_transferring,
 };
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::gossip::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::protocols::reads::search::{KeySources, Search};
@@ -77,7 +77,7 @@ impl ReadService {
     ) -> Vec<(Bytes, bool)> {
         let limit = deadline + TRANSFER_GRACE;
         let has_transfer = |node: &NodeId| {
-            self.peers.by_name(node).is_some_and(|peer| is_transferring(&peer, ANSWER_TIMEOUT))
+            self.peers.by_name(node).is_some_and(|peer| is_transferring(&peer, REPLY_TIMEOUT))
         };
         let mut asked_nodes = SmallVec::<[NodeId; 2]>::new();
         let mut asking = FuturesUnordered::new();

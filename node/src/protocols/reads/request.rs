@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout};
 use super::positions::Lag;
 use super::transfers::await_read_stall;
 use super::{
-    ANSWER_TIMEOUT, KEYS_LIMIT, PositionsReply, PositionsRequest, ReadKey, ReadReply, ReadRequest,
-    ReadService, ReplierKeyState, RequestedKey, Wanted,
+    KEYS_LIMIT, PositionsReply, PositionsRequest, ReadKey, ReadReply, ReadRequest, ReadService,
+    ReplierKeyState, RequestedKey, Wanted,
 };
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::configuration::ConfigProgress;
 use crate::protocols::peers::{PeerError, actor_of};
 use crate::replica::progress::Doubt;
@@ -72,7 +73,7 @@ async fn unless_stalled<R>(
         return call.await;
     }
     let now = Instant::now();
-    let late_at = deadline.min(now + ANSWER_TIMEOUT);
+    let late_at = deadline.min(now + REPLY_TIMEOUT);
     if let Ok(reply) = timeout((late_at - now) / 4, &mut call).await {
         return reply;
     }
@@ -129,7 +130,7 @@ impl ReadService {
             let first = given.held.len();
             match self.take_reply(read, open, &mut given) {
                 // The reply has aged while it waited for large keys. Those have arrived, so the next one is quick.
-                Err(_) if taken > ANSWER_TIMEOUT && std::mem::take(&mut may_repeat) => continue,
+                Err(_) if taken > REPLY_TIMEOUT && std::mem::take(&mut may_repeat) => continue,
                 outcome => outcome?,
             }
             for (index, positions) in positions {

@@ -11,11 +11,12 @@ use tokio::time::timeout;
 
 use super::positions::Positions;
 use super::{
-    ANSWER_TIMEOUT, KEYS_LIMIT, PositionsReply, PositionsRequest, ReadReply, ReadRequest, ReadService,
-    ReplierKeyState, RequestedKey, Wanted,
+    KEYS_LIMIT, PositionsReply, PositionsRequest, ReadReply, ReadRequest, ReadService, ReplierKeyState,
+    RequestedKey, Wanted,
 };
 use crate::base::fault_points::Limit;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Serve, unavailable};
@@ -75,7 +76,7 @@ pub(super) async fn await_units(
     keys: &[&[u8]],
     peer: &PeerInfo,
 ) -> Result<(), &'static str> {
-    let delivered = timeout(ANSWER_TIMEOUT, replica.await_units_of(keys, &peer.node)).await;
+    let delivered = timeout(REPLY_TIMEOUT, replica.await_units_of(keys, &peer.node)).await;
     delivered.map_err(|_| "a transaction on the keys was not replicated in time")
 }
 

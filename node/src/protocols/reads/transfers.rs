@@ -14,7 +14,8 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{ANSWER_TIMEOUT, KEYS_LIMIT, ReadKey, ReadService, TRANSFER_GRACE, is_transferring};
+use super::{KEYS_LIMIT, ReadKey, ReadService, TRANSFER_GRACE, is_transferring};
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::config::Tuning;
 use crate::replica::outbox::AckTracker;
@@ -55,7 +56,7 @@ impl Rpc for TransferQuery {
 /// Completes when a read request should be given up: at `late_at` or later, once no large message makes progress.
 /// Only large keys are awaited beyond `deadline`.
 pub(super) async fn await_read_stall(peer: &Peer, keys: &[&ReadKey], late_at: Instant, deadline: Instant) {
-    let is_moving = || is_transferring(peer, ANSWER_TIMEOUT);
+    let is_moving = || is_transferring(peer, REPLY_TIMEOUT);
     while !is_moving() {
         if Instant::now() >= late_at {
             return;

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::base::timeouts::SYNC_STALL_TIMEOUT;
+
 /// The timeout only ends a channel whose receiver hangs. The connection's idle timeout detects a
 /// peer or a link that has stopped.
-pub(super) const HUNG_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const HUNG_TIMEOUT: Duration = SYNC_STALL_TIMEOUT.saturating_mul(10);
 
 /// Tracks the frames that were sent and not yet answered.
 #[derive(Debug, Default)]

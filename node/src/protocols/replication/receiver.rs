@@ -18,6 +18,7 @@ use super::reassembly::{Incoming, JoinError};
 use crate::base::execution_lock::ExecutionLock;
 use crate::base::fault_points::FaultPoint;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::base::traces::SpanKind;
 use crate::cluster::gossip::MemberState;
 use crate::replica::Replica;
@@ -26,7 +27,7 @@ use crate::replica::outbox::BatchId;
 /// The age above which a frame's clock is renewed if possible. A removal of tombstones makes no younger frame stale.
 const RENEWAL_AGE_MS: u64 = 2_000;
 /// How long an offered key waits for the copy that another peer is sending. The channel's later writes wait too.
-const OTHER_COPY_PATIENCE: Duration = Duration::from_secs(1);
+const OTHER_COPY_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;
 
 struct Channel<'a> {
     replica: &'a Replica,

@@ -125,7 +125,6 @@ impl RoutingService {
     }
 
     /// Waits for the end of a pause after the one that ended at `resumed_ms`.
-    #[cfg(feature = "redis")]
     pub(crate) async fn await_pause(&self, resumed_ms: u64) {
         loop {
             let resumed = self.disruptions.resumed.notified();

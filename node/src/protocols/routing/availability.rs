@@ -11,11 +11,11 @@ use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{HOLD_LIMIT, Mandate, Primary, RoutingService, SILENCE_LIMIT};
+use super::{HOLD_LIMIT, Mandate, Primary, RoutingService};
 use crate::base::lite::is_lite;
 use crate::base::route::Route;
+use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::cluster::slot::SLOTS;
-use crate::protocols::forwarding::LAG_LIMIT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::protocols::reads::is_transferring;
 use crate::replica::error::NotReady;

@@ -15,8 +15,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::jobs::REPLICATION_LIMIT;
 use super::lag::Lags;
-use super::{HOLD_LIMIT, Mandate, RoutingService, SILENCE_LIMIT};
+use super::{HOLD_LIMIT, Mandate, RoutingService};
 use crate::base::partition::Partition;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::reads::is_transferring;
 
 /// The interval at which a write looks for a majority that includes members which lag.
@@ -42,7 +43,6 @@ impl BarrierState {
 impl RoutingService {
     /// Returns whether any key may show a change that the majority which this node asks for lacks, although no log
     /// holds that key.
-    #[cfg(feature = "redis")]
     #[inline]
     pub(crate) fn may_outrun_majority(&self) -> bool {
         let replica = &self.peers.replica;
@@ -55,7 +55,6 @@ impl RoutingService {
     }
 
     /// Waits until every write that this node has shown so far is in the logs, which the barrier waits for.
-    #[cfg(feature = "redis")]
     pub(crate) async fn await_logged(&self) {
         self.peers.replica.await_logged().await;
     }

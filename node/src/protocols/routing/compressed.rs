@@ -11,9 +11,10 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::RoutingService;
 use super::election::Announcement;
 use super::primaries::CandidacyExtension;
-use super::{RoutingService, SILENCE_LIMIT};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, malformed};
 
 const ZSTD_LEVEL: i32 = 1;

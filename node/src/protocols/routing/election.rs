@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::primaries::{Connection, Primaries, PrimaryCandidacy, Surroundings};
-use super::{RoutingService, SILENCE_LIMIT, poll_until};
+use super::{RoutingService, poll_until};
 use crate::base::lite::is_lite;
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::peers::{PeerError, unavailable};
 
@@ -100,7 +101,6 @@ impl RoutingService {
     }
 
     /// Waits for the replies to the jobs that this node has routed, before it closes its connections.
-    #[cfg(feature = "redis")]
     pub(crate) async fn await_routed(&self) {
         let peers = self.state.read().connected.clone();
         poll_until(Instant::now() + HANDOVER_LIMIT, || !peers.iter().any(|peer| self.links.awaits(peer)))

@@ -5,11 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestError, RequestRefused};
-#[cfg(feature = "redis")]
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-#[cfg(feature = "redis")]
 use super::MoveError;
 use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
@@ -43,7 +41,6 @@ impl Rpc for Heartbeat {
 
 impl RoutingService {
     /// Follows the primary. The cluster chooses and watches one from now on, even if it routes nothing.
-    #[cfg(feature = "redis")]
     pub(crate) fn watch_primary(self: &Arc<Self>) -> watch::Receiver<PrimaryView> {
         self.need_primary();
         self.publish_view();
@@ -75,7 +72,6 @@ impl RoutingService {
     }
 
     /// Begins to hand the role of the primary to the next member by name that is ready for it.
-    #[cfg(feature = "redis")]
     pub(crate) async fn move_primary(self: &Arc<Self>) -> Result<(), MoveError> {
         self.need_primary();
         self.refresh();

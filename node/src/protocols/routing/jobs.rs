@@ -16,8 +16,9 @@ use tokio::time::{Instant, timeout};
 
 use super::primaries::Choice;
 use super::receipts::{JobId, ReceiptQuery};
-use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
+use super::{Capability, RoutingService, TermGuard};
 use crate::base::consistency::Consistency;
+use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SILENCE_LIMIT, STALL_TIMEOUT, SYNC_STALL_TIMEOUT};
 use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, LARGE_BYTES, Payload, QUIET_LIMIT};
 use crate::protocols::peers::{Probe, Rpc, VERSION_5, malformed, unavailable};
 use crate::protocols::reads::is_transferring;
@@ -25,14 +26,14 @@ use crate::replica::Version;
 use crate::replica::waiters::Ticket;
 
 /// How long a request waits for a primary.
-pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const HOLD_LIMIT: Duration = STALL_TIMEOUT;
 /// How long a job waits for its recipient's claim. After that, its sender chooses a primary again.
-pub(crate) const CLAIM_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const CLAIM_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;
 /// How long a large write may wait for its replication, provided that this makes progress.
-pub(super) const REPLICATION_LIMIT: Duration = Duration::from_secs(600);
+pub(super) const REPLICATION_LIMIT: Duration = SYNC_STALL_TIMEOUT.saturating_mul(10);
 /// How long a node may take to fetch and relay commands that were not uploaded. They must begin before their sender
 /// gives up.
-const FETCH_LIMIT: Duration = Duration::from_secs(20);
+const FETCH_LIMIT: Duration = STALL_TIMEOUT.saturating_mul(2);
 const REQUESTS_IN_FLIGHT: usize = 32;
 const JOBS_LIMIT: usize = 256;
 /// The longest pause between two attempts to find a primary.
@@ -81,11 +82,9 @@ pub(crate) struct Job {
     pub(crate) is_relayed: bool,
     /// The incarnation of the client's node, unless the job was relayed.
     #[serde(skip)]
-    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "only Redis clients track keys"))]
     pub(crate) sender: Option<u64>,
     /// The time after which the sender may give up before a reply reaches it.
     #[serde(skip)]
-    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "only Redis commands take that long"))]
     pub(crate) deadline: Option<Instant>,
     #[serde(skip)]
     pub(crate) commands: Bytes,
@@ -194,7 +193,6 @@ impl RoutingService {
                     Primary::Here(TermGuard {
                         _term: state.term.clone(),
                         mandate,
-                        #[cfg(feature = "redis")]
                         has_all_slots: state.primaries.leads().is_all(),
                     })
                 } else {
@@ -210,12 +208,10 @@ impl RoutingService {
     }
 
     /// Returns whether [`primary_for`](Self::primary_for) would choose the peer `node`, if that is still connected.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_primary(&self, node: &NodeId, slot: u16, needed: Capability) -> bool {
         self.state.read().primaries.choose_for(slot, needed) == Choice::Other(node)
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn member(&self, node: &NodeId) -> Option<Peer> {
         self.peers.by_name(node)
     }

@@ -11,8 +11,8 @@ use futures_util::future::{join, join3};
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep_until};
 
-use super::{RoutingService, SILENCE_LIMIT};
-use crate::protocols::forwarding::LAG_LIMIT;
+use super::RoutingService;
+use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::protocols::peers::{Probe, Rpc};
 
 const TRIAL_INTERVAL: Duration = Duration::from_millis(100);

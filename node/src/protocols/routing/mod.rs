@@ -27,7 +27,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::anti_entropy::SyncService;
-use super::forwarding::{ForwardingService, SILENCE_LIMIT};
+use super::forwarding::ForwardingService;
 use super::invalidation::InvalidationService;
 use crate::protocols::peers::{Jobs, Peers};
 pub(crate) use availability::AvailabilityQuery;
@@ -40,7 +40,6 @@ pub(crate) use holders::AwaitHolders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };
-#[cfg(feature = "redis")]
 pub(crate) use primaries::MoveError;
 use primaries::Primaries;
 pub(crate) use primaries::{Heartbeat, Mandate};
@@ -56,7 +55,6 @@ pub(crate) struct TermGuard {
     /// Must be [confirmed](RoutingService::confirm) before a reply shows a write that is still being replicated.
     pub(crate) mandate: Mandate,
     /// Whether this node leads all slots, so that a batch need not ask for each.
-    #[cfg(feature = "redis")]
     pub(crate) has_all_slots: bool,
 }
 

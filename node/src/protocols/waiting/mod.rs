@@ -16,9 +16,9 @@ pub(crate) use self::roster::WaiterReport;
 use self::roster::{Host, Roster};
 pub(crate) use self::waiter::Waiter;
 use super::routing::{Primary, RoutingService};
+use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::slot::slot_of;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
-#[cfg(feature = "redis")]
 use crate::replica::waiters::{HOLD_STEP, hold_step};
 use crate::replica::waiters::{Queues, Ticket};
 
@@ -28,7 +28,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a waiter stays queued without a renewal.
 const LIFETIME: Duration = Duration::from_secs(5);
 /// How long a report may take, and how long a turn reserves keys, besides [`ROUND_TRIPS`].
-const PATIENCE: Duration = Duration::from_millis(500);
+const PATIENCE: Duration = LAG_LIMIT.saturating_mul(2);
 /// A call may follow another report, and an attempt may follow a barrier and a probe.
 const ROUND_TRIPS: u32 = 4;
 /// How long a stopping node keeps serving after it has handed out its last element.
@@ -95,7 +95,6 @@ impl WaitingService {
     }
 
     /// Waits until the turns that are open now have ended, but not for a waiter that is late.
-    #[cfg(feature = "redis")]
     pub(crate) async fn await_turns(&self) {
         let deadline = Instant::now() + PATIENCE / 2 + self.round_trips();
         let mut horizon = None;
@@ -107,14 +106,12 @@ impl WaitingService {
     }
 
     /// Returns whether a waiter that joins now is called within `timeout`, if there is an element.
-    #[cfg(feature = "redis")]
     pub(crate) fn calls_within(&self, timeout: Duration) -> bool {
         timeout >= HOLD_STEP + self.round_trips()
     }
 
     /// Returns the additional pause before a command returns to a primary that has held it. It is zero unless many
     /// waiters of this node are having their turns on one of its `keys`.
-    #[cfg(feature = "redis")]
     pub(crate) fn backoff<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Duration {
         let state = self.state.lock();
         let calls = keys.filter_map(|key| state.roster.recent_calls.get(key).copied()).max();

@@ -78,12 +78,10 @@ impl Member {
     }
 
     /// Returns whether a host has yet to answer.
-    #[cfg(any(test, feature = "redis"))]
     pub(super) fn is_joining(&self) -> bool {
         self.standings.values().any(|standing| *standing == Standing::Joining)
     }
 
-    #[cfg(feature = "redis")]
     pub(super) fn awaits_election(&self) -> bool {
         self.hosts.contains(&Host::Undecided)
     }

@@ -58,7 +58,6 @@ impl Waiter {
     }
 
     /// Records that the waiter has not looked at its keys, so that their primaries call it if they have elements.
-    #[cfg(feature = "redis")]
     pub(crate) fn forget_versions(&self) {
         if let Some(member) = self.service.state.lock().roster.members.get_mut(&self.number) {
             member.wait.sources.iter_mut().for_each(|(_, seen)| *seen = 0);
@@ -76,7 +75,6 @@ impl Waiter {
     }
 
     /// Waits until the primaries have answered [`join`](Self::join), or there is a reason for an attempt.
-    #[cfg(feature = "redis")]
     pub(crate) async fn await_joined(&self, deadline: Option<Instant>) {
         let is = |test: fn(&super::roster::Member) -> bool| {
             self.service
@@ -101,7 +99,6 @@ impl Waiter {
     }
 
     /// Returns whether the node hands out elements to this waiter now.
-    #[cfg(feature = "redis")]
     pub(crate) fn may_attempt(&self) -> bool {
         self.resumes_at(Instant::now()).is_none()
     }

@@ -77,13 +77,11 @@ fn take_id(from: &mut &[u8]) -> StreamId {
 }
 
 impl Cursor {
-    #[cfg(feature = "redis")]
     pub(crate) fn new(start: StreamId, entries_read: Option<u64>) -> Self {
         Self { last_id: start, entries_read, start, resume: start, ..Self::default() }
     }
 
     /// Makes all entries after `start` undelivered, and no others.
-    #[cfg(feature = "redis")]
     pub(crate) fn move_to(&mut self, start: StreamId, entries_read: Option<u64>) {
         let generation = self.generation.saturating_add(1);
         let basis = std::mem::take(&mut self.basis);
@@ -95,7 +93,6 @@ impl Cursor {
     }
 
     /// Skips the entries up to `id`, if that is ahead.
-    #[cfg(feature = "redis")]
     pub(crate) fn skip_to(&mut self, id: StreamId) {
         if id > self.last_id {
             self.last_id = id;
@@ -117,7 +114,6 @@ impl Cursor {
     }
 
     /// Records the delivery of the first undelivered entry.
-    #[cfg(feature = "redis")]
     pub(crate) fn advance(&mut self, position: WriterPosition) {
         self.resume = position.id;
         self.last_id = self.last_id.max(position.id);
@@ -139,14 +135,12 @@ impl Cursor {
     }
 
     /// Records that no entry is undelivered.
-    #[cfg(feature = "redis")]
     pub(crate) fn note_exhausted(&mut self) {
         self.has_changed |= self.resume != self.last_id;
         self.resume = self.last_id;
     }
 
     /// Returns an ID for a single cursor that skips no undelivered entry.
-    #[cfg(feature = "redis")]
     pub(crate) fn single_id(&self, stream: Stream<'_>) -> StreamId {
         let first = self.undelivered(stream).next().map(StreamId::of).filter(|first| *first <= self.last_id);
         let Some(first) = first else { return self.last_id };

@@ -6,11 +6,9 @@
 use rumour_crdt::{ActorId, Element, Hlc, Stamp, varint};
 
 use super::{Cursor, Group, Part};
-#[cfg(feature = "redis")]
 use super::{Name, Names};
 
 /// The number of deferred cursors at which all are dropped. Those whose writes a crash has lost would stay forever.
-#[cfg(feature = "redis")]
 const DEFERRED_LIMIT: usize = 8;
 
 impl<'a> Group<'a> {
@@ -20,14 +18,12 @@ impl<'a> Group<'a> {
     }
 
     /// Returns the deferred cursors that the next writer removes.
-    #[cfg(feature = "redis")]
     pub(crate) fn spent_cursors(&self) -> Vec<Element<'a>> {
         let is_full = self.elements(Part::Deferred).count() >= DEFERRED_LIMIT;
         self.elements(Part::Deferred).filter(|stored| is_full || self.resume(*stored).is_some()).collect()
     }
 
     /// Returns the elements that the next writer puts, in order, to defer cursors of the group `name`.
-    #[cfg(feature = "redis")]
     pub(crate) fn cursors_to_defer(&self, name: &[u8]) -> Vec<(Name, Vec<u8>)> {
         let Some(stored) = self.stream.group_element(&Names::cursor(name)) else { return Vec::new() };
         let concurrent = self.stream.concurrent_puts(stored).unwrap_or_default();

@@ -15,7 +15,6 @@ mod basis;
 mod cursor;
 mod deferred;
 mod names;
-#[cfg(feature = "redis")]
 mod queries;
 mod records;
 #[cfg(all(test, feature = "redis"))]
@@ -26,9 +25,7 @@ use std::iter::once;
 use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
 pub(crate) use self::cursor::Cursor;
-#[cfg(feature = "redis")]
 pub(crate) use self::cursor::WriterPosition;
-#[cfg(feature = "redis")]
 pub(crate) use self::names::Name;
 pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
 pub(crate) use self::records::{Consumer, Pending};

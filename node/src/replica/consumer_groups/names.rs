@@ -1,6 +1,5 @@
 //! The names of a group's elements. They are replicated and saved, so they must stay readable.
 
-#[cfg(feature = "redis")]
 use rumour_crdt::ActorId;
 use rumour_crdt::{Stream, StreamId};
 use smallvec::SmallVec;
@@ -75,7 +74,6 @@ impl Names {
         self.extend(part, &[id.ms, id.seq])
     }
 
-    #[cfg(feature = "redis")]
     pub(super) fn deferred(self, author: ActorId) -> Name {
         self.extend(Part::Deferred, &[author.get()])
     }

@@ -44,7 +44,6 @@ pub(crate) struct Rules {
     /// Whether any namespace expires keys after idleness.
     slides: bool,
     /// Whether any namespace routes commands to a primary.
-    #[cfg(feature = "redis")]
     routes: bool,
 }
 
@@ -151,7 +150,6 @@ impl Rules {
         let [loads, cascades] = [|keys: KeyRules| keys.loads, |keys: KeyRules| keys.cascades]
             .map(|does| all().any(|rule| does(rule.keys)));
         let slides = all().any(|rule| rule.keys.slides);
-        #[cfg(feature = "redis")]
         let routes = all().any(|rule| rule.route > Some(Route::Local));
         let built = Self {
             rules,
@@ -163,7 +161,6 @@ impl Rules {
             loads,
             cascades,
             slides,
-            #[cfg(feature = "redis")]
             routes,
         };
         Self { freed: before.map(|before| built.freed_since(before)).unwrap_or_default(), ..built }
@@ -268,7 +265,6 @@ impl Rules {
     }
 
     /// Returns whether any namespace routes commands to a primary.
-    #[cfg(feature = "redis")]
     pub(crate) fn routes_any(&self) -> bool {
         self.routes
     }

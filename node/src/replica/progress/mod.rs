@@ -63,7 +63,6 @@ pub(crate) use log::LogProgress;
 pub(crate) use marks::Mark;
 pub(crate) use merged_writes::Layer;
 pub(crate) use messages::{DeliveryReport, DeliveryRequest};
-#[cfg(feature = "redis")]
 pub(crate) use open_writes::LongWrite;
 pub(crate) use open_writes::{OpenWrite, OpenWrites};
 pub(crate) use watermarks::{CollectedKey, OwnerTable, Transfer, later};

@@ -42,7 +42,6 @@ struct Check {
 pub(crate) struct OpenWrite<'a>(&'a AtomicUsize);
 
 /// A guard for a write that is stored long after its stamps were minted. It holds back only the time.
-#[cfg(feature = "redis")]
 #[derive(Debug)]
 pub(crate) struct LongWrite(Arc<Mutex<Vec<Hlc>>>, Hlc);
 
@@ -84,7 +83,6 @@ impl OpenWrites {
     }
 
     /// Opens a write whose stamps will all exceed `clock`.
-    #[cfg(feature = "redis")]
     pub(crate) fn begin_long(&self, clock: Hlc) -> LongWrite {
         self.long.lock().push(clock);
         LongWrite(self.long.clone(), clock)
@@ -131,7 +129,6 @@ impl Drop for OpenWrite<'_> {
     }
 }
 
-#[cfg(feature = "redis")]
 impl Drop for LongWrite {
     fn drop(&mut self) {
         let mut long = self.0.lock();

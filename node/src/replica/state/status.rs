@@ -48,7 +48,6 @@ impl StatusSource {
     }
 
     /// Records that the Sentinel port is listening.
-    #[cfg(feature = "redis")]
     pub(crate) fn set_sentinel_address(&self, at: SocketAddr) {
         *self.sentinel.lock() = Some(at);
     }

@@ -20,13 +20,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Replica;
+use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::replica::outbox::AckTracker;
 use crate::replica::snapshot::protocol::LatestUnits;
 
 /// How long a reader waits for open writes that do not seem to concern its keys.
 const OPEN_WRITES_PATIENCE: Duration = Duration::from_millis(50);
 /// How long entries from a third node wait for the log of their writer, which may have crashed.
-const LOG_PATIENCE: Duration = Duration::from_secs(1);
+const LOG_PATIENCE: Duration = QUICK_REPLY_TIMEOUT;
 
 /// Writers, each with a time that its log must have reached.
 pub(crate) type LogTimes = BTreeMap<ActorId, Hlc>;

@@ -77,7 +77,6 @@ impl<'a> View<'a> {
     }
 
     /// Returns the length of the [text](Self::text), without decompressing it.
-    #[cfg(feature = "redis")]
     pub(crate) fn text_len(&self) -> Option<usize> {
         match self.held {
             Held::Register(register) => Some(register.value.len()),

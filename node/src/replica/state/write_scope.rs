@@ -56,10 +56,8 @@ struct ScopeState {
 }
 
 /// Restores a thread's buffering when it is dropped.
-#[cfg(any(test, feature = "redis"))]
 struct Unit<'a>(&'a Replica, Buffering);
 
-#[cfg(any(test, feature = "redis"))]
 impl Drop for Unit<'_> {
     fn drop(&mut self) {
         self.0.set_buffering(self.1);
@@ -232,7 +230,6 @@ impl Replica {
     }
 
     /// Calls `run`, whose writes each peer applies together.
-    #[cfg(any(test, feature = "redis"))]
     pub(crate) fn as_unit<R>(&self, run: impl FnOnce() -> R) -> R {
         let is_nested = self.with_scope(|scope| scope.buffering == Buffering::Unit);
         let _unit = (!is_nested).then(|| Unit(self, self.set_buffering(Buffering::Unit)));
@@ -275,7 +272,6 @@ impl Replica {
     }
 
     /// Drops `guard` once the writes that this thread has made are in the logs.
-    #[cfg(feature = "redis")]
     pub(crate) fn keep_until_logged(&self, guard: Box<dyn Any>) {
         self.with_scope(|scope| scope.guards.extend((scope.buffer.len() > 0).then_some(guard)));
     }

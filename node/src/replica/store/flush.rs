@@ -81,7 +81,6 @@ impl Store {
     /// Counts the keys of a database other than 0 that survive its flush, before the sweep has removed the rest.
     /// Reads only the slots with later writes. The sweep's tombstones have the very time of the flush, so another
     /// node's write with that time may be omitted until the sweep ends.
-    #[cfg(feature = "redis")]
     pub(crate) fn count_survivors(&self, database: u8, flush: Stamp) -> usize {
         let mut survivors = 0;
         for index in 0..SHARDS {

@@ -40,7 +40,6 @@ use parking_lot::Mutex;
 use rumour_crdt::{ActorId, DigestKey, Entry, Stamp, Unfreed};
 use rumour_transport::NodeId;
 
-#[cfg(feature = "redis")]
 use crate::base::database::DATABASES;
 use crate::base::env::Observer;
 use crate::base::fault_points::FaultPoints;
@@ -89,7 +88,6 @@ pub(crate) use removal::fence::{Evictable, ReplacedDots};
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::tombstone_collection::{Collected, CollectionRule, Pressure};
 pub(crate) use rollback::WriteOrigins;
-#[cfg(feature = "redis")]
 pub(crate) use scan::cursor_at;
 pub(crate) use scan::{CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, Tombstones, slots_of};
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
@@ -294,14 +292,12 @@ impl Store {
     }
 
     /// Returns the number of elements in a large collection, and at most 1 for any other key.
-    #[cfg(feature = "redis")]
     pub(crate) fn elements(&self, key: &[u8]) -> usize {
         let (slot, hash) = self.locate(key);
         self.shard(slot).slot(slot % SLOTS_PER_SHARD).find(hash, key).map_or(0, Record::elements)
     }
 
     /// Returns the heap usage of a key's record in bytes.
-    #[cfg(feature = "redis")]
     pub(crate) fn record_bytes(&self, key: &[u8]) -> Option<usize> {
         let (slot, hash) = self.locate(key);
         self.shard(slot).slot(slot % SLOTS_PER_SHARD).find(hash, key).map(Record::heap_bytes)
@@ -343,7 +339,6 @@ impl Store {
     }
 
     /// How many keys have a value in each database, and how many of those expire.
-    #[cfg(feature = "redis")]
     pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
         let mut databases = [(0, 0); DATABASES as usize];
         for index in 0..SHARDS {
@@ -368,7 +363,6 @@ impl Store {
     }
 
     /// Returns the number of keys that have a value in one database.
-    #[cfg(feature = "redis")]
     pub(crate) fn database_len(&self, database: u8) -> usize {
         if let Some(live) = self.memory.live_if_one_database() {
             return if database == 0 { live } else { 0 };

@@ -17,7 +17,6 @@ pub(super) struct RecentEdits(OnceLock<Box<[AtomicU64]>>);
 
 impl Store {
     /// Records that this node's write with `stamp` was an edit.
-    #[cfg(feature = "redis")]
     pub(crate) fn note_edit(&self, key: &[u8], stamp: Stamp) {
         let buckets = self.edits.0.get_or_init(|| (0..BUCKETS).map(|_| AtomicU64::new(u64::MAX)).collect());
         buckets[self.edit_bucket(key)].store(stamp.seq, Relaxed);

@@ -3,7 +3,6 @@
 //! Pure state. If a listener cannot be notified precisely, it must drop everything, so it never misses a
 //! change.
 
-#[cfg(feature = "redis")]
 mod interference;
 pub(crate) mod near_copies;
 mod notices;
@@ -21,7 +20,6 @@ use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::database::{database_of, name_of};
-#[cfg(feature = "redis")]
 pub(crate) use interference::InterferenceWatch;
 pub use notices::Cause;
 pub(crate) use notices::{Changed, Notices, Reason};
@@ -219,7 +217,6 @@ impl ListenerGuard {
     }
 
     /// Returns whether the next change to `key` is still awaited.
-    #[cfg(feature = "redis")]
     pub(crate) fn tracks(&self, key: &[u8]) -> bool {
         self.keys.part(key).lock().keys.get(key).is_some_and(|ids| ids.contains(&self.id))
     }
@@ -240,7 +237,6 @@ impl ListenerGuard {
     }
 
     /// Replaces the listener's rules. Its tracked keys stay tracked.
-    #[cfg(feature = "redis")]
     pub(crate) fn change(
         &self,
         inbox: Arc<impl Recipient>,
@@ -296,13 +292,11 @@ impl TrackedKeys {
     }
 
     /// Registers a listener for every change at this node that it does not make itself.
-    #[cfg(feature = "redis")]
     pub(crate) fn listen_to_others(self: &Arc<Self>, inbox: Arc<Inbox>) -> ListenerGuard {
         self.add(Listener { skips_own: true, ..Listener::peer(inbox, vec![Bytes::new()]) })
     }
 
     /// Returns the number of keys that some listener tracks.
-    #[cfg(feature = "redis")]
     pub(crate) fn count(&self) -> usize {
         self.parts.iter().map(|part| part.lock().keys.len()).sum()
     }

@@ -164,7 +164,6 @@ impl Waiters {
     }
 
     /// Checks that the turns which had begun at the first call have ended. `horizon` must then be `None`.
-    #[cfg(feature = "redis")]
     pub(crate) fn follow_turns(self: &Arc<Self>, horizon: &mut Option<u64>) -> Result<(), HeldCommand> {
         self.admit(|queues| queues.follow_turns(horizon))
     }

@@ -281,7 +281,6 @@ impl Queues {
     }
 
     /// See [`Waiters::follow_turns`](super::Waiters::follow_turns).
-    #[cfg(feature = "redis")]
     pub(super) fn follow_turns(&self, horizon: &mut Option<u64>) -> Result<(), Hold> {
         let hold = Hold { key: None, spares: None, before: *horizon.get_or_insert(self.latest) + 1 };
         if self.is_lifted(&hold) { Ok(()) } else { Err(hold) }

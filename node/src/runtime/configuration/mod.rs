@@ -12,6 +12,7 @@ use rumour_transport::{NodeId, Peer, PeerInfo};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::agreement::Request;
 use crate::cluster::configuration::{ConfigOutcome, MoveOn, Standing};
 use crate::cluster::gossip::MemberState;
@@ -30,8 +31,7 @@ const TICKS_PER_ENQUIRY: u64 = 4;
 /// How long a node of another cluster stays connected.
 const FAREWELL: Duration = Duration::from_secs(1);
 /// How long founding waits for seeds that have not answered yet.
-const FOUNDING_TIMEOUT: Duration = Duration::from_secs(2);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const FOUNDING_TIMEOUT: Duration = REPLY_TIMEOUT;
 
 /// The reason for rejecting a peer from another cluster. Both nodes log it.
 const FOREIGN: &str = "it belongs to a separately founded cluster: the first node of each cluster was \
@@ -92,7 +92,7 @@ impl Runtime {
     pub(super) async fn meet(self: &Arc<Self>, peer: &Peer) -> Result<ConfigOutcome, PeerError> {
         self.services.admit(peer).await?;
         let standing = self.standing(peer.node(), peer.info().incarnation);
-        self.stands(peer, standing.send(peer, REQUEST_TIMEOUT).await?)
+        self.stands(peer, standing.send(peer, REPLY_TIMEOUT).await?)
     }
 
     /// Returns the standing to send to an incarnation of a peer. The clock is read last, so that every write
@@ -236,7 +236,7 @@ impl Runtime {
         for peer in peers {
             let runtime = self.clone();
             self.peers.spawn(async move {
-                if let Ok(asks) = AsksForAll.send(&peer, REQUEST_TIMEOUT).await {
+                if let Ok(asks) = AsksForAll.send(&peer, REPLY_TIMEOUT).await {
                     runtime.replica.cluster.lock().note_asks_for_all(peer.info().incarnation, asks);
                 }
             });
@@ -319,7 +319,7 @@ impl Runtime {
             let Some(peer) = self.peers.by_incarnation(request.to) else { continue };
             let runtime = self.clone();
             self.peers.spawn(async move {
-                let reply = request.send(&peer, REQUEST_TIMEOUT).await;
+                let reply = request.send(&peer, REPLY_TIMEOUT).await;
                 // An unanswered request is retried.
                 let Ok(reply) = reply else { return };
                 let now = Instant::now();
@@ -351,7 +351,7 @@ impl Runtime {
             let Some(peer) = self.peers.by_incarnation(elector.incarnation) else { continue };
             let runtime = self.clone();
             self.peers.spawn(async move {
-                let Ok(yes) = candidacy.send(&peer, REQUEST_TIMEOUT).await else { return };
+                let Ok(yes) = candidacy.send(&peer, REPLY_TIMEOUT).await else { return };
                 let now_ms = runtime.replica.clock.wall_ms();
                 let outcome =
                     runtime.replica.cluster.lock().consented(candidacy, elector.incarnation, yes, now_ms);

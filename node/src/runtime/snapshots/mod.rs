@@ -32,6 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Runtime;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::error::CacheError;
 use crate::replica::snapshot::protocol::{Reply, Request};
@@ -41,7 +42,7 @@ use crate::replica::snapshot::{
 };
 
 /// Timeout for a node's answer. It is longer than the timeout of the node's storage.
-const ANSWER_TIMEOUT: Duration = STORAGE_TIMEOUT.saturating_add(Duration::from_secs(10));
+const ANSWER_TIMEOUT: Duration = STORAGE_TIMEOUT.saturating_add(STALL_TIMEOUT);
 /// Time after which a node answers that it is still working.
 const POLL: Duration = Duration::from_secs(1);
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use rumour_transport::NodeId;
 use tokio::time::timeout;
 
-use super::start::STATE_TIMEOUT;
 use super::{Outcome, Party, ask};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::routing::Reign;
 use crate::replica::snapshot::protocol::{Reply, Request, State};
 use crate::replica::snapshot::{Manifest, REIGN_PART, SnapshotError, plan};
@@ -47,7 +47,7 @@ impl Runtime {
         let mut reigns = BTreeMap::new();
         for party in parties {
             let Some(State::Waits(Some(manifest))) = states.get(&party.node) else { continue };
-            match timeout(STATE_TIMEOUT, self.reign_of(party, manifest)).await {
+            match timeout(SILENCE_LIMIT, self.reign_of(party, manifest)).await {
                 Ok(Ok(reign)) => reigns.extend(reign.map(|reign| (&party.node, reign))),
                 _ => drop(states.insert(party.node.clone(), State::Undecided)),
             }

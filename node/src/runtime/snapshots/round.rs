@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::replica::progress::Transfer;
 use crate::replica::report::events::Event;
 use crate::replica::snapshot::protocol::{Reply, Request, Step};
@@ -15,7 +16,7 @@ use crate::replica::snapshot::{Manifest, SnapshotError, SnapshotId};
 use crate::runtime::Runtime;
 
 /// A leader that sends nothing for this long is asked whether the round goes on.
-const QUIET_LIMIT: Duration = Duration::from_secs(10);
+const QUIET_LIMIT: Duration = STALL_TIMEOUT;
 /// A connected leader that sends nothing for this long is assumed to have abandoned the round.
 const SILENCE_LIMIT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 /// How long a node that cannot write waits for the owners to receive its foreign copies.

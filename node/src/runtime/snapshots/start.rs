@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::load::Loading;
 use super::survivors::Merging;
 use super::{Outcome, Party, Snapshots, ask};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::gossip::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
 use crate::replica::error::NodeError;
@@ -26,7 +27,6 @@ use crate::replica::snapshot::{Manifest, RestoreOptions, Restored, SnapshotError
 use crate::runtime::Runtime;
 
 const TICK: Duration = Duration::from_millis(100);
-pub(super) const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two scans of the storage while waiting for members.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -329,7 +329,7 @@ impl Runtime {
     }
 
     async fn state_of(self: &Arc<Self>, party: &Party) -> State {
-        match timeout(STATE_TIMEOUT, self.call_participant(party, Request::State)).await {
+        match timeout(SILENCE_LIMIT, self.call_participant(party, Request::State)).await {
             Ok(Ok(Reply::State(state))) => state,
             _ => State::Undecided,
         }
@@ -343,7 +343,7 @@ impl Runtime {
         if has_shared_location || latest.awaited().contains(&party.node) {
             return None;
         }
-        match timeout(STATE_TIMEOUT, self.call_participant(party, Request::Predecessor)).await {
+        match timeout(SILENCE_LIMIT, self.call_participant(party, Request::Predecessor)).await {
             Ok(Ok(Reply::Predecessor(predecessor))) => predecessor,
             _ => None,
         }
@@ -482,7 +482,7 @@ impl Snapshots {
     async fn record_latest_of(&self, party: &Party) {
         let Some(peer) = &party.peer else { return };
         if let Ok(Ok(Reply::Latest(Some(began_ms)))) =
-            timeout(STATE_TIMEOUT, ask(peer, &Request::Latest)).await
+            timeout(SILENCE_LIMIT, ask(peer, &Request::Latest)).await
         {
             self.start.lock().barrier.handle_report(&party.node, began_ms);
         }

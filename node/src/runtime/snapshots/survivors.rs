@@ -11,8 +11,8 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::{Instant, timeout};
 
-use super::start::STATE_TIMEOUT;
 use super::{Outcome, Party, Snapshots};
+use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::Transfer;
 use crate::replica::report::events::Event;
@@ -102,7 +102,7 @@ impl Runtime {
 
     /// Returns whether a party may have all writes from before a snapshot, or `None` if it does not answer.
     async fn has_data_of(self: &Arc<Self>, party: &Party, manifest: &Manifest) -> Option<bool> {
-        match timeout(STATE_TIMEOUT, self.call_participant(party, Request::CompleteUntil)).await {
+        match timeout(SILENCE_LIMIT, self.call_participant(party, Request::CompleteUntil)).await {
             Ok(Ok(Reply::CompleteUntil(time))) => {
                 Some(time.is_none_or(|time| time.millis() >= manifest.began_ms))
             }

@@ -62,7 +62,6 @@ pub(super) async fn execute(
     // A separate handle confirms only the writes of this call.
     let mut own = writes.then(|| engine.at(engine.levels()));
     let is_own_write = writes && !matches!(role, Role::Owner(_) | Role::Primary(_));
-    #[cfg(feature = "redis")]
     if writes && engine.borrow_execution_lock().reserved_keys.has_any() {
         let waited = engine.borrow_execution_lock().reserved_keys.await_keys(&[key]).await;
         // Only the sender knows whether its caller is still waiting.

@@ -61,7 +61,6 @@ pub struct Member {
     pub connected_ms: Option<u64>,
 }
 
-#[cfg(feature = "redis")]
 impl Member {
     /// Returns whether two members run on one machine: they have the same peer IP address, or one of them has a
     /// loopback address.
@@ -197,7 +196,6 @@ impl MembershipView {
     }
 
     /// Returns the address of the named peer's Sentinel port.
-    #[cfg(feature = "redis")]
     pub(crate) fn sentinel(&self, node: &NodeId) -> Option<&RedisAddr> {
         self.peers.get(node)?.sentinel.as_ref()
     }

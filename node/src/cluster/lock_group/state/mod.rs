@@ -20,7 +20,6 @@ use super::timers::Timers;
 use crate::cluster::placement::Origin;
 pub(crate) use comparison::{LeaseRange, Readings};
 use keys::Key;
-#[cfg(feature = "redis")]
 pub(crate) use keys::bucket_of;
 use locks::{Claim, Locks};
 

@@ -48,7 +48,6 @@ impl Engine {
     }
 
     /// Returns whether an immediate write to the key can run without first fetching it from other owners.
-    #[cfg(feature = "redis")]
     pub(crate) fn reserve(&self, key: &[u8]) -> bool {
         let store = &self.inner.store;
         store.serves(key) && (!self.has_evicted_keys() || store.reserve(key) || !store.needs_recall(key))
@@ -129,7 +128,6 @@ impl Engine {
 
     /// Pins the keys of a change that has several steps, so that an eviction cannot fail a later step. Returns the
     /// guard, and whether a key must be recalled first.
-    #[cfg(feature = "redis")]
     pub(crate) fn pin_for_steps<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> (PinGuard, bool) {
         let evictable = keys.filter(|key| self.inner.store.is_evictable(key));
         let keys: Vec<Bytes> = evictable.map(Bytes::copy_from_slice).collect();
@@ -237,7 +235,6 @@ impl PinGuard {
     }
 
     /// Takes over the pins of `other`.
-    #[cfg(feature = "redis")]
     pub(crate) fn join(&mut self, mut other: Self) {
         match (&mut self.keys, other.keys.take()) {
             (Some((_, keys)), Some((_, more))) => keys.extend(more),
@@ -262,13 +259,11 @@ impl PinGuard {
     }
 
     /// Returns whether the guard pins any key.
-    #[cfg(feature = "redis")]
     pub(crate) fn has_pins(&self) -> bool {
         self.keys.is_some()
     }
 
     /// Returns whether [`check`](Self::check) may fail for any key.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_in_doubt(&self) -> bool {
         let is_cut_off = self.keys.as_ref().is_some_and(|(replica, keys)| {
             replica.is_lite() && keys.iter().any(|key| replica.is_cut_off_from(key))

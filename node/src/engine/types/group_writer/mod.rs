@@ -1,13 +1,11 @@
 //! Changes to the [consumer groups](crate::replica::consumer_groups) of a stream.
 
-#[cfg(feature = "redis")]
 mod commands;
 #[cfg(all(test, feature = "redis"))]
 mod tests;
 
 use rumour_crdt::{ActorId, Kind, Stream, StreamId};
 
-#[cfg(feature = "redis")]
 pub(crate) use self::commands::GROUP_ITEM_BYTES;
 use crate::engine::{Editor, Writer};
 use crate::replica::consumer_groups::{Consumer, Cursor, Group, Names, Part, Pending};

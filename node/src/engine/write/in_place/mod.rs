@@ -5,10 +5,8 @@
 //! values on 2 cores, the shortcuts saved 11 % for `SET`, 21 % for `INCR` and 26 % for `HSET`. Unstored writes saved
 //! 19 % at one of five nodes. These are medians of four or five pairs of runs, which differed widely.
 
-#[cfg(feature = "redis")]
 mod lists;
 mod local_write;
-#[cfg(feature = "redis")]
 mod streams;
 
 use std::cell::Cell;
@@ -22,7 +20,6 @@ use crate::cluster::slot::slot_of;
 use crate::engine::{Engine, Ttl};
 use crate::replica::error::CacheError;
 use crate::replica::outbox::INLINE_BYTES_LIMIT;
-#[cfg(feature = "redis")]
 use crate::replica::store::Rewrite;
 use local_write::{Rewritten, Shortcut};
 
@@ -49,7 +46,6 @@ pub(crate) struct Edit {
 impl Edit {
     pub(crate) const COUNTER: Self = Self { kind: Kind::String, has_record: true, takes_hyperloglog: false };
     /// Redis stores a HyperLogLog as a string, which decides the error of an increment.
-    #[cfg(feature = "redis")]
     pub(crate) const REDIS_COUNTER: Self = Self { takes_hyperloglog: true, ..Self::COUNTER };
 
     /// Describes an edit of one element of a collection, whose name and value take `bytes`.
@@ -58,7 +54,6 @@ impl Edit {
     }
 
     /// Describes an edit of elements of a collection, each given by its name and the length of its value.
-    #[cfg(any(test, feature = "redis"))]
     pub(crate) fn of<'n>(kind: Kind, mut elements: impl Iterator<Item = (&'n [u8], usize)> + Clone) -> Self {
         /// The most that an element adds to a record besides its name and value, unless it has concurrent writes.
         const OVERHEAD_BYTES: usize = 48;
@@ -171,7 +166,6 @@ impl Engine {
     }
 
     /// Removes elements from a collection of type `kind`, and returns how many of them existed.
-    #[cfg(feature = "redis")]
     pub(crate) fn remove_elements<'n>(
         &self,
         key: &[u8],
@@ -283,7 +277,6 @@ impl Engine {
 
     /// Returns whether a key's state is read from the store after it was written.
     fn reads_back(&self, key: &[u8]) -> bool {
-        #[cfg(feature = "redis")]
         if self.notifies() {
             return true;
         }
@@ -292,7 +285,6 @@ impl Engine {
     }
 
     /// Like [`rewrite`](Self::rewrite), for an existing list or stream.
-    #[cfg(feature = "redis")]
     fn rewrite_positions(&self, key: &[u8], now_ms: u64, change: &mut Rewrite<'_, [u8]>) -> bool {
         self.check_key(key).is_ok()
             && !self.inner.namespaces.now().key_rules(key).slides

@@ -2,11 +2,9 @@
 
 mod counters;
 
-#[cfg(feature = "redis")]
 use std::ops::Range;
 
 use bytes::Bytes;
-#[cfg(feature = "redis")]
 use bytes::BytesMut;
 use rumour_crdt::{ActorId, Body, Contents, DeferredDots, Entry, Kind, Stamp, Tags, ValueEdits, ValueType};
 
@@ -127,7 +125,6 @@ impl<'a> Writer<'a> {
     }
 
     /// Fails if all or part of the key's state was evicted here.
-    #[cfg(feature = "redis")]
     pub(crate) fn check_full_state(&self) -> Result<(), CacheError> {
         if self.lacks { Err(CacheError::Evicted) } else { Ok(()) }
     }
@@ -216,7 +213,6 @@ impl<'a> Writer<'a> {
     /// Modifies the value with `change`, keeping its expiry and tags. A missing value starts empty. `adding`
     /// is the maximum growth in bytes. Spare capacity is reserved, so a growing value is copied only
     /// occasionally. Peers may receive only the `written` ranges; see [`ValueEdits::with_write`].
-    #[cfg(feature = "redis")]
     pub(crate) fn change_value(
         &mut self,
         adding: usize,
@@ -251,7 +247,6 @@ impl<'a> Writer<'a> {
     }
 
     /// Records that the value that was just [set](Self::set) was computed from the key's previous value.
-    #[cfg(feature = "redis")]
     pub(crate) fn mark_as_edit(&self) {
         if let Some(entry) = self.state.as_ref() {
             self.store.note_edit(self.key, entry.stamp());

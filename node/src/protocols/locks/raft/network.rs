@@ -19,11 +19,12 @@ use tokio::time::timeout;
 
 use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
 use super::{CommitProgress, Types, time_for};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::lock_group::Image;
 use crate::protocols::peers::{Peers, Rpc};
 
 /// How long the receiver may take to install a snapshot.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(10);
+const INSTALL_TIMEOUT: Duration = STALL_TIMEOUT;
 /// How long the news of a commit waits for the next entries, which carry it too.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 

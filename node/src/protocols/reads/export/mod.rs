@@ -3,7 +3,6 @@
 //! Nothing is merged, loaded from disk into memory or counted as an access, because a full node would then evict
 //! keys that have not been exported yet.
 
-#[cfg(feature = "redis")]
 mod pages;
 
 use std::collections::BTreeSet;
@@ -26,7 +25,6 @@ use crate::cluster::slot::SLOTS;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5, malformed};
 use crate::replica::Replica;
 use crate::replica::store::{Copies, Found, VersionItem};
-#[cfg(feature = "redis")]
 pub(crate) use pages::ExportPage;
 
 /// No more entries are added to a reply once it holds this many bytes.

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
 use rumour_crdt::reconcile::Position;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::Instant;
 
 use super::{ExportReply, ExportRequest, KeyCopy, answer};
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::gossip::MemberState;
 use crate::cluster::slot::SLOTS;
 use crate::protocols::peers::Rpc;
@@ -20,8 +20,6 @@ use crate::replica::error::CacheError;
 
 /// The maximum number of slots in a page.
 const SLOTS_LIMIT: usize = 1024;
-/// How long a page may make no progress. It allows for a slow disk.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Some keys of the cluster, in the order of their positions.
 pub(crate) struct ExportPage {
@@ -114,7 +112,7 @@ impl ReadService {
             if request.slots.is_empty() {
                 continue;
             }
-            let reply = request.transfer(peer, ANSWER_TIMEOUT).await;
+            let reply = request.transfer(peer, STALL_TIMEOUT).await;
             match reply {
                 Ok(reply) => page.take(peer.node(), reply),
                 Err(error) => {

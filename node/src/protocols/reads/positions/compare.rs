@@ -6,10 +6,11 @@ use rumour_transport::Peer;
 use tokio::time::Instant;
 
 use super::PeerCopy;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::base::worker;
 use crate::protocols::peers::{PeerError, Rpc, actor_of};
 use crate::protocols::reads::request::LargeKeys;
-use crate::protocols::reads::{ANSWER_TIMEOUT, ReadKey, ReadService, TRANSFER_GRACE, Wanted};
+use crate::protocols::reads::{ReadKey, ReadService, TRANSFER_GRACE, Wanted};
 use crate::replica::Replica;
 use crate::replica::store::Delivery;
 
@@ -29,7 +30,7 @@ impl ReadService {
     ) -> Result<(), PeerError> {
         let replica = &self.replica;
         let asked = replica.store.compared.next_number();
-        let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+        let limit = REPLY_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
         let PeerCopy { clock, positions, state } =
             self.reconstruct(&key.name, |request| async move { request.transfer(peer, limit).await }).await?;
         match (&positions, state) {

@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::{ANSWER_TIMEOUT, ReadKey, ReadService};
+use super::{ReadKey, ReadService};
+use crate::base::timeouts::{BRIEF_WAIT, REPLY_TIMEOUT};
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of};
 use crate::replica::Replica;
@@ -33,7 +34,7 @@ pub(crate) use difference::{DifferenceRequest, PeerCopy};
 pub(crate) use share::PullRequest;
 
 /// How long a read waits for a writer's deltas, in addition to four round trips.
-const DELIVERY_TIMEOUT: Duration = Duration::from_millis(200);
+const DELIVERY_TIMEOUT: Duration = BRIEF_WAIT.saturating_mul(4);
 /// The delay before a writer is first [prompted](Prompt), in addition to half a round trip. It doubles each time.
 const PROMPT_DELAY: Duration = Duration::from_millis(2);
 
@@ -169,7 +170,7 @@ impl ReadService {
         has_caught_up
             && store.serves_slot(key.at.slot.into())
             && has_baseline()
-            && self.await_positions(positions, key.at.slot, Instant::now() + ANSWER_TIMEOUT).await
+            && self.await_positions(positions, key.at.slot, Instant::now() + REPLY_TIMEOUT).await
             && has_baseline()
     }
 
@@ -220,7 +221,7 @@ impl ReadService {
                 let prompt = Prompt { clock: replica.clock.send_time().max(time) };
                 // If it fails, the wait ends by its timeout.
                 self.prompts
-                    .spawn(&self.peers, writer, async move { _ = prompt.send(&peer, ANSWER_TIMEOUT).await });
+                    .spawn(&self.peers, writer, async move { _ = prompt.send(&peer, REPLY_TIMEOUT).await });
                 pause *= 2;
             }
         }

@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::consistency::Consistency;
+use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::configuration::ConfigProgress;
 use crate::protocols::peers::{Rpc, Serve, VERSION_5, unavailable};
-use crate::protocols::reads::{ANSWER_TIMEOUT, ReadKey, ReadKeys, ReadService, Wanted};
+use crate::protocols::reads::{ReadKey, ReadKeys, ReadService, Wanted};
 use crate::replica::store::Pinned;
 
 /// Asks an owner to read a large key from the sender. The reply is the owner's configuration progress afterwards.
@@ -42,7 +43,7 @@ impl ReadService {
         let replica = &self.replica;
         let keys = ReadKey::locate_all(&self.replica.store, [key]);
         // The other half of the time is left for sending the key whole.
-        let limit = ANSWER_TIMEOUT.min(replica.consistency_patience / 2);
+        let limit = REPLY_TIMEOUT.min(replica.consistency_patience / 2);
         let holders = self.connected_holders(&keys).into_iter();
         let mut pulls = FuturesUnordered::from_iter(holders.map(|(peer, _)| {
             let request = PullRequest { key: key.clone() };
@@ -83,7 +84,7 @@ impl Serve<PullRequest> for ReadService {
         };
         check_held()?;
         let keys = ReadKeys::from([key]);
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let deadline = Instant::now() + REPLY_TIMEOUT;
         let given = timeout_at(deadline, self.fetch_batched(&peer, &keys, Wanted::Latest, deadline)).await;
         if !given
             .map_err(unavailable)?

@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::base::consistency::Tally;
+use crate::base::timeouts::LAG_LIMIT;
 
 /// How much longer owners are waited for if they have all replied, and this node is waiting for replication. Other
 /// owners would report the same writes.
-const CATCH_UP_PATIENCE: Duration = Duration::from_millis(500);
+const CATCH_UP_PATIENCE: Duration = LAG_LIMIT.saturating_mul(2);
 
 /// The owners and the times of an attempt.
 #[derive(Debug, Clone, Copy)]

@@ -39,7 +39,7 @@ const KEY_OVERHEAD_BYTES: usize = 32;
 const TIME_LIMIT: Duration = Duration::from_millis(200);
 const CONCURRENT_DISK_READS: usize = 16;
 /// Scans skip the disk for `DISK_PAUSE` once all reads have timed out for this long.
-const DISK_PATIENCE: Duration = Duration::from_secs(2);
+const DISK_STALL_LIMIT: Duration = Duration::from_secs(2);
 const DISK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Asks for the first keys of a selection that the receiver stores, whoever owns them.
@@ -69,7 +69,7 @@ impl DiskStall {
     fn record_read(&mut self, has_timed_out: bool, now: Instant) {
         if !has_timed_out {
             *self = Self::default();
-        } else if now - *self.since.get_or_insert(now) >= DISK_PATIENCE && !self.is_stalled(now) {
+        } else if now - *self.since.get_or_insert(now) >= DISK_STALL_LIMIT && !self.is_stalled(now) {
             tracing::warn!("scans omit the keys on disk until the disk responds");
             self.until = Some(now + DISK_PAUSE);
         }

@@ -15,7 +15,8 @@ use rumour_crdt::ActorId;
 use rumour_transport::Peer;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{ANSWER_TIMEOUT, ListedPage, ReadService};
+use super::{ListedPage, ReadService};
+use crate::base::timeouts::{LAG_LIMIT, REPLY_TIMEOUT, STALL_TIMEOUT};
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Jobs, Rpc, actor_of};
 use crate::replica::error::CacheError;
@@ -32,14 +33,13 @@ const KEYS_PER_COST: usize = 4;
 /// A call starts no further page after this time.
 const CALL_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// How long a page waits for a peer that can only add writes in flight, in addition to three round trips.
-const QUICK_TIMEOUT: Duration = Duration::from_millis(500);
+const QUICK_TIMEOUT: Duration = LAG_LIMIT.saturating_mul(2);
 /// Scans skip a late peer until it answers in time, or for twice this long at most.
-const LATE_TIMEOUT: Duration = Duration::from_secs(30);
+const LATE_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(3);
 
 /// The nodes whose keys a scan lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanScope {
-    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis clients scan a single node"))]
     Node,
     /// This node if it has all keys, and otherwise the cluster. Like a local read, it may miss writes in flight.
     Nearest,
@@ -134,7 +134,7 @@ impl ReadService {
         let expected = began + 3 * longest_rtt(peers);
         while !pending.is_empty() {
             let may_lack_keys = self.replica.store.may_any_evict() || !page.is_covered();
-            let deadline = expected + if may_lack_keys { ANSWER_TIMEOUT } else { QUICK_TIMEOUT };
+            let deadline = expected + if may_lack_keys { REPLY_TIMEOUT } else { QUICK_TIMEOUT };
             let next = select_all(pending.iter_mut().map(|(_, request)| request));
             let Ok((listing, index, _)) = timeout_at(deadline, next).await else { break };
             drop(pending.swap_remove(index));

@@ -15,7 +15,6 @@ mod appointment;
 mod candidacy;
 mod choice;
 mod grants;
-#[cfg(feature = "redis")]
 mod moving;
 mod round_trips;
 mod syncing;
@@ -42,7 +41,6 @@ use candidacy::{Distant, Side};
 pub(super) use choice::Choice;
 use grants::Grant;
 pub(crate) use grants::Heartbeat;
-#[cfg(feature = "redis")]
 pub(crate) use moving::MoveError;
 use round_trips::RoundTrips;
 use syncing::CatchUp;

@@ -9,8 +9,8 @@ use rumour_transport::NodeId;
 
 use super::Primaries;
 use crate::base::lite::is_lite;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::configuration::Voters;
-use crate::protocols::forwarding::LAG_LIMIT;
 
 /// The quickest reply in this period counts, because a busy machine delays only some of them.
 pub(super) const WINDOW_MS: u64 = 2_000;

@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{RoutingService, poll_until};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Jobs, PeerError, Rpc, Serve, VERSION_5};
 use crate::replica::store::WriteOrigins;
@@ -38,8 +39,6 @@ pub(crate) use state::Reign;
 use state::{Admission, ReignState, ReignStatus};
 pub(crate) use succession::{EnterReign, Seal};
 
-/// How long a request may make no progress, and how long a node waits for its own running commands.
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The state outside the replica that a rollback must change too.
@@ -144,7 +143,7 @@ impl RoutingService {
             return Ok(());
         }
         while !self.has_admitted(peer) {
-            let theirs = ReignQuery.send(peer, STEP_TIMEOUT).await?;
+            let theirs = ReignQuery.send(peer, STALL_TIMEOUT).await?;
             let turn = self.reigns.turn.lock().await;
             let mut admission = self.try_admit(peer, theirs.clone())?;
             if let Admission::RollBack(reign) = admission {
@@ -276,7 +275,7 @@ impl RoutingService {
 
     /// Waits until neither a routed command nor a disconnected peer can change this node's data.
     async fn await_quiet(&self) -> Result<(), PeerError> {
-        let deadline = Instant::now() + STEP_TIMEOUT;
+        let deadline = Instant::now() + STALL_TIMEOUT;
         let replica = &self.peers.replica;
         poll_until(deadline, || self.peers.fences.is_quiet()).await;
         let is_quiet = self.peers.fences.is_quiet()

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::state::{Reign, ReignId};
-use super::{ReignScoped, RoutingService, STEP_TIMEOUT};
+use super::{ReignScoped, RoutingService};
 use crate::base::lite::is_lite;
+use crate::base::timeouts::STALL_TIMEOUT;
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
@@ -147,7 +148,7 @@ impl RoutingService {
         let replica = &self.peers.replica;
         self.await_quiet().await?;
         let began = Instant::now();
-        let digests = ReignDigests(reign.id).transfer(source, STEP_TIMEOUT).await?;
+        let digests = ReignDigests(reign.id).transfer(source, STALL_TIMEOUT).await?;
         self.peers.advance_clock_past(reign.id.began.max(digests.flushed.time))?;
 
         let origins = self.circle().state.primaries_until(&reign);
@@ -188,7 +189,7 @@ impl RoutingService {
 
         let mut request = ReignVersions { reign, slots, from: Position { slot: 0, hash: 0 } };
         loop {
-            let (versions, next) = request.transfer(source, STEP_TIMEOUT).await?;
+            let (versions, next) = request.transfer(source, STALL_TIMEOUT).await?;
             let differences = worker::occupy(|| compare_page(store, &request, &versions, next));
             self.fetch_page(source, reign, differences, rollback).await?;
             match next {
@@ -211,7 +212,7 @@ impl RoutingService {
             self.peers.replica.await_growth().await;
             let request =
                 ReignEntries { reign, positions: wanted[..wanted.len().min(POSITIONS_LIMIT)].to_vec() };
-            let (count, payload) = request.transfer(source, STEP_TIMEOUT).await?;
+            let (count, payload) = request.transfer(source, STALL_TIMEOUT).await?;
             if !(1..=wanted.len()).contains(&count) {
                 return Err(PeerError::Protocol(NO_PROGRESS));
             }

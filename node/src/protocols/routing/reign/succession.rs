@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::state::{Electorate, Reign, ReignId};
-use super::{RETRY_PAUSE, RoutingService, STEP_TIMEOUT, incarnations_of};
+use super::{RETRY_PAUSE, RoutingService, incarnations_of};
 use crate::base::lite::is_lite;
+use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
 use crate::protocols::anti_entropy::Thoroughness;
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
 
 /// How long a step waits for the remaining members, beyond twice the time that a majority has taken.
-const MEMBER_PATIENCE: Duration = Duration::from_millis(750);
-const LITE_PATIENCE: Duration = Duration::from_millis(250);
+const MEMBER_PATIENCE: Duration = LAG_LIMIT.saturating_mul(3);
 /// How long a stranger is connected before a reign begins for its sake. The probes show by then whether it is late.
 const STRANGER_DELAY: Duration = Duration::from_secs(1);
 
@@ -135,7 +135,7 @@ impl RoutingService {
             return;
         }
 
-        let enter = |peer: Peer| async move { EnterReign(id).send(&peer, STEP_TIMEOUT).await.ok() }.boxed();
+        let enter = |peer: Peer| async move { EnterReign(id).send(&peer, STALL_TIMEOUT).await.ok() }.boxed();
         let entered = self.gather(&participants, steps(&participants, enter)).await;
         let entered = Vec::from_iter(entered.into_iter().map(|(peer, ())| peer));
         let has_majority = self.form_majority(&entered);
@@ -173,7 +173,7 @@ impl RoutingService {
             let request = &Seal { reign: reign.clone(), participants };
             self.seal(request, None).ok()?;
             let own = self.sealed_data().await.ok()?;
-            let seal = |peer: Peer| async move { request.send(&peer, STEP_TIMEOUT).await.ok() }.boxed();
+            let seal = |peer: Peer| async move { request.send(&peer, STALL_TIMEOUT).await.ok() }.boxed();
             let mut sealed = self.gather(&peers, steps(&peers, seal)).await;
 
             // Nodes without all slots are not synced, so they must have nothing that the others lack.
@@ -225,7 +225,7 @@ impl RoutingService {
 
     /// Syncs with a peer, including the large keys that follow by replication. Returns whether that succeeded.
     async fn sync_sealed(&self, peer: &Peer) -> bool {
-        let deadline = Instant::now() + STEP_TIMEOUT;
+        let deadline = Instant::now() + STALL_TIMEOUT;
         // Another session may be running.
         while !self.sync.sync_with(peer.node(), Thoroughness::Everything).await {
             if !peer.is_open() || Instant::now() >= deadline {
@@ -251,7 +251,7 @@ impl RoutingService {
             if majority_took.is_none() && self.form_majority(&succeeded) {
                 majority_took = Some(began.elapsed());
             }
-            let patience = if awaited.iter().copied().all(is_lite) { LITE_PATIENCE } else { MEMBER_PATIENCE };
+            let patience = if awaited.iter().copied().all(is_lite) { LAG_LIMIT } else { MEMBER_PATIENCE };
             let next = match majority_took {
                 Some(took) => timeout_at(began + took * 2 + patience, running.next()).await.ok().flatten(),
                 None => running.next().await,

@@ -223,7 +223,6 @@ impl Fanout {
     }
 
     /// Returns whether most peers [lack writes](Self::lacks_unlogged) that are not in their queues.
-    #[cfg(feature = "redis")]
     pub(crate) fn do_most_lack_unlogged(&self) -> bool {
         let queues = self.queues.read();
         let lacking = queues.of_owners().filter(|queue| queue.outbox.lock().lacks_unlogged()).count();

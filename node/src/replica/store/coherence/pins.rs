@@ -156,7 +156,6 @@ impl Store {
     }
 
     /// Keeps a key from eviction until its next change, which must follow at once. Cheaper than a pin. Returns whether the key is held.
-    #[cfg(feature = "redis")]
     pub(crate) fn reserve(&self, key: &[u8]) -> bool {
         let (slot, hash) = self.locate(key);
         let mut shard = self.shard(slot);

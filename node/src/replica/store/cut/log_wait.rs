@@ -10,7 +10,9 @@ use std::time::Duration;
 use rumour_crdt::{ActorId, Hlc};
 use tokio::time::Instant;
 
-const STALL_LIMIT: Duration = Duration::from_secs(30);
+use crate::base::timeouts::STALL_TIMEOUT;
+
+const STALL_LIMIT: Duration = STALL_TIMEOUT.saturating_mul(3);
 
 /// The wait for one cut. It covers all writes that were relayed before it began, and later ones if their writer sends
 /// units. Otherwise steady quorum reads of plain keys would prevent every cut.

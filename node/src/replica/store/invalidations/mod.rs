@@ -273,7 +273,6 @@ impl Invalidations {
     }
 
     /// Returns the stamp of the latest flush of a database other than 0, if a flush of it awaits its pass.
-    #[cfg(feature = "redis")]
     pub(crate) fn unswept_flush(&self, database: u8) -> Option<Stamp> {
         let table = self.table.read();
         let pending = |prefix: &[u8]| {

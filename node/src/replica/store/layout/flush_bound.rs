@@ -57,7 +57,6 @@ impl FlushBound {
         self.kinds == DATABASE_0 && self.time < watermark.time
     }
 
-    #[cfg(feature = "redis")]
     pub(in crate::replica::store) fn may_have_writes_after(self, time: Hlc) -> bool {
         self.time > time
     }

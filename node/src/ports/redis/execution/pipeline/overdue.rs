@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Pipeline;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::ports::redis::protocol::{CommandError, CommandResult};
-use crate::protocols::forwarding::LAG_LIMIT;
 use crate::replica::error::LockError;
 
 /// How long overdue requests are refused without asking the lock group.

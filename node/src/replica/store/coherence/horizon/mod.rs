@@ -256,7 +256,6 @@ impl Store {
     }
 
     /// Returns whether this node's limits and policy could ever make it evict a key.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_evictable(&self, key: &[u8]) -> bool {
         self.may_evict(key, || true)
     }
