@@ -52,7 +52,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<NameKeys>(),
     rpc::<DescribeKeys>(),
     rpc::<AsksForAll>(),
-    rpc::<configuration::Standing>(),
+    rpc::<configuration::ClusterState>(),
     rpc::<agreement::Request>(),
     rpc::<configuration::Candidacy>(),
     rpc::<configuration::LeaseRequest>(),

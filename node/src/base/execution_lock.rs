@@ -18,10 +18,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
 use crate::base::counters::Counter;
+use crate::base::lock_order::{ReadGuard, RwLock, WriteGuard, rank};
 use crate::base::reserved_keys::ReservedKeys;
 use crate::base::slot_locks::LockedSlots;
 use crate::base::worker::{self, Contention};
@@ -57,10 +57,10 @@ pub(crate) trait WriteBuffers: Send + Sync {
 
 /// The lock of one node.
 pub(crate) struct ExecutionLock {
-    lock: RwLock<()>,
+    lock: RwLock<(), rank::Execution>,
     contention: Contention,
-    /// Shared by the merges of peers' units, which may run without `lock`. It is taken after `lock`.
-    merges: RwLock<()>,
+    /// Shared by the merges of peers' units, which may run without `lock`.
+    merges: RwLock<(), rank::Merges>,
     buffers: Arc<dyn WriteBuffers>,
     exclusive_ns: Counter,
     /// Whether slots can be locked. It is set under the exclusive lock, because a batch that began before the node
@@ -84,13 +84,13 @@ impl Drop for Stopwatch<'_> {
 /// The means by which a unit keeps other writers away.
 enum Isolation<'a> {
     Node {
-        _held: (Stopwatch<'a>, RwLockWriteGuard<'a, ()>),
+        _held: (Stopwatch<'a>, WriteGuard<'a, ()>),
     },
     Slots {
         _held: LockedSlots<'a>,
     },
     /// The exclusive lock, which is kept between two units.
-    Series(Stopwatch<'a>, RwLockWriteGuard<'a, ()>),
+    Series(Stopwatch<'a>, WriteGuard<'a, ()>),
 }
 
 /// A guard that holds the lock for one connection.
@@ -100,7 +100,7 @@ pub(crate) struct ExecutionGuard<'a> {
     /// be unlocked before `shared` is dropped.
     isolation: Option<Isolation<'a>>,
     /// The read guard. It is `None` while the lock is held exclusively or released.
-    shared: Option<RwLockReadGuard<'a, ()>>,
+    shared: Option<ReadGuard<'a, ()>>,
     /// The thread's buffering before it took the lock.
     before: Buffering,
 }
@@ -123,21 +123,27 @@ impl ExecutionLock {
         Duration::from_nanos(self.exclusive_ns.get())
     }
 
-    fn timed<'a>(&'a self, guard: RwLockWriteGuard<'a, ()>) -> (Stopwatch<'a>, RwLockWriteGuard<'a, ()>) {
+    fn timed<'a>(&'a self, guard: WriteGuard<'a, ()>) -> (Stopwatch<'a>, WriteGuard<'a, ()>) {
         (Stopwatch { started: Instant::now(), total_ns: &self.exclusive_ns }, guard)
     }
 
     #[inline]
-    fn read(&self) -> RwLockReadGuard<'_, ()> {
-        let lock = &self.lock;
-        let wait = || self.contention.wait(|time| lock.try_read_for(time), || worker::read(lock));
-        lock.try_read().unwrap_or_else(wait)
+    fn read(&self) -> ReadGuard<'_, ()> {
+        self.lock.acquire(|lock| {
+            let wait = || self.contention.wait(|time| lock.try_read_for(time), || worker::read(lock));
+            lock.try_read().unwrap_or_else(wait)
+        })
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, ()> {
-        let lock = &self.lock;
-        let wait = || self.contention.wait(|time| lock.try_write_for(time), || worker::write(lock));
-        lock.try_write().unwrap_or_else(wait)
+    fn write(&self) -> WriteGuard<'_, ()> {
+        self.lock.acquire(|lock| {
+            let wait = || self.contention.wait(|time| lock.try_write_for(time), || worker::write(lock));
+            lock.try_write().unwrap_or_else(wait)
+        })
+    }
+
+    fn try_pause(&self) -> Option<WriteGuard<'_, ()>> {
+        self.lock.try_acquire(|lock| worker::try_write(lock, PATIENCE))
     }
 
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
@@ -151,7 +157,9 @@ impl ExecutionLock {
     pub(crate) async fn await_shared(&self) -> ExecutionGuard<'_> {
         let mut patience = TASK_PATIENCE;
         loop {
-            if let Some(shared) = self.lock.try_read_for(std::mem::take(&mut patience)) {
+            if let Some(shared) =
+                self.lock.try_acquire(|lock| lock.try_read_for(std::mem::take(&mut patience)))
+            {
                 let before = self.buffers.set_buffering(Buffering::Batch);
                 return ExecutionGuard { lock: self, shared: Some(shared), isolation: None, before };
             }
@@ -187,13 +195,13 @@ impl ExecutionLock {
     /// Returns a guard for the merge of a peer's unit. It keeps commands from running, unless a long command or script
     /// has the lock, which may itself wait for replication.
     pub(crate) fn pause_commands(&self) -> impl Sized {
-        let commands = worker::try_write(&self.lock, PATIENCE).map(|guard| self.timed(guard));
-        (worker::read(&self.merges), commands)
+        let commands = self.try_pause().map(|guard| self.timed(guard));
+        (self.merges.acquire(worker::read), commands)
     }
 
     /// Calls `run` while no unit is being executed or merged. Returns `None` if a long one is under way.
     pub(crate) fn between_units<R>(&self, run: impl FnOnce() -> R) -> Option<R> {
-        let _commands = self.timed(worker::try_write(&self.lock, PATIENCE)?);
+        let _commands = self.timed(self.try_pause()?);
         let _merges = self.merges.try_write()?;
         Some(run())
     }
@@ -295,7 +303,7 @@ impl ExecutionGuard<'_> {
             && let Some(Isolation::Series(stopwatch, exclusive)) = self.isolation.take()
         {
             drop(stopwatch);
-            self.shared = Some(RwLockWriteGuard::downgrade(exclusive));
+            self.shared = Some(exclusive.downgrade());
         }
     }
 }

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+use crate::base::lock_order::Mutex;
 
 /// The reservations of one node. Each thread has at most one.
 #[derive(Default)]
 pub(crate) struct ReservedKeys {
-    /// No other lock is taken under this one.
     groups: Mutex<Vec<Arc<KeyGroup>>>,
     count: AtomicUsize,
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
+use super::lock_order::{Held, rank};
 use super::worker::{self, Contention};
 
 /// The number of locks. Several slots share each.
@@ -24,7 +25,10 @@ thread_local! {
 pub(crate) struct SlotLocks(Box<[Stripe; STRIPES]>);
 
 /// Unlocks the slots when it is dropped.
-pub(crate) struct LockedSlots<'a>(Vec<(&'a AtomicBool, MutexGuard<'a, ()>)>);
+pub(crate) struct LockedSlots<'a> {
+    stripes: Vec<(&'a AtomicBool, MutexGuard<'a, ()>)>,
+    _rank: Held,
+}
 
 #[derive(Debug, Default)]
 struct Stripe {
@@ -55,6 +59,7 @@ impl SlotLocks {
         indexes.sort_unstable();
         indexes.dedup();
 
+        let rank = Held::enter::<rank::Slots>();
         let mut held = Vec::with_capacity(indexes.len());
         for index in indexes {
             let stripe = &self.0[index];
@@ -62,7 +67,7 @@ impl SlotLocks {
             stripe.is_locked.store(true, SeqCst);
         }
         HOLDS_SLOTS.set(true);
-        LockedSlots(held)
+        LockedSlots { stripes: held, _rank: rank }
     }
 
     /// Returns whether this thread must [wait](Self::wait) before it writes to a slot.
@@ -73,6 +78,7 @@ impl SlotLocks {
 
     /// Waits until a slot is unlocked, and calls `then` before it can be locked again.
     pub(crate) fn wait<R>(&self, slot: u16, then: impl FnOnce() -> R) -> R {
+        let _rank = Held::enter::<rank::Slots>();
         let _locked = self.0[stripe_of(slot)].lock();
         then()
     }
@@ -86,7 +92,7 @@ fn stripe_of(slot: u16) -> usize {
 impl Drop for LockedSlots<'_> {
     fn drop(&mut self) {
         HOLDS_SLOTS.set(false);
-        for (is_locked, _) in &self.0 {
+        for (is_locked, _) in &self.stripes {
             is_locked.store(false, SeqCst);
         }
     }

@@ -7,8 +7,9 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
-use parking_lot::ReentrantMutex;
+use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 
+use super::lock_order::{Held, rank};
 use super::worker;
 
 /// The value of `at_ms` while time runs.
@@ -27,7 +28,7 @@ pub(crate) struct StandstillGuard<'a> {
     standstill: &'a Standstill,
     /// The enclosing transaction's time, or `RUNNING`.
     before_ms: u64,
-    _locked: parking_lot::ReentrantMutexGuard<'a, ()>,
+    _locked: (ReentrantMutexGuard<'a, ()>, Held),
 }
 
 impl Default for Standstill {
@@ -40,7 +41,7 @@ impl Standstill {
     /// Stops time, and returns at which time it stands. A script within a transaction keeps that of the
     /// transaction.
     pub(crate) fn begin(&self, now_ms: impl Fn() -> u64) -> (StandstillGuard<'_>, u64) {
-        let locked = worker::lock_reentrant(&self.lock);
+        let locked = self.lock();
         let before_ms = self.at_ms.load(SeqCst);
         if before_ms == RUNNING {
             // The clock is read again, so that no thread which has missed the first store has a later time.
@@ -48,6 +49,15 @@ impl Standstill {
             self.at_ms.store(now_ms(), SeqCst);
         }
         (StandstillGuard { standstill: self, before_ms, _locked: locked }, self.at_ms.load(SeqCst))
+    }
+
+    fn lock(&self) -> (ReentrantMutexGuard<'_, ()>, Held) {
+        let rank = if self.is_own() {
+            Held::record::<rank::Standstill>()
+        } else {
+            Held::enter::<rank::Standstill>()
+        };
+        (worker::lock_reentrant(&self.lock), rank)
     }
 
     #[inline(always)]
@@ -69,7 +79,7 @@ impl Standstill {
     /// Waits until time runs, and calls `then` before it can stop again. The caller must hold no lock that a
     /// command takes.
     pub(crate) fn wait<R>(&self, then: impl FnOnce() -> R) -> R {
-        let _locked = worker::lock_reentrant(&self.lock);
+        let _locked = self.lock();
         then()
     }
 }

@@ -12,12 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+
+use crate::base::lock_order::Mutex;
 
 /// Maximum number of keys followed at a time. Further operations get only their own span.
 const FOLLOWED_LIMIT: usize = 1024;

@@ -190,7 +190,7 @@ impl Engine {
         }
         drop(cluster);
         established?;
-        if self.inner.is_settling.load(SeqCst) {
+        if self.inner.phase.is_settling.load(SeqCst) {
             return Err(NotReady::CatchingUp);
         }
         if self.locks().awaits_promotion() { Err(NotReady::NoVoter) } else { Ok(()) }
@@ -247,7 +247,7 @@ impl Engine {
     /// memory. Returns the number of allocations that it moved. Blocks for about 50 ms per million keys.
     #[must_use]
     pub fn compact(&self) -> usize {
-        self.inner.store.compact()
+        self.inner.store.compactor().compact()
     }
 
     /// Returns the approximate size of the removed entries that still wait to be freed.
@@ -259,7 +259,7 @@ impl Engine {
     /// Returns the number of tombstones and expired entries whose removal waits for no absent member.
     #[must_use]
     pub fn removable_records(&self) -> usize {
-        self.inner.store.tombstones().saturating_sub(self.inner.store.kept_tombstones())
+        self.inner.store.tombstones().saturating_sub(self.inner.store.collector().kept_tombstones())
     }
 
     /// Sets a function that returns free pages to the operating system. It is called repeatedly while the entries
@@ -311,13 +311,13 @@ impl Engine {
     /// Returns whether the store is above its limit only until tombstones are removed.
     #[inline]
     pub(crate) fn awaits_removal(&self) -> bool {
-        self.inner.store.awaits_removal()
+        self.inner.store.collector().awaits_removal()
     }
 
     /// Returns whether clients that delete absent keys must [wait](Self::await_room_for_tombstones).
     #[inline]
     pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
-        self.inner.store.lacks_room_for_tombstones()
+        self.inner.store.collector().lacks_room_for_tombstones()
     }
 
     /// Slows a client that deletes absent keys to the pace at which tombstones go, once they would displace live keys.
@@ -332,7 +332,7 @@ impl Engine {
     async fn await_removal_while(&self, must_wait: fn(&Self) -> bool) {
         let deadline = Instant::now() + REMOVAL_WAIT;
         while must_wait(self) && Instant::now() < deadline {
-            self.inner.await_removal(deadline).await;
+            self.inner.remover().await_removal(deadline).await;
         }
     }
 

@@ -32,9 +32,8 @@ mod write;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
-
 use crate::base::counters::Lookups;
+use crate::base::lock_order::Mutex;
 use crate::base::traces::TraceParent;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::Services;

@@ -133,7 +133,7 @@ impl Engine {
         change: impl FnOnce(&mut Vec<NamespaceSettings>) -> R,
     ) -> Result<R, CacheError> {
         let changed = self.inner.namespaces.change(change);
-        self.inner.store.set_shares(&self.inner.namespaces);
+        self.inner.store.namespace_limits().set_shares(&self.inner.namespaces);
         // Keys that were evicted under a limit that no longer exists must be fetched again.
         self.inner.request_repairs();
         changed.map_err(|problem| CacheError::InvalidNamespace { problem })

@@ -57,7 +57,7 @@ impl Engine {
     /// Returns at most `limit` local keys in `slot` that have a value.
     #[must_use]
     pub fn keys_in_slot(&self, slot: u16, limit: usize) -> Vec<Bytes> {
-        self.inner.store.keys_in_slot(slot, limit, self.now_ms())
+        self.inner.store.scanner().keys_in_slot(slot, limit, self.now_ms())
     }
 
     /// Advertises this node's Redis address to the other members: `advertise` if set, or else the address
@@ -71,13 +71,13 @@ impl Engine {
     /// per slot it cannot, and keys must be [recalled](Self::recall) from their owners.
     #[must_use]
     pub fn serves_all(&self) -> bool {
-        self.inner.store.serves_all()
+        self.inner.store.slots.serves_all()
     }
 
     /// Returns whether this node holds a key for the cluster: it owns the key's slot, or is still handing the
     /// slot over.
     #[must_use]
     pub fn holds(&self, key: &[u8]) -> bool {
-        !self.inner.store.is_foreign(key)
+        !self.inner.store.slots.is_foreign(key)
     }
 }

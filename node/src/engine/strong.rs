@@ -9,13 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::offline::{OfflineSettings, offline_replica};
+use super::offline::offline_replica;
 use super::{Engine, SetOptions, Ttl};
 use crate::base::env::WallClock;
-use crate::base::worker;
+use crate::base::lock_order::{Mutex, rank};
 use crate::cluster::lock_group::command::{Commit, Expiry, KeyState, Write};
 use crate::cluster::lock_group::{LockError, bucket_of};
 use crate::protocols::locks::PATIENCE;
+use crate::replica::ReplicaSettings;
 use crate::replica::error::CacheError;
 
 /// How long a request is repeated while other nodes change its keys.
@@ -56,7 +57,7 @@ pub(super) struct StrongState {
     /// One lock for each group of keys, so that this node's requests do not conflict with each other. It holds
     /// the time until which the keys are left to other nodes.
     stripes: Vec<tokio::sync::Mutex<Option<Instant>>>,
-    scratch: parking_lot::Mutex<Option<Scratch>>,
+    scratch: Mutex<Option<Scratch>, rank::Scratch>,
 }
 
 struct Scratch {
@@ -83,7 +84,7 @@ impl StrongState {
     fn new() -> Self {
         Self {
             stripes: (0..STRIPES).map(|_| tokio::sync::Mutex::default()).collect(),
-            scratch: parking_lot::Mutex::default(),
+            scratch: Mutex::default(),
         }
     }
 }
@@ -176,7 +177,7 @@ impl Engine {
         run: impl FnOnce(&Engine) -> R,
     ) -> Result<(R, Vec<(Bytes, Write)>), StrongError> {
         // A script may hold the scratch engine for seconds.
-        let mut kept = worker::lock(&state.scratch);
+        let mut kept = state.scratch.lock_blocking();
         let now_ms = self.inner.clock.now_ms();
         // An engine refuses writes after its clock has gone back. After an error it may still hold keys.
         let reusable =
@@ -222,7 +223,7 @@ impl Engine {
         let clock = Arc::new(SetClock(now_ms.into()));
         let mut namespaces = self.namespace_settings();
         namespaces.retain(|one| one.strong);
-        let settings = OfflineSettings { namespaces: &namespaces, ..OfflineSettings::default() };
+        let settings = ReplicaSettings { namespaces: &namespaces, ..ReplicaSettings::default() };
         let replica = offline_replica(self.inner.node.clone(), SCRATCH_INCARNATION, clock.clone(), settings);
         Scratch { engine: Self::offline(replica), clock, tombstone_bytes: 0 }
     }

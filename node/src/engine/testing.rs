@@ -6,11 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Fields, Hlc};
 
-use super::offline::{OfflineSettings, offline_replica};
+use super::offline::offline_replica;
 use super::{Engine, SetOptions};
 use crate::base::env::WallClock;
 use crate::cluster::placement::testing::name;
 use crate::replica::Replica;
+use crate::replica::ReplicaSettings;
+use crate::replica::config::Tuning;
 use crate::replica::namespace::NamespaceSettings;
 use crate::replica::store::{Delivery, EntrySender, EvictionPolicy, MemoryLimit};
 
@@ -50,7 +52,7 @@ pub(crate) fn engines<const N: usize>() -> [Arc<Replica>; N] {
 
 /// Like `engine_at`, with namespaces.
 pub(crate) fn engine_in(actor: u64, now_ms: u64, namespaces: &[NamespaceSettings]) -> Arc<Replica> {
-    engine_of(actor, now_ms, OfflineSettings { namespaces, ..OfflineSettings::default() })
+    engine_of(actor, now_ms, ReplicaSettings { namespaces, ..ReplicaSettings::default() })
 }
 
 /// Like `engine_at`, with LRU eviction above a memory limit of `bytes`.
@@ -66,15 +68,16 @@ pub(crate) fn engine_sharing(
     namespaces: &[NamespaceSettings],
 ) -> Arc<Replica> {
     let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru };
-    engine_of(actor, now_ms, OfflineSettings { limit, namespaces, ..OfflineSettings::default() })
+    engine_of(actor, now_ms, ReplicaSettings { memory: limit, namespaces, ..ReplicaSettings::default() })
 }
 
 /// Like `engine_at`, with messages that carry no entry larger than `whole_entry_bytes`.
 pub(crate) fn engine_with(actor: u64, now_ms: u64, whole_entry_bytes: usize) -> Arc<Replica> {
-    engine_of(actor, now_ms, OfflineSettings { whole_entry_bytes, ..OfflineSettings::default() })
+    let tuning = Tuning { whole_entry_bytes, ..Tuning::default() };
+    engine_of(actor, now_ms, ReplicaSettings { tuning, ..ReplicaSettings::default() })
 }
 
-fn engine_of(actor: u64, now_ms: u64, settings: OfflineSettings<'_>) -> Arc<Replica> {
+fn engine_of(actor: u64, now_ms: u64, settings: ReplicaSettings<'_>) -> Arc<Replica> {
     offline_replica(name(actor), actor, Arc::new(At::new(now_ms)), settings)
 }
 

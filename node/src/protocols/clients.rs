@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::pubsub::BacklogLimits;
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::{BRIEF_WAIT, QUICK_REPLY_TIMEOUT};
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
 

@@ -16,7 +16,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5, malformed, unavailable};
 use crate::replica::Replica;
 use crate::replica::report::inspection::{EntrySummary, KeyCopy};
-use crate::replica::store::VersionItem;
+use crate::replica::store::{VersionItem, version_page};
 
 /// The maximum number of keys in a request or a reply. The longest keys then still fit into one message.
 pub(crate) const KEYS_LIMIT: usize = 128;
@@ -146,29 +146,23 @@ fn check_served(replica: &Replica, slot: u16) -> Result<(), RequestRefused> {
     if usize::from(slot) >= SLOTS {
         return Err(malformed("no such slot"));
     }
-    if !replica.store.serves_slot(usize::from(slot)) {
+    if !replica.store.slots.serves_slot(usize::from(slot)) {
         return Err(unavailable("its slots are being copied or moved; try again later"));
     }
     Ok(())
 }
 
 fn list_versions(replica: &Replica, request: &SlotVersions) -> Result<VersionPage, RequestRefused> {
-    let now_ms = replica.clock.due_ms();
-    let mut page = VersionPage::default();
-    for slot in request.slots.iter() {
+    let listing = replica.store.versions(request.slots.iter(), request.from, replica.clock.due_ms());
+    let (items, next) = version_page(listing, VERSIONS_LIMIT);
+    let mut page = VersionPage { items, next, ..VersionPage::default() };
+    for slot in request.slots.iter().take_while(|slot| next.is_none_or(|next| *slot <= next.slot)) {
         check_served(replica, slot)?;
-        let from = if slot == request.from.slot { request.from.hash } else { 0 };
-        page.items.extend(replica.store.versions(slot, from, now_ms).take(VERSIONS_LIMIT + 1));
         if replica.store.may_have_evicted_any(slot) {
             page.evicting.insert(slot);
         }
         if replica.store.has_journal_in_slot(slot) {
             page.with_journal.insert(slot);
-        }
-        if page.items.len() > VERSIONS_LIMIT {
-            page.next = Some(page.items[VERSIONS_LIMIT].at);
-            page.items.truncate(VERSIONS_LIMIT);
-            break;
         }
     }
     Ok(page)

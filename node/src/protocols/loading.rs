@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
@@ -16,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::forwarding::ForwardingService;
 use super::invalidation::InvalidationService;
+use crate::base::lock_order::Mutex;
 use crate::base::route::Route;
 use crate::base::timeouts::{LAG_LIMIT, STALL_TIMEOUT};
 use crate::cluster::gossip::MemberState;
@@ -158,7 +158,7 @@ impl LoadingService {
     async fn await_readable(&self, granter: &Peer, key: &[u8], value: Option<&Bytes>) {
         let replica = &self.replica;
         let route = replica.namespaces.now().route(key).unwrap_or(replica.route);
-        if !replica.store.serves(key) || route == Route::All {
+        if !replica.store.slots.serves(key) || route == Route::All {
             self.forwarding.await_spread_from(granter).await;
         } else if replica.stored_text(key).as_ref() != value {
             self.forwarding.await_writes_of(granter).await;
@@ -174,7 +174,7 @@ impl LoadingService {
     /// member's connection and leases take much longer to time out.
     pub(crate) fn revoke_leases_of(&self, node: &NodeId) {
         let loader = self.peers.view.lock().incarnation(node);
-        if loader.is_some_and(|loader| self.replica.drop_leases_of(loader)) {
+        if loader.is_some_and(|loader| self.replica.loading.granted.gone(loader)) {
             self.peers.timer("loader-suspect");
         }
     }
@@ -216,7 +216,12 @@ impl LoadingService {
                     _ => known,
                 };
                 let Some(peer) = self.granter(&key) else {
-                    match self.replica.ask_to_load(&key, self.peers.me.incarnation, known, Instant::now()) {
+                    match self.replica.loader().ask_to_load(
+                        &key,
+                        self.peers.me.incarnation,
+                        known,
+                        Instant::now(),
+                    ) {
                         LoadDecision::Loads(number) => {
                             return Asked::Load(Some(LoadGrant { by: self.peers.me.incarnation, number }));
                         }
@@ -247,7 +252,7 @@ impl LoadingService {
                     Some(LoadReply::Ended(LoadOutcome::Value(value))) => {
                         // Replication does not bring back a key that this node has evicted.
                         if waits
-                            || !self.replica.store.serves(&key)
+                            || !self.replica.store.slots.serves(&key)
                             || !self.replica.store.may_be_evicted(&key)
                         {
                             self.await_readable(&peer, &key, Some(&value)).await;
@@ -341,13 +346,17 @@ impl LoadingService {
         let now = Instant::now();
         match step {
             LoadStep::Renew { number } => {
-                LoadReply::Noted(self.replica.granted.renew(number, loader.incarnation, now))
+                LoadReply::Noted(self.replica.loading.granted.renew(number, loader.incarnation, now))
             }
-            LoadStep::End { number, outcome, keep } => {
-                LoadReply::Kept(self.replica.end_load(loader.incarnation, number, outcome, keep, now))
-            }
+            LoadStep::End { number, outcome, keep } => LoadReply::Kept(self.replica.loader().end_load(
+                loader.incarnation,
+                number,
+                outcome,
+                keep,
+                now,
+            )),
             LoadStep::Stale { key, known } => {
-                let stale = self.replica.stale_value(&key, known);
+                let stale = self.replica.loader().stale_value(&key, known);
                 LoadReply::Ended(stale.map_or(LoadOutcome::Lost, LoadOutcome::Stale))
             }
             LoadStep::Ask { .. } => LoadReply::Noted(false),
@@ -364,7 +373,7 @@ impl LoadingService {
         let changed = ago.and_then(|ago| Instant::now().checked_sub(ago));
         let known = Known { write: known, changed, stale, refreshes };
         loop {
-            match self.replica.ask_to_load(&key, from.incarnation, known, Instant::now()) {
+            match self.replica.loader().ask_to_load(&key, from.incarnation, known, Instant::now()) {
                 LoadDecision::Loads(number) => return LoadReply::Load { number },
                 LoadDecision::Ended(outcome) => return LoadReply::Ended(outcome),
                 LoadDecision::Full => return LoadReply::Full,

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::base::kill_switch::KillSwitch;
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
 

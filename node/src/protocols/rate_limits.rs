@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
 use crate::replica::rate_limits::{

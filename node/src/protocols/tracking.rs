@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, timeout};
 
 use super::reads::ReadService;
+use crate::base::lock_order::Mutex;
 use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
 use crate::replica::Replica;
 use crate::replica::tracking::near_copies::SILENCE_LIMIT;
@@ -78,7 +78,7 @@ impl TrackingService {
     }
 
     fn wanted_notices(&self) -> Option<BTreeSet<Bytes>> {
-        if self.replica.store.serves_all() { None } else { self.replica.tracked.wanted() }
+        if self.replica.store.slots.serves_all() { None } else { self.replica.tracked.wanted() }
     }
 
     async fn poll_changes(&self, peer: &Peer) -> Result<(), PeerError> {
@@ -118,7 +118,7 @@ impl TrackingService {
     pub(crate) fn receive_changes(&self, mut changed: Notices) {
         if let Notices::Keys(keys) = &mut changed {
             // Changes of this node's own keys are reported when they arrive by replication.
-            keys.retain(|(key, _)| !self.replica.store.serves(key));
+            keys.retain(|(key, _)| !self.replica.store.slots.serves(key));
         }
         self.reads.mark_fetches_stale(&changed);
         self.replica.tracked.handle_notices(&changed);

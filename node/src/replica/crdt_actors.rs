@@ -8,9 +8,10 @@ use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crdts::{Dot, VClock};
-use parking_lot::Mutex;
 use rumour_crdt::ActorId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::base::lock_order::Mutex;
 
 /// The number of keys in each of the two generations. A key takes about 40 bytes.
 const GENERATION_KEYS_LIMIT: usize = 128 * 1024;

@@ -2,8 +2,9 @@
 
 use std::sync::OnceLock;
 
-use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::base::lock_order::Mutex;
 
 /// Keys that share a bucket displace each other, which only costs time.
 const BUCKETS: u64 = 8192;

@@ -4,9 +4,10 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::Expiry;
 use tokio::sync::Notify;
+
+use crate::base::lock_order::Mutex;
 
 /// What has happened to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

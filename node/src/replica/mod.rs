@@ -25,7 +25,5 @@ pub(crate) mod tracking;
 pub(crate) mod update_turns;
 pub(crate) mod waiters;
 
-pub(crate) use state::{
-    ChangeCause, LATEST, NEW_OWNER_GRACE, Near, Phase, Replica, Rollback, StatusSource, Units,
-};
+pub(crate) use state::{ChangeCause, LATEST, NEW_OWNER_GRACE, Replica, ReplicaSettings, Rollback};
 pub use state::{Condition, SetExpiry, SetOptions, Ttl, Version, View};

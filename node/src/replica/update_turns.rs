@@ -10,10 +10,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::base::lock_order::Mutex;
 
 /// The number of keys with a queue at one primary. Callers of further keys do not wait.
 const KEYS_LIMIT: usize = 65_536;
@@ -21,7 +22,7 @@ const LEASE_LIMIT: Duration = Duration::from_secs(30);
 /// How long callers wait behind one caller of their node. A queue that moves may take longer.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The queues of one node, by the hash of their key. No other lock is taken under these.
+/// The queues of one node, by the hash of their key.
 #[derive(Default)]
 pub(crate) struct UpdateTurns {
     callers: Mutex<BTreeMap<u64, Callers>>,

@@ -18,7 +18,7 @@ impl Runtime {
         let events = change_detector.read(&self.reading(), Instant::now());
         let fanout = &self.replica.fanout;
         let caught_up = queues.read(&self.peer_readings(), |node, tracker| fanout.await_all(node, tracker));
-        events.into_iter().chain(caught_up).for_each(|event| self.emit(event));
+        events.into_iter().chain(caught_up).for_each(|event| self.replica.emit(event));
     }
 
     fn reading(&self) -> Reading {
@@ -70,7 +70,7 @@ impl Runtime {
         let slots = owners.led_slot_count(node, is_up);
         if slots > 0 {
             tracing::warn!(peer = %node, slots, "failing over the slots that this member led to other owners");
-            self.emit(Event::Failover { node: node.clone(), slots });
+            self.replica.emit(Event::Failover { node: node.clone(), slots });
         }
     }
 }

@@ -8,10 +8,10 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::Runtime;
 use crate::base::lite::is_lite;
 use crate::base::timeouts::REPLY_TIMEOUT;
-use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5};
+use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5};
+use crate::replica::Replica;
 use crate::replica::clock::{ClockChange, SkewSample};
 use crate::replica::report::events::Event;
 
@@ -31,17 +31,28 @@ const READING_TIMEOUT: Duration = REPLY_TIMEOUT;
 /// The number of attempts to read the clock of a peer that a join waits for.
 const ATTEMPTS: usize = 3;
 
-impl Runtime {
+/// Compares this node's clock with those of its peers.
+#[derive(Clone)]
+pub(super) struct ClockMonitor {
+    peers: Arc<Peers>,
+    replica: Arc<Replica>,
+}
+
+impl ClockMonitor {
+    pub(super) fn new(peers: &Arc<Peers>) -> Self {
+        Self { peers: peers.clone(), replica: peers.replica.clone() }
+    }
+
     /// Checks the clocks several times a second. Reads peers' clocks every two seconds, or immediately if a
     /// clock's status may be about to change.
-    pub(super) async fn clock_loop(self: Arc<Self>) {
+    pub(super) async fn run(self) {
         let mut tick = interval(CLOCK_CHECK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut until_round = JUDGEMENTS_PER_ROUND;
         let mut turn = 0;
         loop {
             tick.tick().await;
-            self.check_clock_skew();
+            self.clocks_changed(self.replica.clock.judge());
             self.replica.fanout.requeue_refused(Instant::now());
             self.replica.fanout.sample_lag(Instant::now());
             self.replica.tracer.iter().for_each(|tracer| tracer.forget_old(Instant::now()));
@@ -56,13 +67,14 @@ impl Runtime {
 
     /// A member that crashes never says goodbye, so its clock is forgotten once it has been removed.
     fn forget_former_clocks(&self) {
-        let mut current = BTreeSet::from_iter(self.connected_peers());
+        let mut current =
+            BTreeSet::from_iter(self.peers.connected_owners().iter().map(|peer| peer.node().clone()));
         let Some(known) = self.replica.cluster.lock().configuration().cloned() else { return };
         current.extend(known.members().iter().map(|member| member.node.clone()));
         self.replica.clock.forget_former(&current);
     }
 
-    fn read_clocks(self: &Arc<Self>, turn: &mut usize) {
+    fn read_clocks(&self, turn: &mut usize) {
         let peers = self.peers.connected_owners();
         let wanted = if self.replica.clock.is_in_doubt() {
             PEERS_PER_ROUND
@@ -72,17 +84,12 @@ impl Runtime {
         let count = peers.len().min(wanted);
         for offset in 0..count {
             let peer = peers[(*turn + offset) % peers.len()].clone();
-            let runtime = self.clone();
+            let monitor = self.clone();
             self.peers.spawn(async move {
-                runtime.measure(&peer).await;
+                monitor.measure(&peer).await;
             });
         }
         *turn = turn.wrapping_add(count);
-    }
-
-    fn check_clock_skew(&self) {
-        let changes = self.replica.clock.judge();
-        self.clocks_changed(changes);
     }
 
     /// Reads a peer's clock once. Returns whether the reading was usable.
@@ -116,15 +123,15 @@ impl Runtime {
     pub(super) fn clocks_changed(&self, changes: Vec<ClockChange>) {
         for ClockChange { node, fault_ms } in changes {
             let own = node.is_none();
-            let node = node.unwrap_or_else(|| self.me.node.clone());
+            let node = node.unwrap_or_else(|| self.replica.node.clone());
             match fault_ms {
                 Some(off_ms) => {
                     tracing::warn!(%node, own, off_ms, "a clock differs too much from the peers' median: that node refuses writes until it is corrected");
-                    self.emit(Event::ClockFault { node, off_ms });
+                    self.replica.emit(Event::ClockFault { node, off_ms });
                 }
                 None => {
                     tracing::info!(%node, own, "a clock is correct again");
-                    self.emit(Event::ClockRight { node });
+                    self.replica.emit(Event::ClockRight { node });
                 }
             }
         }
@@ -149,7 +156,7 @@ pub(crate) struct ClockReading {
     pub(crate) wall_ms: u64,
 }
 
-impl Serve<ReadClock> for Runtime {
+impl Serve<ReadClock> for Peers {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: ReadClock) -> Result<ClockReading, RequestRefused> {
         Ok(ClockReading { wall_ms: self.replica.clock.wall_ms() })
     }

@@ -51,14 +51,13 @@ impl Runtime {
     }
 
     fn wanted_addrs(&self) -> Vec<SocketAddr> {
-        let mut addrs: Vec<SocketAddr> =
-            self.seeds.iter().flat_map(|seed| seed.addrs.lock().clone()).collect();
+        let mut addrs = self.addresses.seed_addrs();
         addrs.extend(self.peers.view.lock().unconnected());
-        addrs.extend(self.former_members());
+        addrs.extend(self.snapshots.former_members());
         addrs.retain(|addr| self.transport.peer_at(*addr).is_none() && !self.peers.is_banned_at(*addr));
         // The join waits for greetings, so also dial connected peers that have not sent one.
         addrs.extend(self.joining.lock().pending());
-        let own = self.own_addrs.lock();
+        let own = self.addresses.own_addrs.lock();
         addrs.retain(|addr| !own.contains(addr));
         addrs.sort_unstable();
         addrs.dedup();
@@ -68,13 +67,15 @@ impl Runtime {
     /// Describes why seeds and members are not connected, or returns `None` if no attempt has failed.
     pub(super) fn describe_dial_failures(&self) -> Option<String> {
         let mut by_cause: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for seed in self.seeds.iter().filter(|seed| !self.is_reached(seed)) {
+        for seed in
+            self.addresses.seeds.iter().filter(|seed| !self.addresses.is_reached(seed, &self.transport))
+        {
             if let Some(cause) = seed.error.lock().clone() {
                 by_cause.entry(cause).or_default().push(seed.text.clone());
             }
         }
         for addr in self.wanted_addrs() {
-            if let Some((_, cause)) = self.dial_plan.lock().trouble(addr) {
+            if let Some((_, cause)) = self.addresses.dial_plan.lock().trouble(addr) {
                 by_cause.entry(cause).or_default().push(addr.to_string());
             }
         }
@@ -90,15 +91,15 @@ impl Runtime {
 
     /// Dials an address unless a dial is in progress or the address is in backoff after a failure.
     pub(super) fn dial(self: &Arc<Self>, addr: SocketAddr) {
-        if !self.dial_plan.lock().begin(addr, Instant::now()) {
+        if !self.addresses.dial_plan.lock().begin(addr, Instant::now()) {
             return;
         }
         let runtime = self.clone();
         self.peers.spawn(async move {
             match runtime.transport.dial(addr).await {
                 Ok(peer) => {
-                    runtime.dial_plan.lock().succeeded(addr);
-                    runtime.seed_wait.lock().handle_answer(addr, peer.node());
+                    runtime.addresses.dial_plan.lock().succeeded(addr);
+                    runtime.addresses.seed_wait.lock().handle_answer(addr, peer.node());
                     runtime.greet(addr, &peer).await;
                 }
                 Err(error) => runtime.dial_failed(addr, &error),
@@ -110,13 +111,14 @@ impl Runtime {
     fn dial_failed(self: &Arc<Self>, addr: SocketAddr, error: &DialError) {
         if *error == DialError::Myself {
             self.joining.lock().is_own(addr);
-            self.dial_plan.lock().succeeded(addr);
-            self.own_addrs.lock().insert(addr);
+            self.addresses.dial_plan.lock().succeeded(addr);
+            self.addresses.own_addrs.lock().insert(addr);
             return;
         }
         self.joining.lock().unreachable(addr);
         let mut rng = self.peers.rng.lock();
-        let is_new = self.dial_plan.lock().failed(addr, error.to_string(), Instant::now(), &mut *rng);
+        let is_new =
+            self.addresses.dial_plan.lock().failed(addr, error.to_string(), Instant::now(), &mut *rng);
         drop(rng);
         if is_new && !is_expected_at_stop(error) {
             tracing::warn!(%addr, "cannot connect to a peer: {error}");
@@ -163,7 +165,7 @@ impl Runtime {
             return;
         }
         if !self.replica.phase.is_serving() {
-            self.measure_with_retries(peer).await;
+            self.clocks.measure_with_retries(peer).await;
         }
         match self.greeting(peer.info()).send(peer, SILENCE_LIMIT).await {
             Ok(greeting) => {
@@ -240,7 +242,7 @@ impl Runtime {
         let runtime = self.clone();
         let measured = peer.clone();
         self.peers.spawn(async move {
-            runtime.measure(&measured).await;
+            runtime.clocks.measure(&measured).await;
         });
         let runtime = self.clone();
         let link = peer.clone();

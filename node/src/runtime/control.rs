@@ -25,7 +25,7 @@ impl NodeControl for Runtime {
     }
 
     fn snapshot_status(&self) -> Option<SnapshotStatus> {
-        self.snapshots.as_ref().map(super::snapshots::Snapshots::status)
+        self.snapshots.status()
     }
 
     #[cfg(feature = "admin")]
@@ -38,7 +38,7 @@ impl NodeControl for Runtime {
     }
 
     fn silent_seeds(&self) -> Vec<String> {
-        self.awaited_seeds()
+        self.addresses.awaited_seeds()
     }
 
     fn forget_seed(&self, seed: &str) -> Result<(), ForgetError> {
@@ -63,18 +63,18 @@ impl NodeControl for Runtime {
     }
 
     fn archive(&self) -> Result<&Archive, SnapshotError> {
-        self.snapshot_archive()
+        self.snapshots.archive()
     }
 
     fn take_snapshot(self: Arc<Self>) -> BoxFuture<'static, Result<SnapshotInfo, SnapshotError>> {
-        self.start_snapshot()
+        self.snapshots.start_snapshot()
     }
 
     fn restore(
         self: Arc<Self>,
         options: RestoreOptions,
     ) -> BoxFuture<'static, Result<Restored, SnapshotError>> {
-        self.start_restore(options)
+        self.snapshots.start_restore(options)
     }
 }
 

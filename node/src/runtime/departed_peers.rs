@@ -31,7 +31,7 @@ impl Runtime {
             self.services.routing.drop_closed_connections();
             self.services.forwarding.drop_closed_connections();
             self.services.reads.drop_unused_latencies();
-            self.replica.drop_orphaned_queues();
+            self.replica.foreign_copies().drop_orphaned_queues();
         }
     }
 

@@ -76,7 +76,7 @@ impl Runtime {
         let announced = Instant::now();
         self.peers.spawn(self.clone().notice_loop());
         let may_take_time = !(departure.is_leave && departure.timeout.is_zero());
-        let mut must_save = may_take_time && self.saves_at_stop(departure.saves);
+        let mut must_save = may_take_time && self.snapshots.saves_at_stop(departure.saves);
         if must_save && !departure.is_leave {
             sleep(GATHERING).await;
         }
@@ -108,12 +108,14 @@ impl Runtime {
                 StopStep::AwaitSuccessor if is_overdue => return Release::AllStop(waited),
                 // The snapshot comes first, because the process may be killed during the handover.
                 _ if must_save && hurried_at.is_some() && self.replica.cluster.lock().may_be_succeeded() => {
-                    saved = self.snapshot_at_stop(announced).await;
+                    saved = self.snapshots.snapshot_at_stop(announced).await;
                     must_save = false;
                     hurried_at = None;
                 }
                 // The snapshot of another node's stop would fail without this node.
-                StopStep::Exit if is_overdue || !self.is_saving() || !self.does_any_peer_stop() => break,
+                StopStep::Exit if is_overdue || !self.snapshots.is_saving() || !self.does_any_peer_stop() => {
+                    break;
+                }
                 _ if is_overdue => {
                     tracing::warn!("no node took over in time: stopping without handing over the slots");
                     break;
@@ -158,7 +160,11 @@ impl Runtime {
     async fn wait_tick(&self) -> Duration {
         let began = Instant::now();
         sleep(TICK).await;
-        if self.is_saving() && !self.peers.stop.is_cancelled() { Duration::ZERO } else { began.elapsed() }
+        if self.snapshots.is_saving() && !self.peers.stop.is_cancelled() {
+            Duration::ZERO
+        } else {
+            began.elapsed()
+        }
     }
 
     fn does_any_peer_stop(&self) -> bool {
@@ -169,7 +175,7 @@ impl Runtime {
         if self.replica.cluster.lock().depart() {
             tracing::info!("asking the remaining nodes to take over this node's slots");
             self.peers.trace_progress(format_args!("asks for its removal"));
-            self.broadcast_standing();
+            self.broadcast_cluster_state();
         }
     }
 
@@ -224,7 +230,7 @@ impl Serve<StopNotice> for Runtime {
         if matches!(notice.stage, StopStage::Exiting { abandons_slots: true })
             && self.replica.cluster.lock().has_abandoned_slots()
         {
-            self.record_lost_slots();
+            self.snapshots.record_lost_slots();
         }
         Ok(self.replica.cluster.lock().stop_notice())
     }

@@ -17,7 +17,7 @@ use super::silent_seeds::ForgetSeed;
 use super::stop::{Goodbye, PausePops};
 use crate::api::cache;
 use crate::cluster::agreement;
-use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing, StopNotice};
+use crate::cluster::configuration::{Candidacy, ClusterState, LeaseRequest, Maintenance, StopNotice};
 use crate::protocols::Services;
 use crate::protocols::anti_entropy::{
     BacklogNotice, DebtOffer, IncludeWrite, OutlineRequest, PullDifference, Purge, Settlement,
@@ -92,14 +92,14 @@ impl Runtime {
             clients,
             ..
         } = &self.services;
-        let request = Incoming::new(peers, from, kind, body, !self.awaits_snapshot())?;
+        let request = Incoming::new(peers, from, kind, body, !self.snapshots.awaits_snapshot())?;
         match request.kind {
             Probe::KIND => request.serve::<Probe>(peers).await,
             Greeting::KIND => request.serve::<Greeting>(self).await,
-            ReadClock::KIND => request.serve::<ReadClock>(self).await,
+            ReadClock::KIND => request.serve::<ReadClock>(peers).await,
             StopNotice::KIND => request.serve::<StopNotice>(self).await,
             Goodbye::KIND => request.serve::<Goodbye>(self).await,
-            Standing::KIND => request.serve::<Standing>(self).await,
+            ClusterState::KIND => request.serve::<ClusterState>(self).await,
             agreement::Request::KIND => request.serve::<agreement::Request>(self).await,
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
             LeaseRequest::KIND => request.serve::<LeaseRequest>(self).await,
@@ -108,7 +108,7 @@ impl Runtime {
             Forgotten::KIND => request.serve::<Forgotten>(self).await,
             Maintenance::KIND => request.serve::<Maintenance>(self).await,
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,
-            protocol::Request::KIND => request.serve::<protocol::Request>(self).await,
+            protocol::Request::KIND => request.serve::<protocol::Request>(&self.snapshots).await,
             SlotDigests::KIND => request.serve::<SlotDigests>(peers).await,
             SlotVersions::KIND => request.serve::<SlotVersions>(peers).await,
             NameKeys::KIND => request.serve::<NameKeys>(peers).await,

@@ -85,6 +85,13 @@ impl Runtime {
         let events = self.peers.view.lock().forget(node, incarnations);
         self.view_changed(events);
     }
+
+    /// Lets the start continue without `node`. Returns whether the start was waiting for it.
+    fn stop_awaiting(&self, node: &NodeId) -> bool {
+        let was_silent = self.addresses.seed_wait.lock().forget(node.as_str());
+        let was_awaited = self.snapshots.stop_awaiting(node);
+        was_silent || was_awaited
+    }
 }
 
 /// A member that an operator has declared permanently gone.

@@ -63,7 +63,7 @@ impl Handler for Inbox {
     fn connected(&self, peer: Peer) {
         if let Some(runtime) = self.runtime() {
             if !is_lite(peer.info().incarnation) {
-                runtime.replica.store.distrust_recall_filter();
+                runtime.replica.store.comparisons().distrust_recall_filter();
             }
             runtime.peer_connected(&peer);
         }
@@ -75,7 +75,7 @@ impl Handler for Inbox {
             runtime.services.reads.disconnected(&peer.node);
             runtime.services.forwarding.handle_disconnected(&peer.node);
             runtime.replica.cluster.lock().lost(&peer.node, peer.incarnation);
-            runtime.replica.drop_leases_of(peer.incarnation);
+            runtime.replica.loading.granted.gone(peer.incarnation);
             if !is_lite(peer.incarnation) {
                 runtime.services.tracking.handle_missed_notices();
             }

@@ -44,7 +44,7 @@ impl Runtime {
         }
         let mut keys: Vec<_> =
             named.into_iter().flatten().flat_map(|keys| keys.into_iter().enumerate()).collect();
-        keys.retain(|(_, key)| store.has_evicted_keys() && store.serves(key));
+        keys.retain(|(_, key)| store.has_evicted_keys() && store.slots.serves(key));
         // Load the hottest keys of all peers last, so that colder keys do not evict them.
         keys.sort_by_key(|(place, _)| Reverse(*place));
         let chunks = keys.len().div_ceil(KEYS_PER_BATCH);
@@ -52,7 +52,7 @@ impl Runtime {
             let keys = || keys.iter().map(|(_, key)| &key[..]);
             let pinned = engine.recall_existing(keys().map(Bytes::copy_from_slice).collect()).await;
             for _ in 0..(USES_MAX * (done + 1)).div_ceil(chunks) {
-                keys().for_each(|key| store.count_local_use(key, self.replica.clock.due_ms()));
+                keys().for_each(|key| store.access_hints().count_local_use(key, self.replica.clock.due_ms()));
             }
             drop(pinned);
             worker::yield_between_steps().await;

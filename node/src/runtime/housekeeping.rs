@@ -28,13 +28,14 @@ impl Runtime {
     /// Sends foreign copies to their owners and drops the copies that the owners have. Also drops abandoned
     /// loads and maintains the subscriptions to peers' changes.
     pub(super) async fn foreign_copies_loop(self: Arc<Self>) {
-        self.start_decided().await;
+        self.snapshots.start_decided().await;
         let mut tick = interval(FOREIGN_COPIES_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.replica.expire_loads(tick.tick().await);
+            let now = tick.tick().await;
+            self.replica.loading.expire(now, self.replica.clock.now_ms());
             self.services.tracking.maintain_subscriptions();
-            while self.replica.clear_foreign() {
+            while self.replica.foreign_copies().clear_foreign() {
                 worker::yield_between_steps().await;
             }
         }
@@ -44,7 +45,7 @@ impl Runtime {
     pub(super) async fn namespace_limits_loop(self: Arc<Self>) {
         loop {
             sleep(NAMESPACE_LIMITS_TICK).await;
-            while self.replica.store.maintain_shares() {
+            while self.replica.store.namespace_limits().maintain_shares() {
                 worker::yield_between_steps().await;
             }
         }
@@ -76,7 +77,8 @@ async fn expire_keys(replica: &Replica) {
         // With a backlog, the next tick is due at once.
         while began.elapsed() < EXPIRY_TICK {
             let now_ms = replica.clock.due_ms();
-            let agreed_ms = replica.removable_until().millis().min(signalled_ms.unwrap_or(u64::MAX));
+            let agreed_ms =
+                replica.remover().removable_until().millis().min(signalled_ms.unwrap_or(u64::MAX));
             looked += replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);
             if cursor.is_at_start() {
                 break;

@@ -28,7 +28,7 @@ const FILL_STALL_TIMEOUT: Duration = SILENCE_LIMIT;
 
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {
-        self.start_decided().await;
+        self.snapshots.start_decided().await;
         self.await_seeds().await;
         if self.replica.is_lite() {
             self.await_links().await;
@@ -79,7 +79,7 @@ impl Runtime {
         }
         self.initialize_clock();
         let joined = Instant::now();
-        while self.awaits_founders() && joined.elapsed() < FOUNDERS_TIMEOUT {
+        while self.snapshots.awaits_founders() && joined.elapsed() < FOUNDERS_TIMEOUT {
             sleep(JOIN_TICK).await;
         }
         self.replica.phase.serve();
@@ -92,7 +92,7 @@ impl Runtime {
             first
         });
         tracing::info!(node = %self.me.node, addr = %self.me.addr, "serving");
-        self.emit(Event::Serving);
+        self.replica.emit(Event::Serving);
     }
 
     /// Waits for the silent seeds. That time does not count towards the join deadline.
@@ -100,7 +100,7 @@ impl Runtime {
         while self.poll_seed_wait() {
             sleep(JOIN_TICK).await;
         }
-        if self.needs_latest_data() {
+        if self.replica.needs_latest_data() {
             let peers = self.peers.met_owners().into_iter().map(|peer| peer.info().addr);
             self.joining.lock().resume(peers, Instant::now() + self.tuning.join_patience);
         }
@@ -112,7 +112,7 @@ impl Runtime {
         let replica = &self.replica;
         let is_member = replica.cluster.lock().is_member();
         let peer_serves = self.serving_peers.lock().get(peer) == Some(&true);
-        let has_all_entries = replica.awaited.lock().is_empty();
+        let has_all_entries = !replica.handed.awaits(|_| true);
         if replica.store.has_evicted_keys() && is_member && peer_serves && has_all_entries {
             self.joining.lock().filled();
         }
@@ -122,11 +122,11 @@ impl Runtime {
     async fn fill_from(&self, peer: &NodeId) -> bool {
         let replica = &self.replica;
         let parts = &self.replica.counters.replication_parts_received;
-        replica.awaited.lock().clear();
+        replica.handed.forget_awaited(|_| true);
         let mut filled = self.sync_in_turn(peer, Thoroughness::Everything).await;
         let mut arrived = parts.get();
         let mut since = Instant::now();
-        while filled && !replica.awaited.lock().is_empty() {
+        while filled && replica.handed.awaits(|_| true) {
             if parts.get() != arrived {
                 arrived = parts.get();
                 since = Instant::now();
@@ -137,7 +137,7 @@ impl Runtime {
             filled = since.elapsed() < FILL_STALL_TIMEOUT && !self.joining.lock().is_overdue(Instant::now());
             sleep(JOIN_TICK).await;
         }
-        replica.awaited.lock().clear();
+        replica.handed.forget_awaited(|_| true);
         filled
     }
 
@@ -145,7 +145,7 @@ impl Runtime {
     /// timestamps exceed all of those clocks, except the ones that are too far ahead of their own peers.
     fn initialize_clock(&self) {
         let changes = self.replica.clock.settle();
-        self.clocks_changed(changes);
+        self.clocks.clocks_changed(changes);
         let peer_clocks = self.joining.lock().take_peer_clocks();
         for clock in peer_clocks {
             self.replica.follow(clock, Stamp::ZERO);
@@ -170,7 +170,8 @@ impl Runtime {
 
     /// Whether a seed has no address yet, and may still get one.
     fn has_unresolved_seeds(&self) -> bool {
-        !self.seeds_resolved() && self.peers.started.elapsed() < SEED_TIMEOUT || self.awaits_name_server()
+        !self.addresses.seeds_resolved() && self.peers.started.elapsed() < SEED_TIMEOUT
+            || self.awaits_name_server()
     }
 
     /// Returns whether all seeds, and the members that they named, have answered or are unreachable.

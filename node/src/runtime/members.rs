@@ -78,10 +78,10 @@ impl Runtime {
                     self.mark_owner_reachable(&node, replaces);
                     self.replica.fanout.add_member(&node).set_lite(self.is_lite_peer(&node));
                     if replaces.is_some() {
-                        self.replica.restart_queue(&node);
+                        self.replica.foreign_copies().restart_queue(&node);
                         self.serving_peers.lock().remove(&node);
                     }
-                    self.emit(Event::MemberJoined { node, restarted: replaces.is_some() });
+                    self.replica.emit(Event::MemberJoined { node, restarted: replaces.is_some() });
                 }
                 ViewEvent::Changed { node, from, to } => {
                     tracing::info!(peer = %node, %from, %to, "member changed");
@@ -95,7 +95,7 @@ impl Runtime {
                             self.sync_after_return(&node);
                         }
                     }
-                    self.emit(Event::MemberChanged { node: node.clone(), from, to });
+                    self.replica.emit(Event::MemberChanged { node: node.clone(), from, to });
                     self.detect_failover(&node, from, to);
                     if to == MemberState::Suspect {
                         self.services.loading.revoke_leases_of(&node);
@@ -123,17 +123,17 @@ impl Runtime {
     pub(super) fn member_left(&self, incarnation: u64, for_good: bool) {
         self.replica.cluster.lock().left(incarnation, for_good);
         if !for_good && self.replica.cluster.lock().has_lost_slots() {
-            self.record_lost_slots();
+            self.snapshots.record_lost_slots();
         }
     }
 
     fn member_gone(&self, node: NodeId, incarnation: u64) {
         self.to_forget.lock().remove(&node);
         self.owner_left(incarnation);
-        self.replica.forget_peer(&node);
+        self.replica.foreign_copies().forget_peer(&node);
         self.replica.clock.forget(&node);
         self.serving_peers.lock().remove(&node);
-        self.emit(Event::MemberLeft { node });
+        self.replica.emit(Event::MemberLeft { node });
     }
 
     /// Records that a member is reachable. It counts as an owner of the data that it receives.

@@ -44,20 +44,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat::ChitchatHandle;
-use parking_lot::Mutex;
 use rumour_transport::{NodeId, PeerInfo, Transport};
-use tokio::sync::{Notify, broadcast, mpsc, watch};
-use tokio::time::Instant;
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::base::certificate::Expiry;
-use crate::cluster::gossip::{DialPlan, Joining, SeedWait};
+use crate::base::lock_order::{Mutex, rank};
+use crate::cluster::gossip::Joining;
 use crate::engine::Engine;
 use crate::protocols::Services;
 use crate::protocols::peers::{Jobs, Peers};
 use crate::replica::Replica;
 use crate::replica::config::Tuning;
 use crate::replica::error::NodeError;
-use crate::replica::report::events::{Event, Events};
 
 pub(crate) use self::certificate::identity;
 pub use self::departed_peers::PeerResources;
@@ -74,11 +72,12 @@ pub(crate) struct Runtime {
     pub(crate) replica: Arc<Replica>,
     tuning: Tuning,
     pub(crate) handover_timeout: Duration,
-    seeds: Vec<Seed>,
+    addresses: seeds::AddressBook,
     /// The only strong reference, so that the socket closes with the node and not with its last cache handle.
     transport: Arc<Transport>,
     pub(crate) peers: Arc<Peers>,
     services: Services,
+    clocks: clocks::ClockMonitor,
     /// Every handle is a clone of this one, so that all share the state for strong keys.
     engine: OnceLock<Engine>,
     /// `None` if certificates are derived from a cluster key.
@@ -89,33 +88,18 @@ pub(crate) struct Runtime {
     gossip_bytes: AtomicUsize,
     /// Pending requests to forget members that were not down yet, with the incarnations to forget.
     to_forget: Mutex<BTreeMap<NodeId, BTreeSet<u64>>>,
-    joining: Mutex<Joining>,
-    /// No other lock is taken while this one is held.
-    seed_wait: Mutex<SeedWait>,
-    dial_plan: Mutex<DialPlan>,
-    /// Addresses that lead back to this node.
-    own_addrs: Mutex<BTreeSet<SocketAddr>>,
+    joining: Mutex<Joining, rank::Joining>,
     /// Whether each peer serves, according to its greeting.
-    serving_peers: Mutex<BTreeMap<NodeId, bool>>,
+    serving_peers: Mutex<BTreeMap<NodeId, bool>, rank::ServingPeers>,
     /// The one task that hands over this node's data for suspended slots.
     draining: Jobs<()>,
     /// Answers queries from peers. Created on the first query.
     #[cfg(feature = "redis")]
     answerer: OnceLock<crate::ports::redis::QueryExecutor>,
-    snapshots: Option<snapshots::Snapshots>,
-    events: broadcast::Sender<Event>,
+    snapshots: Arc<snapshots::Snapshots>,
     outcome: watch::Sender<Outcome>,
     /// Wakes the join and dial tasks when something they wait for may have happened.
     progress: Notify,
-}
-
-/// A seed as configured, with the addresses that it last resolved to.
-struct Seed {
-    text: String,
-    addrs: Mutex<Vec<SocketAddr>>,
-    error: Mutex<Option<String>>,
-    /// When the first lookup of the name ended, with or without an address.
-    looked_up_at: OnceLock<Instant>,
 }
 
 /// The lifecycle state of the node.
@@ -132,15 +116,5 @@ impl Runtime {
     pub(crate) fn engine(self: &Arc<Self>) -> Engine {
         let create = || Engine::new(self.services.clone(), Some(Arc::<Self>::downgrade(self)));
         self.engine.get_or_init(create).clone()
-    }
-
-    fn emit(&self, event: Event) {
-        self.replica.event_log.note(self.replica.clock.now_ms(), event.clone());
-        // There may be no subscribers.
-        let _ = self.events.send(event);
-    }
-
-    pub(crate) fn events(&self) -> Events {
-        Events::new(self.events.subscribe())
     }
 }

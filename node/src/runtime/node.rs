@@ -136,7 +136,7 @@ impl Node {
     /// Returns a stream of future cluster events. See [`Events`].
     #[must_use]
     pub fn events(&self) -> Events {
-        self.runtime.events()
+        self.runtime.replica.conflicts.events()
     }
 
     /// Returns the members of the cluster as this node sees them, including itself, sorted by name.

@@ -1,52 +1,40 @@
 //! Starting a node: identity, socket, gossip, tasks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use rumour_crdt::{ActorId, DigestKey};
+use rumour_crdt::DigestKey;
 use rumour_transport::{Binding, Transport, TransportConfig};
-use tokio::sync::{Notify, broadcast, mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
+use super::clocks::ClockMonitor;
 use super::handler::Inbox;
+use super::seeds::AddressBook;
 use super::snapshots::Snapshots;
 use super::write_behind::check_sources;
-use super::{Outcome, Runtime, Seed, certificate};
-use crate::base::counters::Counters;
+use super::{Outcome, Runtime, certificate};
 use crate::base::env::Environment;
 use crate::base::lite::new_incarnation;
-use crate::base::lock_order::RankedMutex;
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::COVERED_SKEW_MAX;
 use crate::base::traces::Tracer;
-use crate::cluster::configuration::{ClusterConfig, ClusterConfigSettings, Founding, SlotState};
+use crate::cluster::configuration::{ClusterConfig, ClusterConfigSettings, Founding};
 use crate::cluster::gossip::{GossipTransport, Joining, Reported, SendGossip, facts, gossip_config};
 use crate::cluster::lock_group::StrongPrefixes;
 use crate::cluster::placement::Share;
 use crate::protocols::Services;
 use crate::protocols::invalidation::sweeper::Sweeper;
 use crate::protocols::peers::{Jobs, Peers};
-use crate::replica::clock::NodeClock;
 use crate::replica::config::Config;
-use crate::replica::crdt_actors::CrdtActors;
 use crate::replica::error::NodeError;
-use crate::replica::hyperloglog_estimates::Estimates;
-use crate::replica::key_signals::KeySignals;
-use crate::replica::loads::stale_values::StaleValues;
-use crate::replica::loads::{Loads, Sources};
-use crate::replica::namespace::{NamespaceSettings, Namespaces};
-use crate::replica::outbox::Fanout;
-use crate::replica::report::conflicts::ConflictLog;
-use crate::replica::report::events::{EVENTS_LIMIT, Event, EventLog};
-use crate::replica::state::handed_keys::HandedKeys;
+use crate::replica::namespace::NamespaceSettings;
 use crate::replica::state::limits::WriteLimits;
-use crate::replica::state::removal::Removals;
-use crate::replica::store::Store;
-use crate::replica::{Near, Phase, Replica, StatusSource};
+use crate::replica::{Replica, ReplicaSettings};
 
 /// Maximum number of queued gossip messages. Further messages are dropped, as datagrams may be.
 const GOSSIP_INBOX_LIMIT: usize = 1024;
@@ -77,15 +65,14 @@ impl Runtime {
             None => None,
         };
         let inbox = Arc::new(Inbox::default());
-        let transport = Transport::open_with(transport_config, config.network, inbox.clone())
+        let transport = Transport::open_with(transport_config, config.network.clone(), inbox.clone())
             .map_err(|error| NodeError::Transport(error.to_string()))?;
 
         let me = transport.info().clone();
         let transport = Arc::new(transport);
         let (gossip_in, gossip_out) = mpsc::channel(GOSSIP_INBOX_LIMIT);
         let (sync_kicks, kicked) = mpsc::channel(PENDING_SYNCS_LIMIT);
-        let events = broadcast::channel(EVENTS_LIMIT).0;
-        let replica = replica(&config, &environment, digest_key, incarnation, events.clone());
+        let replica = replica(&config, &environment, digest_key, incarnation);
         let peers = Arc::new(Peers::new(
             me.clone(),
             Arc::downgrade(&transport),
@@ -94,34 +81,35 @@ impl Runtime {
             rng,
             environment.observer,
         ));
-        let seeds: Vec<Seed> = config.seeds.iter().map(|text| Seed::new(text)).collect();
-        let seed_addrs = Vec::from_iter(seeds.iter().flat_map(|seed| seed.addrs.lock().clone()));
-        let runtime = Arc::new(Self {
+        let addresses = AddressBook::new(&config.seeds, peers.started);
+        let services = Services::new(peers.clone(), sync_kicks, &config.tuning);
+        let runtime = Arc::new_cyclic(|runtime| Self {
+            snapshots: Arc::new(Snapshots::new(runtime.clone(), &services, &config)),
             to_forget: Mutex::default(),
-            joining: Mutex::new(Joining::new(seed_addrs, peers.started, config.tuning.join_patience)),
+            joining: Mutex::new(Joining::new(
+                addresses.seed_addrs(),
+                peers.started,
+                config.tuning.join_patience,
+            )),
             me,
             replica,
-            services: Services::new(peers.clone(), sync_kicks, &config.tuning),
+            services,
+            clocks: ClockMonitor::new(&peers),
             peers,
-            seeds,
+            addresses,
             transport,
             certificate: Mutex::new(expiry),
             gossip: OnceLock::new(),
             gossip_in,
             gossip_bytes: AtomicUsize::new(0),
-            seed_wait: Mutex::default(),
-            dial_plan: Mutex::default(),
-            own_addrs: Mutex::default(),
             serving_peers: Mutex::default(),
             draining: Jobs::default(),
             engine: OnceLock::new(),
             #[cfg(feature = "redis")]
             answerer: OnceLock::new(),
-            snapshots: config.snapshots.map(|settings| Snapshots::new(settings, config.cluster.to_string())),
-            events,
             outcome: watch::channel(Outcome::Joining).0,
             progress: Notify::new(),
-            tuning: config.tuning,
+            tuning: config.tuning.clone(),
             handover_timeout: config.handover_timeout,
         });
         runtime.services.pubsub.start_with_events(config.keyspace_events);
@@ -135,7 +123,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().seed_loop());
         runtime.peers.spawn(runtime.clone().dial_loop());
         runtime.peers.spawn(runtime.clone().sync_loop(kicked));
-        runtime.peers.spawn(runtime.clone().clock_loop());
+        runtime.peers.spawn(runtime.clocks.clone().run());
         runtime.peers.spawn(runtime.clone().configuration_loop());
         runtime.peers.spawn(runtime.clone().expiry_loop());
         runtime.peers.spawn(runtime.clone().garbage_loop());
@@ -153,7 +141,7 @@ impl Runtime {
         runtime.peers.spawn(runtime.clone().join_task());
         runtime.peers.spawn(runtime.clone().warm_task());
         runtime.open_sources();
-        runtime.open_snapshots();
+        runtime.snapshots.open();
         if runtime.certificate.lock().is_some() {
             runtime.peers.spawn(runtime.clone().certificate_loop());
         }
@@ -190,77 +178,30 @@ fn replica(
     environment: &Environment,
     digest_key: DigestKey,
     incarnation: u64,
-    events: broadcast::Sender<Event>,
 ) -> Arc<Replica> {
-    let counters = Arc::new(Counters::default());
-    let max_skew_ms = u64::try_from(config.tuning.max_clock_skew.as_millis()).unwrap_or(u64::MAX);
     if config.tuning.max_clock_skew > COVERED_SKEW_MAX {
         tracing::warn!(
             "max_clock_skew exceeds what timeouts allow for: keep clocks within {COVERED_SKEW_MAX:?}"
         );
     }
     config.namespaces.iter().for_each(NamespaceSettings::warn_about_prefix);
-    let namespaces = Arc::new(Namespaces::new(&config.namespaces));
-    let conflicts = ConflictLog::new(namespaces.clone(), events);
-    conflicts.record_writer_name(ActorId::new(incarnation), &config.name);
-    let tracked = Arc::default();
-    let actor = ActorId::new(incarnation);
-    let store =
-        Store::new(config.name.clone(), actor, digest_key, environment.observer.clone(), config.memory);
-    let clock = NodeClock::new(environment.wall.clone(), actor, max_skew_ms, store.standstill().clone());
-    store.progress().set_timeouts(&clock.timeouts);
-    let replica = Arc::new(Replica {
-        conflicts,
-        namespaces,
+    let settings = ReplicaSettings {
+        cluster_name: config.cluster.as_str(),
+        namespaces: &config.namespaces,
+        sources: &config.sources,
         strong: StrongPrefixes::new(&config.locks.declared.strong),
         limits: WriteLimits::new(config.value_bytes, config.collection_bytes),
-        node: config.name.clone(),
-        incarnation,
-        clock,
-        store,
-        fanout: Fanout::new(
-            config.tuning.outbox_keys_limit,
-            config.tuning.whole_entry_bytes,
-            counters.clone(),
-        ),
-        counters,
+        memory: config.memory,
+        near_bytes: config.near_bytes,
         route: config.route,
         partition: config.partition,
-        phase: Phase::default(),
+        tuning: config.tuning.clone(),
         tracer: config.traces.clone().map(|(sink, share)| Tracer::new(sink, share, incarnation)),
-        status: StatusSource::new(config.cluster.to_string()),
-        event_log: EventLog::default(),
-        invalidated: Notify::new(),
-        unswept: RankedMutex::default(),
-        granted: Loads::default(),
-        wanted: Loads::default(),
-        subscriptions: Mutex::default(),
-        shown: Arc::default(),
-        stale: StaleValues::new(config.memory.bytes),
-        attached: config.sources.clone(),
-        sources: Sources::default(),
-        near: (config.near_bytes > 0)
-            .then(|| Near::new(usize::try_from(config.near_bytes).unwrap_or(usize::MAX), &tracked)),
-        tracked,
-        waiters: Arc::default(),
-        crdt_actors: CrdtActors::new(actor),
-        estimates: Estimates::default(),
-        signals: KeySignals::default(),
-        cluster: RankedMutex::new(cluster(config, incarnation)),
-        slot_state: RankedMutex::new(SlotState::everything()),
-        removals: Removals::default(),
-        units: crate::replica::Units::default(),
-        departing: RankedMutex::default(),
-        filling: RankedMutex::default(),
-        awaits_purges: false.into(),
-        is_settling: false.into(),
-        progress_changed: Notify::new(),
-        confirms: AtomicBool::new(false),
-        consistency_patience: config.tuning.consistency_patience,
-        handed: HandedKeys::default(),
-        awaited: Mutex::default(),
-    });
-    replica.install_store_callbacks();
+        observer: environment.observer.clone(),
+    };
+    let cluster = cluster(config, incarnation);
+    let wall = environment.wall.clone();
+    let replica = Replica::new(config.name.clone(), incarnation, digest_key, wall, cluster, settings);
     if config.owns_nothing {
         // Other nodes hold every slot until they know a cluster.
         replica.apply_configuration(false);

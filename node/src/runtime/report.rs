@@ -18,7 +18,7 @@ impl Runtime {
         status.certificate =
             certificate.as_ref().map(|expiry| CertificateStatus { expires_ms: expiry.expires_ms });
         drop(certificate);
-        status.snapshots = self.snapshots.as_ref().map(super::snapshots::Snapshots::status);
+        status.snapshots = self.snapshots.status();
         status.locks = self.services.locks.status();
         status.routing = self.services.routing.status();
         status.sync.last_s = self.services.sync.last_success().map(|last| last.elapsed().as_secs_f64());
@@ -40,8 +40,8 @@ impl Runtime {
         if self.peers.view.lock().has_broken_link(Instant::now()) {
             status.warnings.push(broken_link());
         }
-        status.seeds = self.seeds.iter().map(|seed| self.seed_status(seed)).collect();
-        status.silent_seeds = self.awaited_seeds();
+        status.seeds = self.addresses.seeds.iter().map(|seed| self.seed_status(seed)).collect();
+        status.silent_seeds = self.addresses.awaited_seeds();
         let refused = self.transport.stats().refused.by_reason();
         status.refused.extend(refused.into_iter().map(|(reason, count)| (reason.to_owned(), count)));
     }
@@ -85,10 +85,10 @@ impl Runtime {
         }
     }
 
-    fn seed_status(&self, seed: &super::Seed) -> SeedStatus {
-        let reached = self.is_reached(seed);
+    fn seed_status(&self, seed: &super::seeds::Seed) -> SeedStatus {
+        let reached = self.addresses.is_reached(seed, &self.transport);
         let addrs = seed.addrs.lock();
-        let troubles = addrs.iter().filter_map(|addr| self.dial_plan.lock().trouble(*addr));
+        let troubles = addrs.iter().filter_map(|addr| self.addresses.dial_plan.lock().trouble(*addr));
         let (failures, error) = match troubles.max_by_key(|(failures, _)| *failures) {
             Some((failures, error)) if !reached => (failures, Some(error)),
             _ => (0, seed.error.lock().clone()),

@@ -1,14 +1,18 @@
 //! Resolves seeds that are host names, and resolves them again while they do not answer.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rumour_transport::Transport;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Runtime, Seed};
+use super::Runtime;
+use crate::base::lock_order::{Mutex, rank};
+use crate::cluster::gossip::{DialPlan, SeedWait, WaitState};
 
 /// Time between two lookups of a name.
 const RESOLVE_PAUSE: Duration = Duration::from_secs(2);
@@ -23,59 +27,48 @@ const FAILURES_BEFORE_LOOKUP: u32 = 3;
 /// Maximum number of addresses kept for one name.
 const ADDRESSES_LIMIT: usize = 256;
 
-impl Seed {
-    pub(super) fn new(text: &str) -> Self {
-        Self {
-            text: text.to_owned(),
-            addrs: parking_lot::Mutex::new(text.parse().into_iter().collect()),
-            error: parking_lot::Mutex::default(),
-            looked_up_at: OnceLock::new(),
-        }
-    }
+/// The seeds of a node, and what its dials have found out about addresses.
+pub(super) struct AddressBook {
+    pub(super) seeds: Vec<Seed>,
+    pub(super) seed_wait: Mutex<SeedWait>,
+    pub(super) dial_plan: Mutex<DialPlan>,
+    /// Addresses that lead back to this node.
+    pub(super) own_addrs: Mutex<BTreeSet<SocketAddr>, rank::OwnAddrs>,
+    started: Instant,
 }
 
-impl Runtime {
-    /// Keeps the addresses of named seeds current. A slow lookup delays only its own seed.
-    pub(super) async fn seed_loop(self: Arc<Self>) {
-        join_all(self.seeds.iter().filter(|seed| !seed.is_address()).map(|seed| self.follow_name(seed)))
-            .await;
-    }
+/// A seed as configured, with the addresses that it last resolved to.
+pub(super) struct Seed {
+    pub(super) text: String,
+    pub(super) addrs: Mutex<Vec<SocketAddr>, rank::SeedAddrs>,
+    pub(super) error: Mutex<Option<String>>,
+    /// When the first lookup of the name ended, with or without an address.
+    looked_up_at: OnceLock<Instant>,
+}
 
-    /// Resolves a name whenever it has not led to another node yet, or its addresses no longer answer.
-    async fn follow_name(&self, seed: &Seed) {
-        loop {
-            if self.needs_lookup(seed) {
-                self.resolve(seed).await;
-            }
-            sleep(RESOLVE_PAUSE).await;
+impl AddressBook {
+    pub(super) fn new(seeds: &[String], started: Instant) -> Self {
+        Self {
+            seeds: seeds.iter().map(|text| Seed::new(text)).collect(),
+            seed_wait: Mutex::default(),
+            dial_plan: Mutex::default(),
+            own_addrs: Mutex::default(),
+            started,
         }
     }
 
-    /// Looks a name up. A failure keeps the addresses that were known.
-    async fn resolve(&self, seed: &Seed) {
-        let addrs = seed.look_up(self.transport.local_addr().ok()).await;
-        if !addrs.is_empty() {
-            if !self.replica.phase.is_serving() {
-                self.joining.lock().learn(addrs.iter().copied());
-            }
-            *seed.addrs.lock() = addrs;
-        }
-        seed.looked_up_at.get_or_init(Instant::now);
-        self.progress.notify_one();
+    /// Returns the addresses that the seeds are known to have.
+    pub(super) fn seed_addrs(&self) -> Vec<SocketAddr> {
+        self.seeds.iter().flat_map(|seed| seed.addrs.lock().clone()).collect()
     }
 
     /// Returns the time by which every seed name had been looked up once. While a lookup is still running, returns
     /// the future time at which the node stops waiting for it.
     pub(super) fn seeds_known_at(&self) -> Instant {
-        let started = self.peers.started;
+        let started = self.started;
         let limit = started + FIRST_LOOKUP_TIMEOUT;
         let names = self.seeds.iter().filter(|seed| !seed.is_address());
         names.map(|seed| seed.looked_up_at.get().map_or(limit, |at| limit.min(*at))).max().unwrap_or(started)
-    }
-
-    /// Returns whether this node has met nobody, and a slow name server may still name its cluster.
-    pub(super) fn awaits_name_server(&self) -> bool {
-        Instant::now() < self.seeds_known_at() && self.peers.connected().is_empty()
     }
 
     /// Whether every seed has an address.
@@ -91,8 +84,7 @@ impl Runtime {
 
     /// Returns whether a peer is connected at one of a seed's addresses, or all its addresses lead back to
     /// this node.
-    pub(super) fn is_reached(&self, seed: &Seed) -> bool {
-        let transport = &self.transport;
+    pub(super) fn is_reached(&self, seed: &Seed, transport: &Transport) -> bool {
         let addrs = seed.addrs.lock();
         let own = self.own_addrs.lock();
         let mut others = addrs.iter().filter(|addr| !own.contains(addr)).peekable();
@@ -117,9 +109,63 @@ impl Runtime {
             own.contains(addr) || failures >= FAILURES_BEFORE_LOOKUP
         })
     }
+    /// Returns the silent seeds to report.
+    pub(super) fn awaited_seeds(&self) -> Vec<String> {
+        match self.seed_wait.lock().state() {
+            WaitState::Waiting(seeds) => seeds.clone(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Runtime {
+    /// Keeps the addresses of named seeds current. A slow lookup delays only its own seed.
+    pub(super) async fn seed_loop(self: Arc<Self>) {
+        join_all(
+            self.addresses.seeds.iter().filter(|seed| !seed.is_address()).map(|seed| self.follow_name(seed)),
+        )
+        .await;
+    }
+
+    /// Resolves a name whenever it has not led to another node yet, or its addresses no longer answer.
+    async fn follow_name(&self, seed: &Seed) {
+        loop {
+            if self.addresses.needs_lookup(seed) {
+                self.resolve(seed).await;
+            }
+            sleep(RESOLVE_PAUSE).await;
+        }
+    }
+
+    /// Looks a name up. A failure keeps the addresses that were known.
+    async fn resolve(&self, seed: &Seed) {
+        let addrs = seed.look_up(self.transport.local_addr().ok()).await;
+        if !addrs.is_empty() {
+            if !self.replica.phase.is_serving() {
+                self.joining.lock().learn(addrs.iter().copied());
+            }
+            *seed.addrs.lock() = addrs;
+        }
+        seed.looked_up_at.get_or_init(Instant::now);
+        self.progress.notify_one();
+    }
+
+    /// Returns whether this node has met nobody, and a slow name server may still name its cluster.
+    pub(super) fn awaits_name_server(&self) -> bool {
+        Instant::now() < self.addresses.seeds_known_at() && self.peers.connected().is_empty()
+    }
 }
 
 impl Seed {
+    fn new(text: &str) -> Self {
+        Self {
+            text: text.to_owned(),
+            addrs: Mutex::new(text.parse().into_iter().collect()),
+            error: Mutex::default(),
+            looked_up_at: OnceLock::new(),
+        }
+    }
+
     fn is_address(&self) -> bool {
         self.text.parse::<SocketAddr>().is_ok()
     }

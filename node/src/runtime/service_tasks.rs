@@ -11,13 +11,13 @@ use crate::protocols::eviction::EvictionHost;
 
 impl Runtime {
     pub(super) async fn removal_loop(self: Arc<Self>) {
-        self.start_decided().await;
-        let has_seeds = !self.seeds.is_empty();
-        self.services.removal.run_rounds(has_seeds, |event| self.emit(event)).await;
+        self.snapshots.start_decided().await;
+        let has_seeds = !self.addresses.seeds.is_empty();
+        self.services.removal.run_rounds(has_seeds, |event| self.replica.emit(event)).await;
     }
 
     pub(super) async fn spent_shares_loop(self: Arc<Self>) {
-        self.start_decided().await;
+        self.snapshots.start_decided().await;
         self.services.removal.sweep_spent_shares().await;
     }
 }

@@ -92,14 +92,14 @@ impl Runtime {
         if !self.replica.store.has_evicted_keys() {
             return;
         }
-        self.replica.is_settling.store(true, SeqCst);
-        self.replica.awaits_purges.store(true, SeqCst);
+        self.replica.phase.is_settling.store(true, SeqCst);
+        self.replica.phase.awaits_purges.store(true, SeqCst);
         self.peers.spawn(self.clone().watch_predecessors());
         let runtime = self.clone();
         self.peers.spawn(async move {
             let become_ready = || {
-                runtime.replica.is_settling.store(false, SeqCst);
-                runtime.replica.awaits_purges.store(false, SeqCst);
+                runtime.replica.phase.is_settling.store(false, SeqCst);
+                runtime.replica.phase.awaits_purges.store(false, SeqCst);
                 runtime.peers.trace_progress(format_args!("has settled"));
             };
             settle(|| runtime.settle_round(), become_ready).await;
@@ -109,10 +109,10 @@ impl Runtime {
     /// Stops withholding readiness once none of the earlier members stays. The repairs continue.
     async fn watch_predecessors(self: Arc<Self>) {
         let predecessors = self.replica.cluster.lock().predecessors();
-        while !predecessors.is_empty() && self.replica.is_settling.load(SeqCst) {
+        while !predecessors.is_empty() && self.replica.phase.is_settling.load(SeqCst) {
             if !self.replica.cluster.lock().does_any_stay(&predecessors) {
                 tracing::info!("not waiting for repairs to become ready, because no earlier member stays");
-                self.replica.is_settling.store(false, SeqCst);
+                self.replica.phase.is_settling.store(false, SeqCst);
             }
             sleep(PREDECESSOR_TICK).await;
         }

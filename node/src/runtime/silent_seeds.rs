@@ -10,30 +10,22 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Runtime;
-use crate::base::partition::Partition;
-use crate::base::route::Route;
 use crate::base::timeouts::SLOW_REPLY_TIMEOUT;
 use crate::cluster::gossip::{SilentNode, WaitState};
 use crate::protocols::peers::{Rpc, Serve, VERSION_5};
 use crate::replica::error::{ForgetError, NotReady};
 
 impl Runtime {
-    /// Returns whether this node's settings promise the answers of one server, even after a restart.
-    pub(super) fn needs_latest_data(&self) -> bool {
-        let replica = &self.replica;
-        replica.partition == Partition::Majority && replica.route == Route::All && !replica.is_lite()
-    }
-
     /// Updates the wait for silent seeds, and returns whether it continues.
     pub(super) fn poll_seed_wait(&self) -> bool {
-        if !self.needs_latest_data() {
+        if !self.replica.needs_latest_data() {
             return false;
         }
         let knows_cluster = self.replica.cluster.lock().configuration().is_some();
         let limit = self.replica.cluster.lock().accept_loss_after();
         let silent = if knows_cluster { Vec::new() } else { self.find_silent_nodes() };
 
-        let mut wait = self.seed_wait.lock();
+        let mut wait = self.addresses.seed_wait.lock();
         if wait.update(silent, limit, Instant::now()) {
             match wait.state() {
                 WaitState::Waiting(seeds) => {
@@ -49,26 +41,18 @@ impl Runtime {
         wait.is_waiting()
     }
 
-    /// Returns the silent seeds to report.
-    pub(super) fn awaited_seeds(&self) -> Vec<String> {
-        match self.seed_wait.lock().state() {
-            WaitState::Waiting(seeds) => seeds.clone(),
-            _ => Vec::new(),
-        }
-    }
-
     /// Returns the seeds, and the members of the latest snapshot, that have not answered.
     pub(super) fn find_silent_nodes(&self) -> Vec<SilentNode> {
         let mut silent = Vec::new();
-        if self.is_snapshot_settled() {
+        if self.snapshots.is_snapshot_settled() {
             return silent;
         }
-        for (node, addr) in self.snapshot_members() {
+        for (node, addr) in self.snapshots.snapshot_members() {
             if node != self.me.node && !self.peers.is_met(&node) {
                 silent.push(SilentNode { label: node.to_string(), addr });
             }
         }
-        for seed in &self.seeds {
+        for seed in &self.addresses.seeds {
             let addrs = seed.addrs.lock().clone();
             if addrs.is_empty() {
                 silent.push(SilentNode { label: seed.text.clone(), addr: None });
@@ -87,17 +71,17 @@ impl Runtime {
 
     /// Returns whether an address leads to this node, or to a connected one that has reported its cluster.
     fn has_answer_from(&self, addr: SocketAddr) -> bool {
-        if addr == self.me.addr || self.own_addrs.lock().contains(&addr) {
+        if addr == self.me.addr || self.addresses.own_addrs.lock().contains(&addr) {
             return true;
         }
         let connected = self.transport.peer_at(addr).map(|peer| peer.node().clone());
-        let dialed = self.seed_wait.lock().node_at(addr);
+        let dialed = self.addresses.seed_wait.lock().node_at(addr);
         connected.or(dialed).is_some_and(|node| self.peers.is_met(&node))
     }
 
     /// Ends the wait for a seed on this node and on all connected peers.
     pub(super) fn forget_silent_seed(&self, seed: &str) -> Result<(), ForgetError> {
-        if !self.seed_wait.lock().forget(seed) {
+        if !self.addresses.seed_wait.lock().forget(seed) {
             return Err(ForgetError::UnknownSeed(seed.to_owned()));
         }
         tracing::warn!(seed, "forgetting a silent seed at an operator's request");
@@ -125,7 +109,7 @@ impl Rpc for ForgetSeed {
 
 impl Serve<ForgetSeed> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, request: ForgetSeed) -> Result<(), RequestRefused> {
-        self.seed_wait.lock().forget(&request.0);
+        self.addresses.seed_wait.lock().forget(&request.0);
         Ok(())
     }
 }

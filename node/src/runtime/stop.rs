@@ -28,6 +28,8 @@ const DRAIN_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 /// How long stranded keys are counted again. The count is too high while the queues are being rerouted.
 const RECOUNT_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a node writes to its sources before the final snapshot.
+const SOURCE_FLUSH_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 /// The longest wait for the answers to the last notice, and again for those to the goodbye.
 const GOODBYE_TIMEOUT: Duration = QUICK_REPLY_TIMEOUT;
@@ -106,11 +108,12 @@ impl Runtime {
         let slots = self.count_abandoned_slots();
         self.replica.cluster.lock().set_stop_stage(StopStage::Exiting { abandons_slots: slots > 0 });
         self.peers.trace_progress(format_args!("exits with the only copies of {slots} slots"));
-        let saves = !self.peers.stop.is_cancelled() && self.saves_at_stop(departure.saves);
+        let saves = !self.peers.stop.is_cancelled() && self.snapshots.saves_at_stop(departure.saves);
         self.close().await;
         // The nodes that were to stay may have begun their final snapshot before this one closed.
         let is_late = self.replica.cluster.lock().peer_stop_stages().any(StopStage::is_final);
-        let saved = if saves && is_late { self.final_snapshot(Instant::now()).await } else { Ok(()) };
+        let saved =
+            if saves && is_late { self.snapshots.final_snapshot(Instant::now()).await } else { Ok(()) };
         let send = async {
             tokio::select! {
                 biased;
@@ -129,7 +132,7 @@ impl Runtime {
 
     /// Returns whether the whole cluster stops without snapshots.
     fn does_data_end(&self) -> bool {
-        self.snapshots.is_none() && self.replica.cluster.lock().is_cluster_ending()
+        self.snapshots.archive().is_err() && self.replica.cluster.lock().is_cluster_ending()
     }
 
     /// Completes soon after the nodes that were to stay have decided to stop too. Without snapshots, they need this
@@ -150,15 +153,17 @@ impl Runtime {
         departure: &Departure<'_>,
         mut waited: Duration,
     ) -> Result<(), NodeError> {
-        let saves = self.saves_at_stop(departure.saves);
+        let saves = self.snapshots.saves_at_stop(departure.saves);
         self.peers.trace_progress(format_args!("stops with all connected nodes"));
         self.close().await;
         if saves {
-            self.flush_before_snapshot().await;
+            // A cold start replays the queued writes of the snapshot, even if their source has changed since. The rest is
+            // written later during the stop.
+            let _ = timeout(SOURCE_FLUSH_LIMIT, self.write_all_dirty()).await;
         }
         let closed = Instant::now();
         self.reach_together(StopStage::Closed, &mut waited).await;
-        let saved = if saves { self.final_snapshot(closed).await } else { Ok(()) };
+        let saved = if saves { self.snapshots.final_snapshot(closed).await } else { Ok(()) };
         self.reach_together(StopStage::Saved, &mut waited).await;
 
         // The last writes, the goodbye and the closing of the connections share the rest of the budget.
@@ -197,7 +202,7 @@ impl Runtime {
         let slots = self.replica.cluster.lock().sole_slots();
         let now_ms = self.replica.clock.due_ms();
         let are_empty =
-            slots.iter().all(|slot| self.replica.store.versions(slot, 0, now_ms).next().is_none());
+            slots.iter().all(|slot| self.replica.store.slot_versions(slot, 0, now_ms).next().is_none());
         if are_empty { 0 } else { slots.len() }
     }
 
@@ -239,7 +244,7 @@ impl Runtime {
             self.transport.close().await;
         }
         self.abort();
-        let slots = self.replica.store.count_former_slots();
+        let slots = self.replica.store.slots.count_former_slots();
         if slots > 0 {
             tracing::warn!(
                 slots,
@@ -301,9 +306,9 @@ impl Runtime {
                 }
             }
             // Foreign copies that did not fit into the queues are added as the queues empty.
-            while self.replica.clear_foreign() {}
+            while self.replica.foreign_copies().clear_foreign() {}
             let foreign_copies = self.replica.store.foreign_len();
-            if most == 0 && foreign_copies == 0 && !self.replica.store.has_former_slots() {
+            if most == 0 && foreign_copies == 0 && !self.replica.store.slots.has_former_slots() {
                 // The connected peers may not be the ones that share this node's slots.
                 let stranded = fanout.stranded(&peers);
                 if stranded == 0 || emptied_at.get_or_insert_with(Instant::now).elapsed() >= RECOUNT_PATIENCE
@@ -315,8 +320,10 @@ impl Runtime {
             if Instant::now() >= deadline.min(stalls) {
                 // Nodes that stop together must not rely on each other's copies.
                 let exiting = self.replica.cluster.lock().exiting_peers();
-                let stranded = fanout.stranded_without(&peers, &exiting).max(self.replica.unsent_foreign());
-                let may_lose = stranded > 0 || self.replica.store.has_former_slots();
+                let stranded = fanout
+                    .stranded_without(&peers, &exiting)
+                    .max(self.replica.foreign_copies().unsent_foreign());
+                let may_lose = stranded > 0 || self.replica.store.slots.has_former_slots();
                 let now = Instant::now();
                 if counters.sync_entries_sent.get() > synced {
                     synced = counters.sync_entries_sent.get();
@@ -458,7 +465,7 @@ mod tests {
     #[tokio::test]
     async fn stop_reports_former_slots_that_were_not_compared() {
         let runtime = launch().await;
-        runtime.replica.store.set_former(&SlotSet::from_iter([1, 70]));
+        runtime.replica.store.slots.set_former(&SlotSet::from_iter([1, 70]));
         let stopped = runtime.stop(None).await;
         assert!(matches!(stopped, Err(NodeError::IncompleteHandover { slots: 2 })), "{stopped:?}");
     }

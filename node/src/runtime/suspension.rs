@@ -56,7 +56,7 @@ impl Runtime {
                 tracing::info!(slots = slots.len(), "handed over this node's data for the suspended slots");
                 runtime.replica.cluster.lock().note_drained(runtime.me.incarnation, epoch);
                 runtime.replica.apply_configuration(false);
-                runtime.broadcast_standing();
+                runtime.broadcast_cluster_state();
             }
         });
     }
@@ -123,7 +123,7 @@ impl Runtime {
     pub(super) fn report_notices(&self) {
         let notices = self.replica.cluster.lock().take_notices();
         for notice in notices {
-            self.emit(match notice {
+            self.replica.emit(match notice {
                 Notice::Blocked(blocker) => {
                     let reason = blocker.reason.as_str();
                     let nodes = &blocker.nodes;

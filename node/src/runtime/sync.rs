@@ -148,7 +148,7 @@ impl Runtime {
     }
 
     async fn run_sync(&self, session: BoxFuture<'_, bool>) -> bool {
-        let has_synced = !self.awaits_snapshot() && session.await;
+        let has_synced = !self.snapshots.awaits_snapshot() && session.await;
         if has_synced {
             self.progress.notify_one();
         }

@@ -139,6 +139,23 @@ fn timeouts_of_protocols_derive_from_the_table() {
 }
 
 #[test]
+fn library_uses_only_locks_whose_order_is_checked() {
+    let source = source();
+    for file in rust_files(&source) {
+        let module = module_of(file.strip_prefix(&source).expect("it is in there"));
+        // `base` builds the checked locks, and the program cannot see them.
+        let is_exempt = ["base::", "server::cli"].iter().any(|name| module.starts_with(name))
+            || ["trials", "tests", "testing"].iter().any(|name| module.contains(name));
+        let text = fs::read_to_string(&file).expect("it is text");
+        let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+        assert!(
+            is_exempt || !code.contains("parking_lot"),
+            "{module} must take its locks from `base::lock_order`"
+        );
+    }
+}
+
+#[test]
 fn import_scanner_expands_groups_and_skips_comments_and_tests() {
     let text = "use crate::{a::b, c::{d, e}};\n// use crate::no;\nfn f() { super::g::h() }\n#[cfg(test)]\nmod tests { use crate::no; }";
     let found = imports(text);

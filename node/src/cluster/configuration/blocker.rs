@@ -162,7 +162,7 @@ impl ClusterConfig {
         if slow.is_empty() {
             let former = state.owners.former_members().iter().zip(&state.before);
             slow.extend(
-                former.filter(|(_, one)| !one.is_dead && !one.has_moved_on).map(|(member, _)| member),
+                former.filter(|(_, one)| !one.is_dead && !one.has_released).map(|(member, _)| member),
             );
         }
         Some((BlockReason::SlotsMoving, names_of(slow)))

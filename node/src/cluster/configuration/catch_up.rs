@@ -14,7 +14,7 @@
 //!   the only copies, a loss is reported.
 //!
 //! Former owners keep their data, accept writes and answer reads until the owners have caught up. Then they
-//! *move on*: they use only the latest configuration, and announce that. `tally` describes the consequences
+//! *release* their former slots: they use only the latest configuration, and announce that. `tally` describes the consequences
 //! for quorums.
 
 use std::collections::BTreeMap;
@@ -37,9 +37,9 @@ pub(crate) struct ConfigProgress {
     pub(crate) known: Option<(Lineage, RingEpoch)>,
     /// The latest configuration that the node has caught up with as a member.
     pub(crate) caught_up: Option<RingEpoch>,
-    /// The latest configuration to which the node has moved on. It no longer serves slots that it owned only
+    /// The latest configuration under which the node has released its former slots. It no longer serves slots that it owned only
     /// before that one.
-    pub(crate) moved_on: Option<RingEpoch>,
+    pub(crate) released: Option<RingEpoch>,
 }
 
 /// An owner's progress in the latest move of slots. The default describes an owner that has always held its
@@ -51,20 +51,20 @@ pub(crate) struct OwnerProgress {
     /// The owner's clock when it reported catching up with the latest configuration, or `Hlc::MAX` until
     /// then.
     pub(crate) caught_up_at: Hlc,
-    pub(crate) has_moved_on: bool,
+    pub(crate) has_released: bool,
     /// A member's clock when it reported knowing the latest configuration, or `Hlc::MAX` until then. It has sent
     /// its earlier writes to the former owners.
     pub(crate) informed_at: Hlc,
 }
 
-/// The result of trying to move on.
+/// The result of trying to release the former slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum MoveOn {
-    /// The node has already moved on, or cannot yet.
+pub(crate) enum SlotRelease {
+    /// The node has already released its former slots, or cannot yet.
     NotNow,
     /// The node must first sync the slots that it gives up to these owners.
     ShowFirst(Vec<Share>),
-    /// The node has moved on. If `keeps_copies` is set, it must keep the data it gives up as foreign copies,
+    /// The node has released its former slots. If `keeps_copies` is set, it must keep the data it gives up as foreign copies,
     /// because it has yet to drain or some slot lacks a majority of caught-up owners.
     Done { keeps_copies: bool },
 }
@@ -73,7 +73,7 @@ pub(crate) enum MoveOn {
 #[derive(Debug, Default)]
 pub(super) struct ProgressTable {
     pub(super) caught_up: Option<RingEpoch>,
-    pub(super) moved_on: Option<RingEpoch>,
+    pub(super) released: Option<RingEpoch>,
     /// The latest configuration whose former owners are known to be done. Cached because the check scans all
     /// slots and stays true once it holds.
     formers_done: Option<RingEpoch>,
@@ -86,7 +86,7 @@ pub(super) struct ProgressTable {
 struct ReportedProgress {
     known: Option<RingEpoch>,
     caught_up: Option<RingEpoch>,
-    moved_on: Option<RingEpoch>,
+    released: Option<RingEpoch>,
     /// The peer's clock when it first reported knowing the configuration `known`.
     since: Hlc,
     /// The peer's clock when it first reported catching up with `caught_up`.
@@ -106,7 +106,7 @@ impl ProgressTable {
         clock: Hlc,
     ) -> bool {
         let reported = self.others.entry(incarnation).or_default();
-        let before = (reported.known, reported.caught_up, reported.moved_on);
+        let before = (reported.known, reported.caught_up, reported.released);
         if Some(known) > reported.known {
             reported.known = Some(known);
             reported.since = clock;
@@ -115,8 +115,8 @@ impl ProgressTable {
             reported.caught_up = progress.caught_up;
             reported.caught_up_at = clock;
         }
-        reported.moved_on = reported.moved_on.max(progress.moved_on);
-        (reported.known, reported.caught_up, reported.moved_on) != before
+        reported.released = reported.released.max(progress.released);
+        (reported.known, reported.caught_up, reported.released) != before
     }
 
     /// Forgets all nodes except the members of this configuration and the previous one.
@@ -138,7 +138,7 @@ impl ProgressTable {
             .map(|reported| Stands {
                 known: reported.known,
                 caught_up: reported.caught_up,
-                moved_on: reported.moved_on,
+                released: reported.released,
             })
             .unwrap_or_default()
     }
@@ -149,7 +149,7 @@ impl ProgressTable {
 pub(super) struct Stands {
     pub(super) known: Option<RingEpoch>,
     pub(super) caught_up: Option<RingEpoch>,
-    pub(super) moved_on: Option<RingEpoch>,
+    pub(super) released: Option<RingEpoch>,
 }
 
 impl Stands {
@@ -158,7 +158,7 @@ impl Stands {
         Self {
             known: self.known.max(other.known),
             caught_up: self.caught_up.max(other.caught_up),
-            moved_on: self.moved_on.max(other.moved_on),
+            released: self.released.max(other.released),
         }
     }
 }
@@ -167,7 +167,7 @@ impl ClusterConfig {
     /// Returns this node's progress.
     pub(crate) fn progress(&self) -> ConfigProgress {
         let known = self.configuration().map(|known| (known.lineage(), known.epoch()));
-        ConfigProgress { known, caught_up: self.progress.caught_up, moved_on: self.progress.moved_on }
+        ConfigProgress { known, caught_up: self.progress.caught_up, released: self.progress.released }
     }
 
     /// Returns the last known progress of an incarnation, which may be this node.
@@ -176,7 +176,7 @@ impl ClusterConfig {
             Stands {
                 known: self.configuration().map(Configuration::epoch),
                 caught_up: self.progress.caught_up,
-                moved_on: self.progress.moved_on,
+                released: self.progress.released,
             }
         } else {
             self.progress.stands(incarnation)
@@ -215,7 +215,7 @@ impl ClusterConfig {
             informed_at: informed.map_or(uninformed, |reported| reported.since),
             was_complete: was_member && stands.caught_up >= owners.former_epoch(),
             caught_up_at: reported.map_or(Hlc::MAX, |reported| reported.caught_up_at),
-            has_moved_on: stands.moved_on >= placed,
+            has_released: stands.released >= placed,
         }
     }
 
@@ -388,13 +388,13 @@ impl ClusterConfig {
         }
     }
 
-    /// Moves on to the latest configuration if this node is allowed to.
-    pub(crate) fn move_on(&mut self) -> MoveOn {
+    /// Releases the former slots, if this node is allowed to.
+    pub(crate) fn release_slots(&mut self) -> SlotRelease {
         let placed = self.configuration().map(Configuration::placed);
-        if self.progress.moved_on == placed {
-            return MoveOn::NotNow;
+        if self.progress.released == placed {
+            return SlotRelease::NotNow;
         }
-        let Some(state) = self.latest_move(|_| false) else { return MoveOn::NotNow };
+        let Some(state) = self.latest_move(|_| false) else { return SlotRelease::NotNow };
         let owners = state.owners;
         let me = self.me.incarnation;
         let mine = owners.slots_of(me);
@@ -410,7 +410,7 @@ impl ClusterConfig {
             let is_awaited =
                 |owner: Holder| owner.is_present || !(has_majority || state.is_excused(owner, slot));
             if behind.clone().any(is_awaited) {
-                return MoveOn::NotNow;
+                return SlotRelease::NotNow;
             }
             if !mine.contains(slot) {
                 keeps_copies |= !has_majority;
@@ -430,11 +430,11 @@ impl ClusterConfig {
             .filter(|(member, is_due)| *is_due && !was_shown(member));
         let to_show: Vec<Share> = to_show.map(|(member, _)| member.clone()).collect();
         if !to_show.is_empty() {
-            return MoveOn::ShowFirst(to_show);
+            return SlotRelease::ShowFirst(to_show);
         }
-        self.progress.moved_on = placed;
+        self.progress.released = placed;
         self.unfill_given_up();
-        MoveOn::Done { keeps_copies }
+        SlotRelease::Done { keeps_copies }
     }
 
     /// Whether the members are ready for another change.
@@ -456,7 +456,7 @@ impl ClusterConfig {
         let state = (self.progress.formers_done != placed).then(|| self.latest_move(|_| false));
         let Some(state) = state.flatten() else { return };
         let is_done =
-            |slot| state.are_enough(slot, |_, former| former.has_moved_on || state.is_excused(former, slot));
+            |slot| state.are_enough(slot, |_, former| former.has_released || state.is_excused(former, slot));
         if state.owners.examples().all(is_done) {
             self.progress.formers_done = placed;
         }

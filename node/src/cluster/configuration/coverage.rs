@@ -50,7 +50,7 @@ impl ClusterConfig {
         let is_filled = |member: &Share| self.stands(member.incarnation).caught_up >= epoch;
         let still_holds = |member: &Share| {
             let stands = self.stands(member.incarnation);
-            is_up(member.incarnation) && stands.caught_up >= owners.former_epoch() && stands.moved_on < epoch
+            is_up(member.incarnation) && stands.caught_up >= owners.former_epoch() && stands.released < epoch
         };
         Some(Holders {
             now: members.iter().map(|member| is_up(member.incarnation) && is_filled(member)).collect(),

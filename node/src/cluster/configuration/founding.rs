@@ -34,7 +34,7 @@ pub(crate) struct Candidacy {
     pub(crate) round: u64,
 }
 
-/// The candidacy state that a potential co-founder announces in its standing.
+/// The candidacy state that a potential co-founder announces in its cluster state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Campaign {
     /// The number of candidacies that the node has started.
@@ -83,7 +83,7 @@ impl ClusterConfig {
         }
     }
 
-    /// Returns the candidacy state for this node's standing, or `None` if it does not found a cluster
+    /// Returns the candidacy state for this node's cluster state, or `None` if it does not found a cluster
     /// together with others.
     pub(super) fn campaign(&self) -> Option<Campaign> {
         let stands = self.candidacy.stands(self.me.incarnation);

@@ -6,8 +6,8 @@
 
 use rumour_transport::NodeId;
 
+use super::cluster_state::Encounter;
 use super::ended::End;
-use super::standing::Encounter;
 use super::{ClusterConfig, Declared, Peer};
 use crate::base::lite::is_lite;
 use crate::cluster::placement::{Configuration, Lineage, Share};
@@ -17,7 +17,7 @@ impl ClusterConfig {
         is_lite(self.me.incarnation)
     }
 
-    /// Returns whether a lite node of this name is connected and has sent its standing.
+    /// Returns whether a lite node of this name is connected and has sent its cluster state.
     pub(crate) fn has_lite_peer(&self, node: &NodeId) -> bool {
         self.lite_peers.contains_key(node)
     }

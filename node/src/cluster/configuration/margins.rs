@@ -48,7 +48,7 @@ impl ClusterConfig {
         let is_up = |member: &Share| up.contains(&member.incarnation);
         let still_serves = |member: &Share| {
             let stands = self.stands(member.incarnation);
-            stands.caught_up >= owners.former_epoch() && stands.moved_on < Some(owners.placed())
+            stands.caught_up >= owners.former_epoch() && stands.released < Some(owners.placed())
         };
 
         let reads = spare(now().map(|owner| is_up(owner) && self.counts(owner, slot)));

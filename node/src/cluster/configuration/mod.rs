@@ -13,6 +13,7 @@
 mod admission;
 mod blocker;
 mod catch_up;
+mod cluster_state;
 mod coverage;
 mod ended;
 mod filling;
@@ -30,7 +31,6 @@ mod reachability;
 mod readiness;
 mod rerouted;
 mod slot_state;
-mod standing;
 mod stop_notices;
 mod stopping;
 mod suspension;
@@ -55,7 +55,8 @@ use crate::cluster::slot_set::SlotSet;
 use admission::StoppedNames;
 pub use blocker::{BlockReason, Blocker, MembershipStatus, SuspensionStatus};
 use catch_up::ProgressTable;
-pub(crate) use catch_up::{ConfigProgress, MoveOn, OwnerProgress};
+pub(crate) use catch_up::{ConfigProgress, OwnerProgress, SlotRelease};
+pub(crate) use cluster_state::ClusterState;
 pub use coverage::Coverage;
 use ended::{End, Ended};
 pub(crate) use founding::{Candidacy, Founding};
@@ -72,7 +73,6 @@ pub use margins::Margins;
 use readiness::NewNameWait;
 pub(crate) use rerouted::ReroutedWrite;
 pub(crate) use slot_state::{Common, Routes, SlotState};
-pub(crate) use standing::Standing;
 use stop_notices::Stops;
 pub(crate) use stop_notices::{StopNotice, StopStage};
 pub(crate) use stopping::StopStep;
@@ -349,7 +349,7 @@ impl ClusterConfig {
         }
     }
 
-    /// Returns whether a peer that is not lite is connected and has sent its standing.
+    /// Returns whether a peer that is not lite is connected and has sent its cluster state.
     pub(crate) fn is_met(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.connected)
     }

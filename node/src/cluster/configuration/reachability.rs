@@ -58,7 +58,7 @@ impl ClusterConfig {
         let is_up = |member: &Share| self.responds(member, silent);
         // The configuration names the former owners long after the move, when their answers no longer count.
         let is_left = |member: &Share| {
-            is_up(member) && self.stands(member.incarnation).moved_on < Some(owners.placed())
+            is_up(member) && self.stands(member.incarnation).released < Some(owners.placed())
         };
         suffice(level, owners.configuration().members(), owners.now(slot), is_up)
             || level != Consistency::All
@@ -84,7 +84,7 @@ impl ClusterConfig {
     /// Returns whether every node that holds slots is connected or known to be dead.
     pub(crate) fn are_absent_members_dead(&self) -> bool {
         let Some(owners) = &self.owners else { return false };
-        let still_holds = |node: &&Share| self.stands(node.incarnation).moved_on < Some(owners.placed());
+        let still_holds = |node: &&Share| self.stands(node.incarnation).released < Some(owners.placed());
         let mut holders = self.members().iter().chain(owners.former_members().iter().filter(still_holds));
         holders.all(|node| *node == self.me || self.is_met(&node.node) || self.is_dead(node))
     }

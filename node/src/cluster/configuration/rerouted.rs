@@ -83,7 +83,7 @@ impl ClusterConfig {
             former.filter(|node| write.holders.contains(node) && !self.owns(*node, slot)).count() < majority
         };
         write.slots.iter().all(stays_with_a_holder)
-            || write.holders.iter().all(|holder| self.stands(*holder).moved_on < Some(write.placed))
+            || write.holders.iter().all(|holder| self.stands(*holder).released < Some(write.placed))
     }
 
     fn placed(&self) -> Option<RingEpoch> {

@@ -17,7 +17,7 @@ use crate::cluster::slot_set::SlotSet;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SlotState {
     /// The slots for which the node accepts writes: those it owns, and those it owned before if it has not
-    /// moved on.
+    /// released its former slots.
     pub(crate) holds: SlotSet,
     /// The held slots for which the node has every acknowledged write, and which it may therefore serve
     /// alone.
@@ -37,10 +37,10 @@ impl SlotState {
 pub(crate) struct Common {
     /// The latest configuration. `None` if every node holds everything.
     pub(crate) by: Option<(Lineage, RingEpoch)>,
-    /// Whether the node that started the session has moved on to that configuration.
-    pub(crate) asker_moved_on: bool,
-    /// Whether the responding node has moved on to that configuration.
-    pub(crate) answerer_moved_on: bool,
+    /// Whether the node that started the session has released its former slots under that configuration.
+    pub(crate) asker_has_released: bool,
+    /// Whether the responding node has released its former slots under that configuration.
+    pub(crate) answerer_has_released: bool,
 }
 
 impl Common {
@@ -48,7 +48,7 @@ impl Common {
     /// slots move: a former owner that was unreachable has missed writes to its slots, and the writers need
     /// not hold those writes themselves.
     pub(crate) fn proves(&self) -> bool {
-        self.by.is_none() || self.asker_moved_on && self.answerer_moved_on
+        self.by.is_none() || self.asker_has_released && self.answerer_has_released
     }
 }
 
@@ -56,7 +56,7 @@ impl Common {
 #[derive(Debug, Clone)]
 pub(crate) struct Routes {
     pub(crate) owners: Arc<Owners>,
-    /// For each former member, whether it is connected and has not moved on.
+    /// For each former member, whether it is connected and has not released its former slots.
     pub(crate) former: Vec<bool>,
 }
 
@@ -72,7 +72,7 @@ impl ClusterConfig {
         let stands = self.stands(me);
         let mine = owners.slots_of(self.place_of(me));
         let former = owners.former_slots_of(me);
-        let holds = if stands.moved_on < epoch { &mine | &former } else { mine };
+        let holds = if stands.released < epoch { &mine | &former } else { mine };
         let serves = match stands.caught_up {
             caught_up if caught_up >= epoch => holds.clone(),
             caught_up if caught_up.is_some() && caught_up >= owners.former_epoch() => &holds & &former,
@@ -106,11 +106,11 @@ impl ClusterConfig {
         let Some(owners) = self.partial().filter(|_| may_share) else { return Common::default() };
         let lineage = owners.configuration().lineage();
         let epoch = owners.configuration().epoch();
-        let moved_on = |incarnation| self.stands(incarnation).moved_on >= Some(owners.placed());
+        let released = |incarnation| self.stands(incarnation).released >= Some(owners.placed());
         Common {
             by: Some((lineage, epoch)),
-            asker_moved_on: moved_on(asker),
-            answerer_moved_on: moved_on(answerer),
+            asker_has_released: released(asker),
+            answerer_has_released: released(answerer),
         }
     }
 
@@ -121,14 +121,14 @@ impl ClusterConfig {
         }
         let Some(owners) = self.partial() else { return SlotSet::all() };
         let owned = |incarnation| owners.slots_of(self.place_of(incarnation));
-        let held = |incarnation, moved_on| {
-            if moved_on {
+        let held = |incarnation, released| {
+            if released {
                 owned(incarnation)
             } else {
                 &owned(incarnation) | &owners.former_slots_of(incarnation)
             }
         };
-        &held(asker, common.asker_moved_on) & &held(answerer, common.answerer_moved_on)
+        &held(asker, common.asker_has_released) & &held(answerer, common.answerer_has_released)
     }
 
     /// Returns the destinations of writes, or `None` if writes go to all nodes.
@@ -137,7 +137,7 @@ impl ClusterConfig {
         let epoch = Some(owners.placed());
         let takes_writes = |member: &Share| {
             let incarnation = member.incarnation;
-            self.stands(incarnation).moved_on < epoch
+            self.stands(incarnation).released < epoch
                 && self
                     .peers
                     .get(&member.node)
@@ -199,18 +199,18 @@ impl ClusterConfig {
         })
     }
 
-    /// Whether an incarnation holds a slot, as far as this node knows: it owns it, or did before and has not moved on.
+    /// Whether an incarnation holds a slot, as far as this node knows: it owns it, or did before and has not released it.
     pub(crate) fn is_held_by(&self, slot: u16, incarnation: u64) -> bool {
         self.owns(incarnation, slot) || self.still_holds(slot, incarnation)
     }
 
-    /// Returns whether an incarnation owned a slot under the previous configuration and has not moved on.
+    /// Returns whether an incarnation owned a slot under the previous configuration and has not released it.
     fn still_holds(&self, slot: u16, incarnation: u64) -> bool {
         let Some(owners) = &self.owners else { return false };
         let mut former =
             owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]);
         former.any(|member| member.incarnation == incarnation)
-            && self.stands(incarnation).moved_on < Some(owners.placed())
+            && self.stands(incarnation).released < Some(owners.placed())
     }
 
     /// Returns whether some holder of a slot is neither connected nor known to be down. Such a node may have
@@ -221,7 +221,7 @@ impl ClusterConfig {
         let epoch = Some(owners.placed());
         let now = owners.now(slot).iter().map(|owner| &members[usize::from(*owner)]);
         let former = owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]);
-        let former = former.filter(|member| self.stands(member.incarnation).moved_on < epoch);
+        let former = former.filter(|member| self.stands(member.incarnation).released < epoch);
         now.chain(former).any(|owner| {
             let is_here = owner.incarnation == self.me.incarnation || self.is_met(&owner.node);
             !is_here && !self.is_dead(owner) && !self.is_down(owner)
@@ -249,7 +249,7 @@ impl ClusterConfig {
             now.into_iter().partition(|member| self.counts(member, slot));
         let former = of(owners.before(slot), owners.former_members()).into_iter().filter(|member| {
             let stands = self.stands(member.incarnation);
-            stands.moved_on < epoch && stands.caught_up >= owners.former_epoch()
+            stands.released < epoch && stands.caught_up >= owners.former_epoch()
         });
         let mut sources: Vec<NodeId> = Vec::new();
         let add = |sources: &mut Vec<NodeId>, member: Share| {

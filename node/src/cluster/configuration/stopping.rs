@@ -139,10 +139,10 @@ impl ClusterConfig {
         running.filter(|peer| self.stops.answered.contains_key(peer)).collect()
     }
 
-    /// Returns whether this node is a member, or a former member that has not moved on.
+    /// Returns whether this node is a member, or a former member that has not released its former slots.
     fn has_slots(&self) -> bool {
-        let has_moved_on = self.progress.moved_on >= self.configuration().map(Configuration::placed);
-        self.is_member() || !has_moved_on && self.current_and_former_members().any(|node| *node == self.me)
+        let has_released = self.progress.released >= self.configuration().map(Configuration::placed);
+        self.is_member() || !has_released && self.current_and_former_members().any(|node| *node == self.me)
     }
 
     /// Returns whether one of the staying nodes is a member, or this node still lets it become one.
@@ -215,7 +215,7 @@ impl Move<'_> {
     }
 
     fn complete_former_owners(&self, slot: u16, counts: impl Fn(&Share) -> bool) -> usize {
-        let complete = self.former_owners_of(slot).filter(|(_, one)| one.was_complete && !one.has_moved_on);
+        let complete = self.former_owners_of(slot).filter(|(_, one)| one.was_complete && !one.has_released);
         complete.filter(|(at, _)| counts(&self.owners.former_members()[*at])).count()
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Holder {
     pub(super) has_caught_up: bool,
     /// Whether the node had caught up with the previous configuration.
     pub(super) was_complete: bool,
-    pub(super) has_moved_on: bool,
+    pub(super) has_released: bool,
 }
 
 /// The state of a move of slots: one entry per member and former member, in configuration order.
@@ -84,12 +84,12 @@ impl Move<'_> {
         let lacks_supply = self.owners_of(slot).any(|(_, owner)| can_act(owner) && !owner.has_caught_up)
             && !self.are_enough(slot, |_, former| can_act(former) && former.was_complete);
         let may_be_read = !self.are_enough(slot, |_, former| {
-            can_act(former) || former.has_moved_on || self.is_excused(former, slot)
+            can_act(former) || former.has_released || self.is_excused(former, slot)
         });
         let ready = self.owners_of(slot).filter(|(_, owner)| can_act(*owner) || owner.has_caught_up).count();
-        let cannot_move_on = ready < Consistency::Quorum.needed(self.owners_of(slot).len())
-            && self.former_owners_of(slot).any(|(_, former)| can_act(former) && !former.has_moved_on);
-        (lacks_supply || may_be_read, lacks_supply || cannot_move_on)
+        let cannot_release = ready < Consistency::Quorum.needed(self.owners_of(slot).len())
+            && self.former_owners_of(slot).any(|(_, former)| can_act(former) && !former.has_released);
+        (lacks_supply || may_be_read, lacks_supply || cannot_release)
     }
 }
 
@@ -112,7 +112,7 @@ impl ClusterConfig {
                 is_present: present.contains(&member.incarnation),
                 has_caught_up: stands.caught_up >= Some(owners.placed()),
                 was_complete: stands.caught_up >= owners.former_epoch(),
-                has_moved_on: stands.moved_on >= Some(owners.placed()),
+                has_released: stands.released >= Some(owners.placed()),
             }
         };
         let now = owners.configuration().members().iter().map(holder).collect();

@@ -3,7 +3,7 @@
 //! While slots move, a slot has two sets of owners. A quorum **write** must be held by a majority of the
 //! owners, and also by a majority of the former owners as long as a majority of those could still answer a
 //! read. A quorum **read** must be answered by a majority of either set. An owner counts if it has caught up,
-//! or if it also owned the slot before and had caught up then. A former owner counts if it has not moved on.
+//! or if it also owned the slot before and had caught up then. A former owner counts until it releases the slot.
 //!
 //! Every read therefore sees every previously acknowledged write:
 //!
@@ -145,7 +145,7 @@ impl ClusterConfig {
         let tally = now
             .tally(Consistency::Quorum, |member, stands| self.counts_for_reads(owners, slot, member, stands));
         let former = before.tally(Consistency::Quorum, |_, stands| {
-            stands.caught_up >= former_epoch && stands.moved_on < Some(owners.placed())
+            stands.caught_up >= former_epoch && stands.released < Some(owners.placed())
         });
         let quorum =
             if !tally.is_reached() && before.owners > 0 && former.is_reached() { former } else { tally };
@@ -179,12 +179,12 @@ impl ClusterConfig {
             })
     }
 
-    /// Returns whether so many of a slot's former owners have moved on or are excused that no majority of
+    /// Returns whether so many of a slot's former owners have released it or are excused that no majority of
     /// them can answer a read.
     pub(super) fn are_former_owners_done(&self, owners: &Owners, slot: u16) -> bool {
         let is_done = |member: &Share| {
             self.is_dead(member)
-                || self.stands(member.incarnation).moved_on >= Some(owners.placed())
+                || self.stands(member.incarnation).released >= Some(owners.placed())
                 || owners.configuration().is_suspended(slot) && self.is_missing(member.incarnation)
         };
         let former = owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]);
@@ -193,7 +193,7 @@ impl ClusterConfig {
 
     fn reported_standing(&self, progress: ConfigProgress) -> Option<Stands> {
         let known = self.here(progress)?;
-        Some(Stands { known: Some(known), caught_up: progress.caught_up, moved_on: progress.moved_on })
+        Some(Stands { known: Some(known), caught_up: progress.caught_up, released: progress.released })
     }
 }
 

@@ -46,7 +46,7 @@ impl ClusterConfig {
         };
         let still_serves = |member: &Share| {
             let stands = self.stands(member.incarnation);
-            stands.caught_up >= owners.former_epoch() && stands.moved_on < placed
+            stands.caught_up >= owners.former_epoch() && stands.released < placed
         };
         let sources = if owners.configuration().is_suspended(0) {
             Vec::new()

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Assignment, Share, Table};
+use crate::base::lock_order::Mutex;
 
 /// The number of unused tables that are kept when a new one is added.
 const UNUSED_TABLES_LIMIT: usize = 1;

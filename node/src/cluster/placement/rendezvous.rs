@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fair::fair_shares;
+use crate::base::lock_order::Mutex;
 use crate::cluster::slot::SLOTS;
 
 /// The maximum relative deviation of a member's load from its fair share: 3 %, less a margin because slots

@@ -18,6 +18,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
 use crate::protocols::inspection::{KEYS_LIMIT, NameKeys, SlotDigests, SlotVersions, VersionPage};
 use crate::replica::report::inspection::Verification;
+use crate::replica::store::compare_versions;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a copy must stay unchanged and different, in addition to the replication lag.
@@ -121,19 +122,20 @@ impl Verifier {
         pages: &[Answer<u16, VersionPage>],
         end: Option<Position>,
     ) -> Vec<Position> {
-        let listed = pages.iter().flat_map(|page| &page.reply.items).map(|item| item.at);
-        let positions: BTreeSet<Position> = listed.filter(|at| end.is_none_or(|end| *at < end)).collect();
+        let listings = pages.iter().map(|page| page.reply.items.iter().copied());
         let mut unequal = Vec::new();
-        for at in positions {
+        for (at, listed) in compare_versions(listings, end) {
             let may_be_journal = pages.iter().any(|page| page.reply.with_journal.contains(&at.slot));
             let mut versions = BTreeSet::new();
             let mut is_evicted = false;
-            for page in pages.iter().filter(|page| page.asked.binary_search(&at.slot).is_ok()) {
-                let found = page.reply.items.binary_search_by_key(&at, |item| item.at).ok();
-                if found.is_none() && !may_be_journal && page.reply.evicting.contains(&at.slot) {
+            for (page, version) in pages.iter().zip(listed) {
+                if page.asked.binary_search(&at.slot).is_err() {
+                    continue;
+                }
+                if version.is_none() && !may_be_journal && page.reply.evicting.contains(&at.slot) {
                     is_evicted = true;
                 } else {
-                    versions.insert(found.map(|index| page.reply.items[index].version));
+                    versions.insert(version);
                 }
             }
             if versions.len() > 1 {

@@ -52,9 +52,10 @@ impl Engine {
             // Read the parent's stamp first, so that any later change hides the value.
             let tag = tag_of_key(parent);
             let newest = state.newest(parent);
-            let shown = loaded_since.and_then(|since| state.shown.earliest(tag, since));
+            let shown = loaded_since.and_then(|since| state.loading.shown.earliest(tag, since));
             known.push(Parent { tag, seen: shown.map_or(newest, |shown| shown.min(newest)) });
-            inherited.extend(loaded_since.into_iter().flat_map(|since| state.shown.parents(tag, since)));
+            inherited
+                .extend(loaded_since.into_iter().flat_map(|since| state.loading.shown.parents(tag, since)));
             let end = state.store.peek(parent, now_ms, |entry| {
                 if entry.kind(now_ms).is_some() {
                     inherited.extend(entry.tags().parents());
@@ -194,7 +195,7 @@ mod tests {
     #[test]
     fn basis_uses_the_parent_version_that_the_load_saw() {
         let engine = cascading();
-        let (_watching, began) = (engine.inner.shown.watch(), Instant::now());
+        let (_watching, began) = (engine.inner.loading.shown.watch(), Instant::now());
         for old in ["", "ada"] {
             assert_eq!(engine.get(b"user:1").unwrap_or_default(), old);
             engine.set_plain("user:1", "ada");
@@ -246,7 +247,7 @@ mod tests {
     fn load_inherits_from_a_parent_that_was_invalidated_after_it_was_read() {
         let engine = cascading();
         make(&engine, "user:b", &["user:a"]);
-        let (_watching, began) = (engine.inner.shown.watch(), Instant::now());
+        let (_watching, began) = (engine.inner.loading.shown.watch(), Instant::now());
         assert!(engine.get(b"user:b").is_some());
         engine.set_plain("user:a", "new");
         assert!(engine.get(b"user:b").is_none());

@@ -98,7 +98,7 @@ impl Engine {
         };
         let deadline = tokio::time::Instant::now() + ROOM_TIMEOUT;
         while invalidations.check_room(&scope).is_err() && tokio::time::Instant::now() < deadline {
-            self.inner.await_removal(deadline).await;
+            self.inner.remover().await_removal(deadline).await;
         }
         invalidations.check_room(&scope).map_err(is_full)?;
         // The scope may span several namespaces.

@@ -36,25 +36,32 @@ impl Engine {
         // The latest known write is filled in later. The `LATEST` placeholder ensures that nothing is missed
         // until then.
         let begin = || Ok((LoadStart { after: LATEST, stamp: None }, ()));
-        self.inner.wanted.ask(key, self.inner.incarnation, Known::of(Stamp::ZERO), Instant::now(), begin)
+        self.inner.loading.wanted.ask(
+            key,
+            self.inner.incarnation,
+            Known::of(Stamp::ZERO),
+            Instant::now(),
+            begin,
+        )
     }
 
     /// Ends the turn of the caller that acts for this node, and sends `outcome` to the waiting callers.
     pub(crate) fn finish_load_turn(&self, number: u64, outcome: LoadOutcome) {
-        if let Some(ended) = self.inner.wanted.end(number, self.inner.incarnation, None) {
+        if let Some(ended) = self.inner.loading.wanted.end(number, self.inner.incarnation, None) {
             ended.notify_waiters(outcome);
         }
     }
 
     pub(crate) fn renew_load_turn(&self, number: u64) {
-        self.inner.wanted.renew(number, self.inner.incarnation, Instant::now());
+        self.inner.loading.wanted.renew(number, self.inner.incarnation, Instant::now());
     }
 
     /// Returns the latest write of `key` that this node knows, for a lease request. Callers that arrive after
     /// a later write do not wait for this load.
     pub(crate) fn latest_known_write(&self, key: &[u8], number: Option<u64>) -> Known {
         let newest = || self.inner.newest(key);
-        let write = number.map_or_else(newest, |number| self.inner.wanted.set_latest_write(number, newest));
+        let write =
+            number.map_or_else(newest, |number| self.inner.loading.wanted.set_latest_write(number, newest));
         let is_own = write.actor.get() == self.inner.incarnation
             || !self.serves_key(key) && self.forwarding().may_have_forwarded(key, write);
         let ago = Duration::from_millis(self.inner.clock.now_ms().saturating_sub(write.time.millis()));
@@ -75,7 +82,7 @@ impl Engine {
         if !self.accepts_stale(key) {
             return None;
         }
-        let value = self.inner.stale_value(key, self.inner.newest(key))?;
+        let value = self.inner.loader().stale_value(key, self.inner.newest(key))?;
         Some((value, self.inner.namespaces.now().loading(key).stale_wait))
     }
 

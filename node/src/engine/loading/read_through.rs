@@ -30,7 +30,7 @@ impl Engine {
     /// Returns whether a reader must query the key's source. `found` says whether the cache had a value.
     #[inline]
     pub(crate) fn needs_source(&self, key: &[u8], found: bool) -> bool {
-        self.inner.source_of(key).is_some() && (!found || self.is_due_for_refresh(key))
+        self.inner.journal().source_of(key).is_some() && (!found || self.is_due_for_refresh(key))
     }
 
     /// Completes the results of cache lookups by loading missing or nearly expired values from their sources.
@@ -72,7 +72,7 @@ impl Engine {
         lifetime: Lifetime,
         questions: mpsc::Sender<Question<'a>>,
     ) -> Result<Option<Bytes>, CacheError> {
-        let Some(source) = self.inner.source_of(key) else { return Ok(found) };
+        let Some(source) = self.inner.journal().source_of(key) else { return Ok(found) };
         // Check the journal before requesting a turn. The source may be paused, and a journal hit is not a
         // load that could show whether the source is healthy.
         match self.unwritten(source, key).await {
@@ -114,7 +114,7 @@ impl Engine {
         let journal_key = journal::key_for(key);
         let kept = self.prepare([&journal_key[..]], Access::Read, self.level(key, Access::Read)).await?;
         kept.check(&journal_key)?;
-        Ok(self.inner.journal_of(key).as_ref().and_then(journal::unwritten))
+        Ok(self.inner.journal().journal_of(key).as_ref().and_then(journal::unwritten))
     }
 
     /// Waits for this reader's turn to load a key, or for the outcome of another reader's load. If the key

@@ -19,10 +19,10 @@ pub(crate) struct SoloLoad {
 
 impl Engine {
     pub(crate) async fn begin_solo_load(&self, key: &Bytes) -> SoloLoad {
-        let mut start = self.inner.begin_load_without_lease(key, Instant::now());
+        let mut start = self.inner.loader().begin_load_without_lease(key, Instant::now());
         if let Err(delay) = start {
             sleep(delay).await;
-            start = self.inner.begin_load_without_lease(key, Instant::now());
+            start = self.inner.loader().begin_load_without_lease(key, Instant::now());
         }
         SoloLoad { engine: self.clone(), key: key.clone(), start: start.ok().flatten() }
     }
@@ -38,7 +38,7 @@ impl SoloLoad {
         };
         let fits = self.key.len() <= KEY_BYTES_LIMIT && check_message_value(value.len()).is_ok();
         if let Some((stamp, _hold)) = self.start.filter(|_| fits) {
-            self.engine.inner.store_loaded(&self.key, value, keep_ms, stamp, basis);
+            self.engine.inner.loader().store_loaded(&self.key, value, keep_ms, stamp, basis);
         }
     }
 }

@@ -26,7 +26,7 @@ impl Engine {
     /// Returns whether writes of a key go to a source.
     #[inline]
     pub(crate) fn goes_to_source(&self, key: &[u8]) -> bool {
-        self.inner.written_source_of(key).is_some()
+        self.inner.journal().written_source_of(key).is_some()
     }
 
     /// Sets and deletes keys whose writes go to a source. Each cached value expires up to `jitter` after `ends_at_ms`.
@@ -44,13 +44,13 @@ impl Engine {
             for (key, value) in &changes {
                 self.check_any_key(key)?;
                 check_message_value(value.as_ref().map_or(0, Bytes::len))?;
-                self.inner.written_source_of(key).ok_or(CacheError::NotForSource)?;
+                self.inner.journal().written_source_of(key).ok_or(CacheError::NotForSource)?;
             }
             // Only the last write of each key counts.
             let mut changes: Vec<KeyChange> = BTreeMap::from_iter(changes).into_iter().collect();
             let mut cached = 0;
             for source in &self.inner.attached {
-                let is_its = |(key, _): &mut KeyChange| self.inner.is_source_of(source, key);
+                let is_its = |(key, _): &mut KeyChange| self.inner.journal().is_source_of(source, key);
                 let its: Vec<KeyChange> = changes.extract_if(.., is_its).collect();
                 for changes in its.chunks(BATCH_LIMIT) {
                     // Journal entries belong to no namespace, so use the consistency level of the key.
@@ -98,7 +98,7 @@ impl Engine {
             // to the source.
             self.write_journal(key, &journal::dirty(value.as_deref(), stamp));
             self.put_at(key, value.clone(), self.jittered_end(key, ends_at_ms, jitter), stamp);
-            self.inner.on_journal_change(key);
+            self.inner.journal().on_journal_change(key);
         }
         self.confirm().await
     }
@@ -135,7 +135,9 @@ impl Engine {
         let mut others_until = Vec::new();
         for (key, value) in changes.iter().cloned() {
             // This mark replaces that of another writer, whose statement may still be running.
-            others_until.push(self.inner.journal_of(&key).and_then(|mark| mark.expiry().at_ms).unwrap_or(0));
+            others_until.push(
+                self.inner.journal().journal_of(&key).and_then(|mark| mark.expiry().at_ms).unwrap_or(0),
+            );
             let _open = self.inner.store.open_writes().begin();
             let stamp = self.inner.clock.mint(None);
             self.write_journal(&key, &journal::mark(until_ms, stamp));
@@ -182,7 +184,8 @@ impl Engine {
         let mut taken = 0;
         for source in self.inner.attached.iter().filter(|source| source.settings.mode == WriteMode::Behind) {
             let waits = |(key, entry): &(Bytes, Entry)| {
-                let key = journal::subject_of(key).filter(|key| self.inner.is_source_of(source, key))?;
+                let key =
+                    journal::subject_of(key).filter(|key| self.inner.journal().is_source_of(source, key))?;
                 SourceWrite::waiting(Bytes::copy_from_slice(key), entry)
             };
             let writes: Vec<SourceWrite> = entries.iter().filter_map(waits).collect();
@@ -248,6 +251,6 @@ impl Engine {
         entry.set_expiry(Some(stamp.time.millis().max(settled_ms)), stamp);
         entry.expire(stamp.time.millis());
         self.write_journal(key, &entry);
-        self.inner.on_journal_change(key);
+        self.inner.journal().on_journal_change(key);
     }
 }

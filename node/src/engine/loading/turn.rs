@@ -222,7 +222,7 @@ impl LoadTurn {
         let engine = engine.clone();
         let key = key.clone();
         let began = Instant::now();
-        let _watching = engine.inner.shown.watch();
+        let _watching = engine.inner.loading.shown.watch();
         let stamp = engine.inner.clock.mint_lower_bound();
         Self {
             engine,

@@ -17,7 +17,7 @@ impl Engine {
     /// it was rewritten. This covers only this node's memory, unlike [`scan_cluster`](Self::scan_cluster).
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
-        self.inner.store.scan(0, cursor, count, self.now_ms())
+        self.inner.store.scanner().scan(0, cursor, count, self.now_ms())
     }
 
     /// Like [`scan`](Self::scan), for the keys of one database that any connected node holds, in memory or on
@@ -54,7 +54,7 @@ impl Engine {
 
     /// Like [`list_keys`](Self::list_keys), for this node's memory.
     pub(crate) fn list_keys_in_memory(&self, selection: &KeySelection) -> ListedPage {
-        let (next, keys) = self.inner.store.list_memory(selection, self.now_ms());
+        let (next, keys) = self.inner.store.scanner().list_memory(selection, self.now_ms());
         (if next < selection.cursors.end { next } else { 0 }, keys)
     }
 
@@ -74,13 +74,13 @@ impl Engine {
     /// key.
     #[must_use]
     pub fn random_key(&self, chance: u64) -> Option<Bytes> {
-        self.inner.store.random_key(0, chance, self.now_ms())
+        self.inner.store.scanner().random_key(0, chance, self.now_ms())
     }
 
     /// Returns a random key of a database from this node's memory, if a few draws find one.
     pub(crate) fn sample_key(&self, database: u8, chance: u64) -> Option<Bytes> {
         self.check_serving().ok()?;
-        self.inner.store.sample_key(database, chance, self.now_ms())
+        self.inner.store.scanner().sample_key(database, chance, self.now_ms())
     }
 
     /// Returns whether this node has weight 0, so that its local keys say nothing about the cluster's.

@@ -66,7 +66,7 @@ impl Engine {
         // Use the write path, so that expired data is dropped first.
         let (state, visible) = self.change(key, |key, _| (key.state_version(), key.kind().is_some()))?;
         // A node that does not own the key does not see its values come and go.
-        if visible || !self.inner.store.serves(key) {
+        if visible || !self.inner.store.slots.serves(key) {
             return Ok(Version { state, visible });
         }
         Ok(Version::without_value(state, self.inner.store.ended_values(key)))

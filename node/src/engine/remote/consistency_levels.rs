@@ -227,7 +227,7 @@ impl Engine {
     fn note_differing(&self, mut keys: BTreeSet<Bytes>) {
         let Some(tracker) = &self.tracker else { return };
         let store = &self.inner.store;
-        let is_large = |key: &Bytes| store.serves(key) && store.is_large_at(store.position(key));
+        let is_large = |key: &Bytes| store.slots.serves(key) && store.is_large_at(store.position(key));
         let large = keys.extract_if(.., is_large).collect();
         tracker.set_blind_write(None);
         tracker.doubt(keys, large);
@@ -246,7 +246,7 @@ impl Engine {
         self.forwarding().await_spread_of(&keys).await;
         let (differing, mut fetched) = self.read_quorum(located, level, intent).await?;
         if !self.serves_all() {
-            let others = || keys.iter().filter(|key| !self.inner.store.serves(key));
+            let others = || keys.iter().filter(|key| !self.inner.store.slots.serves(key));
             // Owners that differed may be sent the local copy, which is dropped once they have it.
             let same = others().filter(|key| !differing.contains(*key));
             fetched.copies =

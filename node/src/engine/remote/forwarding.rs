@@ -1,4 +1,4 @@
-//! Forwards commands to the owners of their keys, and keeps the writes of a slot at one site.
+//! Forwards commands to the owners of their keys, and keeps the writes of a slot at one executor.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Access, Engine, Intent, PinGuard};
 use crate::protocols::forwarding::{
-    ForwardedAnswer, ForwardedCommands, ForwardingService, Site, SlotVisit, TurnUse, UNDECLARED_SLOT, Work,
+    Executor, ForwardedAnswer, ForwardedCommands, ForwardingService, SlotVisit, TurnUse, UNDECLARED_SLOT,
+    Work,
 };
 use crate::protocols::reads::Wanted;
 
@@ -32,13 +33,13 @@ impl Engine {
 
     /// Returns whether this node owns a key's slot and has its data.
     pub(crate) fn serves_key(&self, key: &[u8]) -> bool {
-        self.inner.store.serves(key)
+        self.inner.store.slots.serves(key)
     }
 
     /// Returns whether this node owns a slot and has its data.
     #[inline]
     pub(crate) fn serves_slot(&self, slot: u16) -> bool {
-        self.inner.store.serves_slot(slot.into())
+        self.inner.store.slots.serves_slot(slot.into())
     }
 
     /// Returns whether commands on this key go to an owner.
@@ -52,7 +53,7 @@ impl Engine {
     pub(crate) fn may_run_elsewhere(&self, key: &[u8]) -> bool {
         self.is_serving()
             && self.inner.clock.check().is_ok()
-            && self.inner.source_of(key).is_none()
+            && self.inner.journal().source_of(key).is_none()
             && !self.inner.strong.contains(key)
     }
 
@@ -147,7 +148,7 @@ impl Engine {
             return SlotVisit::default();
         }
         let mut slots = self.gated_slots(keys.iter().copied());
-        self.forwarding().enter(&mut slots, Site::Here).await
+        self.forwarding().enter(&mut slots, Executor::Here).await
     }
 
     /// Enters the gate for a routed job, and waits until its primary has the earlier writes of this node's clients.
@@ -157,7 +158,7 @@ impl Engine {
             // The running commands have not entered the gate.
             drop(self.execution_lock().exclusive());
         }
-        let visit = forwarding.enter(&mut slots, Site::Peer(primary.info().incarnation)).await;
+        let visit = forwarding.enter(&mut slots, Executor::Peer(primary.info().incarnation)).await;
         // The barrier skips a primary that lags, which may catch up with only its older writes meanwhile.
         let was_lagging = self.routing().is_lagging(primary);
         self.routing().barrier().await;

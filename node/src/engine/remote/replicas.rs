@@ -42,7 +42,7 @@ impl Engine {
     /// Records a write to a slot, if this handle [remembers](Self::remembering) its writes.
     #[inline]
     pub(crate) fn remember(&self, slot: impl FnOnce() -> u16) {
-        if let Some(written) = self.written.as_ref().filter(|_| !self.inner.store.holds_all()) {
+        if let Some(written) = self.written.as_ref().filter(|_| !self.inner.store.slots.holds_all()) {
             written.lock().get_or_insert_with(SlotSet::none).insert(slot());
         }
     }

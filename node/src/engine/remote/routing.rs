@@ -85,7 +85,7 @@ impl Engine {
     }
 
     fn notices_for_foreign<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<(Bytes, Reason)> {
-        let foreign = keys.filter(|key| !self.inner.store.serves(key));
+        let foreign = keys.filter(|key| !self.inner.store.slots.serves(key));
         foreign.map(|key| (Bytes::copy_from_slice(key), Reason::default())).collect()
     }
 }

@@ -39,7 +39,7 @@ impl Engine {
         Box::pin(async move {
             let store = &self.inner.store;
             let is_missing = |one: &Unseen| {
-                let was_recalled = store.serves(&one.key) && store.needs_recall(&one.key);
+                let was_recalled = store.slots.serves(&one.key) && store.needs_recall(&one.key);
                 !was_recalled && !self.shows_fields(&one.key, &one.fields)
             };
             let missing = Vec::from_iter(unseen.iter().filter(|one| is_missing(one)).map(|one| &one.key[..]));

@@ -32,7 +32,7 @@ impl Engine {
         let Some(tracker) = &self.tracker else { return false };
         let level = self.level(key, Access::Write);
         let confirms = self.inner.confirms.load(Relaxed);
-        if level != Consistency::Quorum || !confirms || !self.inner.store.serves(key) {
+        if level != Consistency::Quorum || !confirms || !self.inner.store.slots.serves(key) {
             return false;
         }
         let slot = slot_of(key);

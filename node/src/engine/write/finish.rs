@@ -70,7 +70,7 @@ impl Engine {
             self.inner.log_change(
                 key,
                 &change,
-                priority_of(tracker, self.inner.store.is_foreign(key)),
+                priority_of(tracker, self.inner.store.slots.is_foreign(key)),
                 tracker,
             );
             self.remember(|| slot_of(key));
@@ -81,7 +81,7 @@ impl Engine {
     fn replicate_record(&self, key: &[u8], slot: u16, record: WriteRecord<'_>) {
         let tracker = self.tracker_for(key);
         self.note_cascade(key, tracker);
-        let priority = priority_of(tracker, self.inner.store.is_foreign_slot(slot));
+        let priority = priority_of(tracker, self.inner.store.slots.is_foreign_slot(slot));
         self.inner.log_record(key, slot, record, priority, tracker);
         self.remember(|| slot);
     }

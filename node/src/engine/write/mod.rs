@@ -179,7 +179,10 @@ impl Engine {
         let rules = self.inner.namespaces.now().key_rules(key);
         let expires_at_ms = expires_at_ms.or_else(|| rules.fixed_end_ms(now_ms));
         let is_plain = !(rules.slides || rules.compresses && value.len() > UNCOMPRESSED_BYTES);
-        if is_plain && !self.inner.store.holds_all() && self.set_unstored(key, value, expires_at_ms, now_ms) {
+        if is_plain
+            && !self.inner.store.slots.holds_all()
+            && self.set_unstored(key, value, expires_at_ms, now_ms)
+        {
             return Ok(());
         }
         if !(is_plain && self.set_in_place(key, value, expires_at_ms, now_ms)) {

@@ -34,13 +34,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, put};
 use axum::{Extension, Json, Router};
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::lock_order::Mutex;
 use crate::engine::Engine;
 use crate::ports::common::{self, Admission, ClientLimits, DoorTls};
 use crate::replica::error::ForgetError;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::base::lock_order::Mutex;
 
 /// The burst allowance: the requests that a rate permits in this time may arrive at once.
 const BURST: Duration = Duration::from_secs(1);

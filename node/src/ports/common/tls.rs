@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use rumour_transport::certificates::{self, FileError, OwnCertificate, Verifier};
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
@@ -17,6 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::handshake_log::{self, HandshakeLog};
+use crate::base::lock_order::Mutex;
 use crate::replica::report::status::CertificateStatus;
 
 /// The handshake timeout, which stops slow clients from occupying connections.

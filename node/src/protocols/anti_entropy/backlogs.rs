@@ -40,9 +40,7 @@ impl SyncService {
         let mut until = began + NOTICE_PATIENCE;
         while Instant::now() < until && link.is_open() && may_wait() {
             let facts = self.facts(link);
-            if began.elapsed() < BACKLOG_WAIT_LIMIT
-                && self.turns.gate.lock().has_backlog(&facts, Instant::now())
-            {
+            if began.elapsed() < BACKLOG_WAIT_LIMIT && self.gate().has_backlog(&facts, Instant::now()) {
                 until = Instant::now() + NOTICE_PATIENCE;
             }
             sleep(PAUSE_MIN).await;
@@ -76,12 +74,12 @@ impl SyncService {
 
     pub(super) fn backlog_age(&self, link: &Peer) -> Option<Duration> {
         let undelivered = self.replica.fanout.undelivered(link.node())?;
-        self.turns.gate.lock().sample_log(actor_of(link), &undelivered, Instant::now())
+        self.gate().sample_log(actor_of(link), &undelivered, Instant::now())
     }
 
     /// Handles a new connection, which may be the first after a partition.
     pub(crate) fn handle_connected(&self) {
-        self.turns.gate.lock().handle_connection(Instant::now());
+        self.gate().handle_connection(Instant::now());
         self.expect_returns();
     }
 
@@ -90,7 +88,7 @@ impl SyncService {
         members.retain(|(member, is_dead)| !is_dead && self.peers.by_incarnation(*member).is_none());
         if !members.is_empty() && self.is_large() {
             let absent = Vec::from_iter(members.iter().map(|(member, _)| ActorId::new(*member)));
-            self.turns.gate.lock().expect_returns(&absent, Instant::now());
+            self.gate().expect_returns(&absent, Instant::now());
         }
     }
 
@@ -99,7 +97,7 @@ impl SyncService {
     pub(crate) fn announce_backlogs(&self, notified: &BTreeSet<ActorId>) -> BTreeSet<ActorId> {
         let peers = self.peers.met();
         let is_large = self.is_large();
-        self.turns.gate.lock().tick(&peers.iter().map(actor_of).collect(), is_large, Instant::now());
+        self.gate().tick(&peers.iter().map(actor_of).collect(), is_large, Instant::now());
         self.expect_returns();
         let mut behind = BTreeSet::new();
         for peer in peers {
@@ -122,7 +120,7 @@ impl SyncService {
 
 impl Serve<BacklogNotice> for SyncService {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, notice: BacklogNotice) -> Result<(), RequestRefused> {
-        self.turns.gate.lock().handle_notice(ActorId::new(from.incarnation), notice.0, Instant::now());
+        self.gate().handle_notice(ActorId::new(from.incarnation), notice.0, Instant::now());
         Ok(())
     }
 }

@@ -158,7 +158,7 @@ impl Exchange {
 
     /// Handles a key that only the peer holds.
     pub(super) fn handle_absent(&mut self, replica: &Replica, at: Position) {
-        replica.store.note_held_elsewhere(at.hash);
+        replica.store.comparisons().note_held_elsewhere(at.hash);
         if !self.is_routine || !replica.store.may_have_evicted_in(at.slot) {
             self.want(at);
         }
@@ -171,7 +171,7 @@ impl Exchange {
 
     /// Queues requests for the keys in `slots` whose parked entries wait for a copy. Returns whether there are any.
     pub(super) fn want_parked(&mut self, replica: &Replica, slots: &SlotSet) -> bool {
-        let mut parked = replica.store.parked_keys();
+        let mut parked = replica.store.move_protection().parked_keys();
         parked.retain(|at| {
             slots.contains(at.slot)
                 && !self.handed.contains(at)
@@ -254,8 +254,8 @@ impl Exchange {
         if !handed.is_empty() && !self.awaits_handed {
             // A large key in use differs in every session, so it must not keep this node from giving up its slot.
             // The node keeps such a key until the owners have it.
-            let held = handed_keys.iter().filter(|key| !replica.store.is_foreign(key));
-            held.for_each(|key| replica.keep_unsent(key));
+            let held = handed_keys.iter().filter(|key| !replica.store.slots.is_foreign(key));
+            held.for_each(|key| replica.foreign_copies().keep_unsent(key));
             self.mine.hand_over(Hlc::MAX);
         }
         self.want.extend(handed.iter().filter(|at| !self.superseding.contains(at)));

@@ -37,7 +37,7 @@ impl SyncService {
             while link.is_open() {
                 sleep(PAUSE_MAX).await;
                 if self.query(link).await.is_ok() {
-                    self.turns.gate.lock().handle_answer(actor_of(link), Instant::now());
+                    self.gate().handle_answer(actor_of(link), Instant::now());
                 }
             }
         };
@@ -54,8 +54,7 @@ impl SyncService {
         let began = Instant::now();
         let may_wait = || {
             let facts = self.facts(source);
-            self.fill_age().is_some()
-                && self.turns.gate.lock().may_prolong_copy(&facts, began, Instant::now())
+            self.fill_age().is_some() && self.gate().may_prolong_copy(&facts, began, Instant::now())
         };
         while may_wait() && self.query(source).await.is_ok_and(|reply| reply.is_log_behind()) {
             sleep(pause_since(began)).await;
@@ -64,11 +63,11 @@ impl SyncService {
 
     /// Returns whether this node's fill makes progress.
     pub(crate) fn is_copying(&self) -> bool {
-        self.turns.gate.lock().is_copying(Instant::now())
+        self.gate().is_copying(Instant::now())
     }
 
     pub(super) fn is_copying_from(&self, link: &Peer) -> bool {
-        self.turns.gate.lock().is_copying_from(actor_of(link))
+        self.gate().is_copying_from(actor_of(link))
     }
 
     /// Waits while a key that was requested from its writer `is_behind`, and a log may still be delivering it.
@@ -80,8 +79,8 @@ impl SyncService {
         is_behind: impl Fn() -> bool,
     ) {
         while self.replica.handed.requested_at(at).is_some() && is_behind() {
-            self.turns.gate.lock().handle_awaited_key(actor_of(source));
-            let has_backlog = self.turns.gate.lock().receives_backlog(Instant::now());
+            self.gate().handle_awaited_key(actor_of(source));
+            let has_backlog = self.gate().receives_backlog(Instant::now());
             let patience = if has_backlog { REQUESTED_PATIENCE } else { NOTICE_PATIENCE };
             if began.elapsed() >= patience {
                 return self.replica.handed.forget_requested(at);
@@ -92,8 +91,8 @@ impl SyncService {
 
     /// Returns `None` unless this node is being filled.
     pub(super) fn fill_age(&self) -> Option<Duration> {
-        let slot_changes = self.replica.slot_changes();
-        self.replica.is_filling().then(|| self.turns.gate.lock().follow_fill(slot_changes, Instant::now()))
+        let slot_changes = self.replica.remover().slot_changes();
+        self.replica.is_filling().then(|| self.gate().follow_fill(slot_changes, Instant::now()))
     }
 
     pub(super) fn overlaps_fill(&self, link: &Peer) -> bool {
@@ -101,13 +100,13 @@ impl SyncService {
             return false;
         }
         self.request_copy(&[actor_of(link)]);
-        self.turns.gate.lock().overlaps_fill(actor_of(link), Instant::now())
+        self.gate().overlaps_fill(actor_of(link), Instant::now())
     }
 
     /// Requests sessions with those `sources` that the fill still expects.
     pub(super) fn request_copy(&self, sources: &[ActorId]) {
         for source in sources {
-            let is_expected = self.turns.gate.lock().expects_copy_from(*source, Instant::now());
+            let is_expected = self.gate().expects_copy_from(*source, Instant::now());
             let is_due = is_expected && !self.turns.requested.lock().contains(source);
             if is_due && let Some(link) = self.peers.by_incarnation(source.get()) {
                 self.request_sync(link.node());

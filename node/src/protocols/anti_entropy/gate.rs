@@ -10,6 +10,7 @@ use rumour_crdt::ActorId;
 use tokio::time::Instant;
 
 use crate::base::timeouts::{SLOW_REPLY_TIMEOUT, SYNC_STALL_TIMEOUT};
+use crate::replica::clock::SteadyTime;
 
 /// A log has a backlog if it takes longer than this to deliver a change.
 pub(super) const BACKLOG_LAG: Duration = Duration::from_millis(1_250);
@@ -25,8 +26,8 @@ const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 const RECONNECTION_SPREAD: Duration = Duration::from_secs(6);
 /// A writer announces its backlog within this time of connecting.
 const FIRST_NOTICE_WITHIN: Duration = Duration::from_millis(1_500);
-/// A longer gap between two ticks shows that this node was paused.
-const PAUSE_MIN: Duration = Duration::from_secs(3);
+/// After a pause of this length, the peers may have backlogs for this node.
+const PAUSE_MIN_MS: u64 = 3_000;
 /// How long a source may be silent before another peer takes its place.
 const SOURCE_STALL: Duration = SLOW_REPLY_TIMEOUT;
 /// How long a fill counts as running without progress. It leaves time to replace a source.
@@ -91,8 +92,11 @@ pub(super) struct SessionGate {
     /// Since when some notice has always been valid.
     notified_since: Option<Instant>,
     connected_at: Option<Instant>,
-    /// `None` if this node had too little data at the latest tick to wait for late notices.
-    ticked_at: Option<Instant>,
+    /// Whether this node had enough data at the latest tick to wait for late notices.
+    is_large: bool,
+    /// The end of the latest pause, and whether that was long and no tick has followed it.
+    resumed_ms: u64,
+    was_paused: bool,
     copies: BTreeMap<ActorId, RunningCopy>,
     fill: Fill,
     /// Until this time, sessions do not wait for backlogs.
@@ -215,26 +219,30 @@ impl SessionGate {
         (is_behind && is_shrinking && age < BACKLOG_WAIT_LIMIT).then_some(age)
     }
 
+    /// Takes note of a pause that the clock reports.
+    pub(super) fn handle_time(&mut self, time: SteadyTime) {
+        if time.resumed_ms > self.resumed_ms {
+            self.resumed_ms = time.resumed_ms;
+            self.was_paused |= self.is_large && time.pause_ms >= PAUSE_MIN_MS;
+        }
+    }
+
     /// Forgets former peers. After a pause, assumes that each peer has a backlog, because its notice may be late.
     pub(super) fn tick(&mut self, connected: &BTreeSet<ActorId>, is_large: bool, now: Instant) {
-        if self.was_paused(now) {
+        if std::mem::take(&mut self.was_paused) {
             for peer in connected {
                 self.handle_notice(*peer, true, now);
             }
         }
-        self.ticked_at = is_large.then_some(now);
+        self.is_large = is_large;
         self.logs.retain(|peer, _| connected.contains(peer));
         self.notices.retain(|_, at| now - *at < NOTICE_LIFETIME);
-    }
-
-    fn was_paused(&self, now: Instant) -> bool {
-        self.ticked_at.is_some_and(|at| now - at > PAUSE_MIN)
     }
 
     /// Returns whether writers may have backlogs that they could not announce yet.
     fn awaits_notices(&self, now: Instant) -> bool {
         let has_just_connected = self.connected_at.is_some_and(|at| now - at < FIRST_NOTICE_WITHIN);
-        self.was_paused(now) || has_just_connected && self.ticked_at.is_some()
+        self.was_paused || has_just_connected && self.is_large
     }
 
     pub(super) fn handle_connection(&mut self, now: Instant) {
@@ -513,6 +521,7 @@ mod tests {
         gate.tick(&peers, true, now);
         assert!(!gate.receives_backlog(now + SECOND));
         now += 9 * SECOND;
+        gate.handle_time(SteadyTime { now_ms: 9_000, resumed_ms: 9_000, pause_ms: 9_000 });
         assert!(gate.receives_backlog(now));
         gate.tick(&peers, true, now);
         assert!(gate.receives_backlog(now + SECOND));

@@ -318,7 +318,7 @@ impl SyncService {
                 return Ok(None);
             }
         }
-        if let Some(positions) = positions.filter(|_| replica.store.serves_slot(key.at.slot.into())) {
+        if let Some(positions) = positions.filter(|_| replica.store.slots.serves_slot(key.at.slot.into())) {
             self.reads.note_compared(key, sender.actor, positions.comparison(asked));
         }
         Ok(Some(pulled))

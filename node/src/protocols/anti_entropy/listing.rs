@@ -9,6 +9,7 @@ use super::messages::SyncReply;
 use super::{OUT_OF_ORDER, SyncRequest};
 use crate::cluster::slot::SLOTS;
 use crate::replica::Replica;
+use crate::replica::store::compare_versions;
 
 /// Maximum number of slots in one listing request.
 const SLOTS_LIMIT: usize = 1024;
@@ -70,32 +71,26 @@ impl Listing {
         if !theirs.is_sorted() || next.is_some_and(|next| next <= from) {
             return Err("the listing is out of order");
         }
-        let covered = |at: Position| at >= from && next.is_none_or(|next| at < next);
-        let now_ms = replica.clock.due_ms();
-        let mut theirs = theirs.into_iter().filter(|item| covered(item.at)).peekable();
         // Visit only the slots that the reply covers. With many keys, these are a few of the thousand
         // requested.
-        let reached = from.slot..=next.map_or(u16::MAX, |next| next.slot);
-        for slot in slots.iter().copied().filter(|slot| reached.contains(slot)) {
-            let first = if slot == from.slot { from.hash } else { 0 };
-            for mine in replica.store.versions(slot, first, now_ms).take_while(|item| covered(item.at)) {
-                while let Some(item) = theirs.next_if(|item| item.at < mine.at) {
-                    exchange.handle_absent(replica, item.at);
-                }
-                let same = theirs.next_if(|item| item.at == mine.at);
-                if same.is_some_and(|item| item.version == mine.version) {
-                    continue;
-                }
-                if same.is_none() && exchange.may_lack(replica, mine.at) {
-                    continue;
-                }
-                // The local entry may have just been evicted.
-                if !exchange.give(replica, mine.at) && same.is_some() {
-                    exchange.want(mine.at);
+        let reached = slots.clone().into_iter().take_while(|slot| next.is_none_or(|next| *slot <= next.slot));
+        let listings: [&mut dyn Iterator<Item = _>; 2] = [
+            &mut replica.store.versions(reached, from, replica.clock.due_ms()),
+            &mut theirs.into_iter().filter(|item| item.at >= from),
+        ];
+        for (at, versions) in compare_versions(listings, next) {
+            match (versions[0], versions[1]) {
+                (ours, theirs) if ours == theirs => {}
+                (None, _) => exchange.handle_absent(replica, at),
+                (Some(_), None) if exchange.may_lack(replica, at) => {}
+                (Some(_), theirs) => {
+                    // The local entry may have just been evicted.
+                    if !exchange.give(replica, at) && theirs.is_some() {
+                        exchange.want(at);
+                    }
                 }
             }
         }
-        theirs.for_each(|item| exchange.handle_absent(replica, item.at));
         self.rest = next.map(|from| Part { slots, from });
         Ok(())
     }
@@ -114,7 +109,7 @@ mod tests {
     fn each_page_compares_only_the_keys_that_it_covers() {
         let ([here, there], slot) = (engines(), slot_of(b"{tag}"));
         (0..6).for_each(|key| here.engine().set_plain(format!("{{tag}}{key}"), "value"));
-        let mine = Vec::from_iter(here.store.versions(slot, 0, here.clock.due_ms()));
+        let mine = Vec::from_iter(here.store.slot_versions(slot, 0, here.clock.due_ms()));
         for differs in [false, true] {
             let actor = ActorId::new(there.incarnation);
             let (mut listing, mut exchange) =

@@ -249,13 +249,13 @@ fn merge_with(
                     | Applied::NeedsWhole,
                 ) => {}
                 None => {
-                    replica.note_refused_entry(sender.actor, slot_of(&key), newest.time);
+                    replica.remover().note_refused_entry(sender.actor, slot_of(&key), newest.time);
                     taken.refused = Some(taken.refused.map_or(newest.time, |lowest| lowest.min(newest.time)));
                 }
             }
         }
     }
-    replica.sight(writers.iter());
+    replica.remover().sight(writers.iter());
     replica.counters.sync_entries_received.add(taken.changed);
     taken
 }

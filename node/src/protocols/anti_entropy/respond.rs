@@ -16,7 +16,8 @@ use crate::cluster::configuration::Common;
 use crate::cluster::slot::SLOTS;
 use crate::protocols::anti_entropy::messages::RepeatedState;
 use crate::replica::Replica;
-use crate::replica::store::{EntrySender, VersionItem};
+use crate::replica::store::EntrySender;
+use crate::replica::store::version_page;
 
 /// The outcome of handling a request.
 pub(crate) enum SyncAnswer {
@@ -72,7 +73,9 @@ pub(crate) fn respond(
             if slots.len() > SLOTS || slots.iter().any(|slot| usize::from(*slot) >= SLOTS) {
                 return Err("no such slot");
             }
-            let (items, next) = list(replica, &slots, from);
+            let limit = replica.store.fault_points().limit(Limit::SyncVersions, VERSIONS_LIMIT);
+            let (items, next) =
+                version_page(replica.store.versions(slots, from, replica.clock.due_ms()), limit);
             SyncReply::Versions { items, next }
         }
         SyncRequest::Exchange { clock, entries, halvings, mut want, gone } => {
@@ -155,15 +158,16 @@ fn root(
     let received_table = repeated.map(|repeated| repeated.owners).unwrap_or_default();
     let ended = replica.progress().merge_table(&received_table, replica.clock.send_time());
     // Both sides collect tombstones before comparing, so that they agree on which are gone.
-    replica.collect(now);
+    replica.remover().collect(now);
     let clock = replica.clock.send_time();
-    let repeated = (has_full_terms || replica.should_send_progress(now)).then(|| {
+    let repeated = (has_full_terms || replica.remover().should_send_progress(now)).then(|| {
         let mut owners = replica.progress().publish_table(now, clock);
         owners.leave_out(&received_table);
         owners.ended = ended;
         RepeatedState { flushed: replica.store.flushed(), owners }
     });
-    let given = Some(replica.given(clock).min(replica.confirmed_for(from))).filter(|given| *given < clock);
+    let given = Some(replica.foreign_copies().given(clock).min(replica.confirmed_for(from)))
+        .filter(|given| *given < clock);
     let slots = slots(replica, from, &common);
     // The peer may count a purge as seen that this node could not apply. In that case only a repair delivers
     // the current values.
@@ -224,31 +228,10 @@ impl Root {
 /// statement about itself overrides any earlier information.
 fn seen_by(replica: &Replica, asker: ActorId, claimed: &Common) -> Common {
     let own = replica.cluster.lock().common(asker.get(), replica.incarnation);
-    Common { asker_moved_on: claimed.asker_moved_on, ..own }
+    Common { asker_has_released: claimed.asker_has_released, ..own }
 }
 
 /// Returns the slots that both nodes hold under `common`.
 fn slots(replica: &Replica, asker: ActorId, common: &Common) -> Vec<u16> {
     replica.cluster.lock().slots_in_common(common, asker.get(), replica.incarnation).iter().collect()
-}
-
-/// Lists as many versions as fit in a message, from `from` on, and returns the position to resume from.
-/// `slots` must be ascending.
-fn list(replica: &Replica, slots: &[u16], from: Position) -> (Vec<VersionItem>, Option<Position>) {
-    let limit = replica.store.fault_points().limit(Limit::SyncVersions, VERSIONS_LIMIT);
-    let mut items = Vec::new();
-    for slot in slots.iter().copied().filter(|slot| *slot >= from.slot) {
-        let first = if slot == from.slot { from.hash } else { 0 };
-        if items.len() >= limit {
-            return (items, Some(Position { slot, hash: first }));
-        }
-        let mut versions = replica.store.versions(slot, first, replica.clock.due_ms());
-        let room = limit - items.len();
-        items.extend(versions.by_ref().take(room));
-        let next = versions.next().map(|item| item.at);
-        if next.is_some() {
-            return (items, next);
-        }
-    }
-    (items, None)
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leaky_bucket::RateLimiter;
-use parking_lot::Mutex;
 use rand::RngExt;
 use rumour_crdt::Hlc;
 use rumour_transport::{NodeId, Peer};
@@ -19,6 +18,7 @@ use super::messages::Stage;
 use super::sizing::MessageSizes;
 use super::turns::{DEFERRED, Turns};
 use super::{Report, SyncScope, SyncSession};
+use crate::base::lock_order::Mutex;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::invalidation::InvalidationService;
@@ -190,7 +190,7 @@ impl SyncService {
     }
 
     async fn session(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<Report, PeerError> {
-        let slot_changes = self.replica.slot_changes();
+        let slot_changes = self.replica.remover().slot_changes();
         self.invalidation.send_all(link).await?;
         let salt = self.peers.rng.lock().random();
         let node = &link.info().node;
@@ -199,15 +199,15 @@ impl SyncService {
         let scope = self.prepare_session(link, care).await?;
         let is_routine = matches!(scope, Some(SyncScope::Routine { .. }));
         // Other sessions can add to the merged writes too, but that matters only while records are kept for lack of them.
-        let inherits =
-            !is_routine && (care != Thoroughness::Settled || self.replica.store.kept_tombstones() > 0);
+        let inherits = !is_routine
+            && (care != Thoroughness::Settled || self.replica.store.collector().kept_tombstones() > 0);
         let merged = if inherits {
-            Some((self.replica.slot_changes(), MergedRequest::ask(&self.replica, link).await?))
+            Some((self.replica.remover().slot_changes(), MergedRequest::ask(&self.replica, link).await?))
         } else {
             None
         };
         // Slots that this node has gained since its turn may have a nearer source.
-        if self.is_copying_from(link) && self.replica.slot_changes() != slot_changes {
+        if self.is_copying_from(link) && self.replica.remover().slot_changes() != slot_changes {
             return Err(PeerError::Protocol(DEFERRED));
         }
         let mut session = SyncSession::new(
@@ -230,13 +230,13 @@ impl SyncService {
         let began = self.replica.clock.send_time();
         let round = scope
             .is_some_and(SyncScope::compares)
-            .then(|| self.replica.store.begin_comparison(Instant::now()));
+            .then(|| self.replica.store.comparisons().begin_comparison(Instant::now()));
         let report = self.drive(&mut session, link, scope, began).await?;
         if let Some(round) = round {
-            self.replica.store.end_comparison(owner, round, Instant::now());
+            self.replica.store.comparisons().end_comparison(owner, round, Instant::now());
         }
         if let Some((changes, (clock, layers))) = merged {
-            self.replica.inherit_merged(owner, clock, layers, session.slots(), changes);
+            self.replica.remover().inherit_merged(owner, clock, layers, session.slots(), changes);
         }
         if scope.is_none() {
             self.finish_comparison(link, report, began);
@@ -256,7 +256,7 @@ impl SyncService {
         let compared = async {
             let report = self.drive(&mut session, link, Some(SyncScope::Former), Hlc::ZERO).await.ok()?;
             self.await_arrival(link, report.handed).await.ok()?;
-            let is_awaited = || self.replica.awaited.lock().iter().any(|at| slots.contains(at.slot));
+            let is_awaited = || self.replica.handed.awaits(|slot| slots.contains(slot));
             let deadline = Instant::now() + patience;
             while is_awaited() {
                 (Instant::now() < deadline).then_some(())?;
@@ -265,7 +265,7 @@ impl SyncService {
             Some(())
         };
         let is_complete = compared.await.is_some();
-        self.replica.awaited.lock().retain(|at| !slots.contains(at.slot));
+        self.replica.handed.forget_awaited(|slot| slots.contains(slot));
         is_complete
     }
 
@@ -307,7 +307,9 @@ impl SyncService {
             return Ok(None);
         }
         if is_routine {
-            return Ok(Some(SyncScope::Routine { compares: store.is_comparison_due(owner, Instant::now()) }));
+            return Ok(Some(SyncScope::Routine {
+                compares: store.comparisons().is_comparison_due(owner, Instant::now()),
+            }));
         }
         self.replica.counters.repairs.add(1);
         Ok(Some(SyncScope::Full))
@@ -330,7 +332,7 @@ impl SyncService {
     /// Records that a session that started at `began` has compared everything.
     pub(super) fn note_repaired(&self, link: &Peer, report: Report, began: Hlc) {
         if !report.left_out {
-            self.replica.finish_repair(link.node());
+            self.replica.foreign_copies().finish_repair(link.node());
         }
         if !report.left_out && report.handed == 0 {
             self.peers.trace_progress(format_args!("has repaired {}", link.node()));

@@ -176,7 +176,7 @@ impl SyncService {
             return Ok(sent_at);
         }
         for _ in 0..RESTORED_ROUNDS {
-            let restored = self.replica.store.unpark_own_writes(actor_of(peer));
+            let restored = self.replica.store.move_protection().unpark_own_writes(actor_of(peer));
             if restored.is_empty() {
                 return Ok(sent_at);
             }
@@ -208,7 +208,7 @@ impl SyncService {
                 slots = &slots & &store.progress().filled_since(exposed);
             }
             let applied = store.progress().applied_part(&handover, until);
-            store.purge_parked(&handover.debt);
+            store.move_protection().purge_parked(&handover.debt);
             let mut purged = Purged::default();
             let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(self.slots_per_step()) {
@@ -227,7 +227,7 @@ impl SyncService {
             // Other owners may hold the current values. A node that does not evict them must get them all.
             let is_creditor = handover.creditor.get() == self.peers.me.incarnation;
             if is_creditor {
-                store.distrust_recall_filter();
+                store.comparisons().distrust_recall_filter();
             }
             let capacity = store.capacity();
             if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
@@ -289,7 +289,7 @@ impl SyncService {
         for slots in slots.chunks(self.slots_per_step()) {
             let has_joined = self.replica.phase.is_serving() || self.replica.cluster.lock().is_established();
             for slot in slots {
-                let is_served = has_joined && self.replica.store.serves_slot(usize::from(*slot));
+                let is_served = has_joined && self.replica.store.slots.serves_slot(usize::from(*slot));
                 let contents = if is_served {
                     SlotContents::Served
                 } else if untouched.contains(*slot) {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::Instant;
 
 use super::ENTRIES_BYTES_LIMIT;
 use super::sending::Answered;
+use crate::base::lock_order::Mutex;
 use crate::protocols::peers::PeerError;
 
 /// The smallest messages have 16 KiB of entries.

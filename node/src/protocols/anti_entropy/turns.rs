@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_crdt::ActorId;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::gate::{BACKLOG_LAG, SessionFacts, SessionGate};
 use super::{SyncService, Thoroughness};
 use crate::base::counters::Counter;
+use crate::base::lock_order::{Mutex, MutexGuard};
 use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SYNC_STALL_TIMEOUT};
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, actor_of, unavailable};
 use crate::protocols::reads::is_transferring;
@@ -69,7 +69,7 @@ impl Rpc for TurnQuery {
     type Reply = TurnReply;
 }
 
-/// The gate and the sessions that use it. No other lock is taken under its locks.
+/// The gate and the sessions that use it.
 #[derive(Default)]
 pub(super) struct Turns {
     pub(super) gate: Mutex<SessionGate>,
@@ -112,9 +112,17 @@ pub(super) fn pause_since(began: Instant) -> Duration {
 }
 
 impl SyncService {
+    /// Locks the gate. The caller may be the first to run after a pause, so the gate is given the time.
+    pub(super) fn gate(&self) -> MutexGuard<'_, SessionGate> {
+        let time = self.replica.clock.steady_time();
+        let mut gate = self.turns.gate.lock();
+        gate.handle_time(time);
+        gate
+    }
+
     /// Like [`request_sync`](Self::request_sync), for work that must not wait for a backlog.
     pub(crate) fn request_urgent_sync(&self, peer: &NodeId) {
-        self.turns.gate.lock().handle_urgent_request(Instant::now());
+        self.gate().handle_urgent_request(Instant::now());
         self.request_sync(peer);
     }
 
@@ -151,7 +159,7 @@ impl SyncService {
                 if !matches!(ended, Err(PeerError::Protocol(DEFERRED))) {
                     return ended;
                 }
-                self.turns.gate.lock().end_copy(actor_of(link), false, Instant::now());
+                self.gate().end_copy(actor_of(link), false, Instant::now());
                 continue;
             }
             // A session gives way only once, because its own traffic can cause a backlog.
@@ -184,18 +192,17 @@ impl SyncService {
         }
         if let Some(age) = self.fill_age() {
             if reply.is_large && self.facts(link).copies_in_parallel() {
-                self.turns.gate.lock().begin_copy(actor_of(link), Instant::now());
+                self.gate().begin_copy(actor_of(link), Instant::now());
                 return Some(Turn::Copy);
             }
             if reply.is_large {
                 // A copy ignores the peer's own fill, or two nodes would wait for each other.
                 let nearer = self.nearer_than(link, age < CONNECT_PATIENCE);
                 self.request_copy(&nearer);
-                let has_begun =
-                    self.turns.gate.lock().try_begin_copy(actor_of(link), &nearer, Instant::now());
+                let has_begun = self.gate().try_begin_copy(actor_of(link), &nearer, Instant::now());
                 return has_begun.then_some(Turn::Copy);
             }
-            self.turns.gate.lock().pass_over(actor_of(link));
+            self.gate().pass_over(actor_of(link));
         }
         (!self.must_wait(link, reply)).then_some(Turn::Comparison)
     }
@@ -211,7 +218,7 @@ impl SyncService {
         while !self.must_wait(link, &reply) {
             let is_arriving = reply.delivered < logged && is_transferring(link, BACKLOG_LAG);
             let facts = self.facts(link);
-            let is_urgent = self.turns.gate.lock().is_urgent(&facts, Instant::now());
+            let is_urgent = self.gate().is_urgent(&facts, Instant::now());
             let may_wait = is_first && !is_urgent && began.elapsed() < 2 * BACKLOG_LAG;
             if !is_arriving || !may_wait {
                 return Ok(());
@@ -232,7 +239,7 @@ impl SyncService {
     fn must_wait(&self, link: &Peer, reply: &TurnReply) -> bool {
         let overlaps_fill = reply.overlaps_fill || reply.is_large && self.overlaps_fill(link);
         let facts = self.facts(link);
-        overlaps_fill || self.turns.gate.lock().must_await_backlog(&facts, reply.has_backlog, Instant::now())
+        overlaps_fill || self.gate().must_await_backlog(&facts, reply.has_backlog, Instant::now())
     }
 
     /// Collects the inputs of the gate's decisions. Takes other locks, so call it before locking the gate.
@@ -299,7 +306,7 @@ impl Serve<TurnQuery> for SyncService {
         self.turns.peer_copy_reports.add(query.is_copying.into());
         let fanout = &self.replica.fanout;
         // The asker knows its own backlog better, and so gets the first turn after it.
-        let has_others = self.turns.gate.lock().receives_backlog_besides(actor_of(&link), Instant::now());
+        let has_others = self.gate().receives_backlog_besides(actor_of(&link), Instant::now());
         let undelivered = fanout.undelivered(&from.node);
         let repairs_overflow =
             self.is_repairing_overflow(&from.node) || fanout.has_drained(&from.node) && !has_others;

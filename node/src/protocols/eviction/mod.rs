@@ -66,8 +66,8 @@ impl EvictionService {
         let store = &self.replica.store;
         let is_limited = |peer: &&Peer| store.progress().capacity_of(actor_of(peer)).is_limited;
         let limited: Vec<&Peer> = peers.iter().filter(is_limited).collect();
-        store.collect_hints(!limited.is_empty() && store.is_near_eviction());
-        let hints = store.take_hints();
+        store.access_hints().collect_hints(!limited.is_empty() && store.is_near_eviction());
+        let hints = store.access_hints().take_hints();
         for peer in limited.into_iter().filter(|_| !hints.is_empty()) {
             let mut owned = hints.clone();
             store.progress().retain_owned(actor_of(peer), &mut owned, |hint| hint.at.slot);
@@ -80,7 +80,7 @@ impl EvictionService {
                 let hints = ReadHints(owned);
                 let lacking = hints.send(&peer, REPLY_TIMEOUT).await.unwrap_or_default();
                 let lacking = lacking.into_iter().take(hints.0.len());
-                for key in lacking.filter_map(|at| service.replica.store.hinted_key(at)) {
+                for key in lacking.filter_map(|at| service.replica.store.access_hints().hinted_key(at)) {
                     service.replica.fanout.offer_to(peer.node(), &key);
                 }
             });
@@ -94,7 +94,7 @@ impl Serve<ReadHints> for EvictionService {
         _: &PeerInfo,
         ReadHints(hints): ReadHints,
     ) -> Result<Vec<Position>, RequestRefused> {
-        Ok(self.replica.store.apply_hints(hints, self.replica.clock.now_ms()))
+        Ok(self.replica.store.access_hints().apply_hints(hints, self.replica.clock.now_ms()))
     }
 }
 

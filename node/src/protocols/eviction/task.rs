@@ -58,7 +58,9 @@ impl EvictionService {
             }
             // Bookkeeping can grow without a write, for example when tombstones are queued.
             store.keep_within_limit();
-            store.review_parked(self.replica.clock.send_time(), self.replica.clock.due_ms());
+            store
+                .move_protection()
+                .review_parked(self.replica.clock.send_time(), self.replica.clock.due_ms());
             let awaited = store.review_evictions(self.replica.clock.send_time(), None);
             if round.is_multiple_of(peers.len().div_ceil(WRITERS_PER_TICK).max(1)) {
                 self.progress.poll(&peers, PollReason::Eviction { awaited: &awaited });
@@ -113,7 +115,7 @@ impl EvictionService {
             {
                 Thoroughness::Everything
             } else if self.replica.progress().owes_purge(owner)
-                || self.replica.store.is_comparison_due(owner, now)
+                || self.replica.store.comparisons().is_comparison_due(owner, now)
             {
                 Thoroughness::Settled
             } else {
@@ -135,7 +137,7 @@ impl EvictionService {
         if is_joining || self.is_recalling() {
             return;
         }
-        let keys = self.replica.store.take_missed();
+        let keys = self.replica.store.access_hints().take_missed();
         if !keys.is_empty() {
             self.jobs.spawn(&self.peers, EvictionJob::RecallMissed, host.recall(keys));
         }

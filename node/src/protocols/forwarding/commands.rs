@@ -7,9 +7,10 @@ use bytes::BytesMut;
 
 use super::links::Link;
 use super::prober::Prober;
-use super::queue::{BatchResult, CommandBatch, Patience, SharedResult};
+use super::queue::{BatchResult, CommandBatch, SharedResult};
 use super::turns::ForwardingTurn;
 use super::{SlotVisit, Work};
+use crate::protocols::peers::send_queue::Patience;
 
 /// A larger buffer is freed after use.
 const BUFFER_BYTES_KEPT: usize = 4096;

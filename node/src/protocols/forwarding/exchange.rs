@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use super::links::{Affinity, Link};
 use super::prober::{Prober, QUIET_LIMIT};
-use super::queue::{BatchResult, CommandBatch, Patience};
+use super::queue::{BatchResult, CommandBatch};
 use super::{Execute, Executed, ForwardingService, INLINE_BYTES_LIMIT, Payload, SlotVisit};
 use crate::base::timeouts::{REPLY_TIMEOUT, SILENCE_LIMIT};
 use crate::base::traces::SpanKind;
+use crate::protocols::peers::send_queue::Patience;
 use crate::protocols::peers::{PeerError, Rpc};
 
 /// An owner that owes a reply is probed once it has been late for this long.
@@ -121,7 +122,7 @@ impl ForwardingService {
         reply
     }
 
-    /// Records the owner of the updated slots, and only then lets other sites have them.
+    /// Records the owner of the updated slots, and only then lets other executors have them.
     pub(super) async fn complete(
         &self,
         owner: &Peer,
@@ -152,6 +153,6 @@ impl ForwardingService {
         links.updates += 1;
         let updates = links.updates;
         links.to(affinity.incarnation).into_iter().for_each(|link| link.last_updates = updates);
-        slots().filter(|slot| !self.replica.store.is_foreign_slot(*slot)).collect()
+        slots().filter(|slot| !self.replica.store.slots.is_foreign_slot(*slot)).collect()
     }
 }

@@ -1,16 +1,16 @@
-//! Keeps the concurrent writes of this node's clients to one slot at one *site*: this node, or one peer.
+//! Keeps the concurrent writes of this node's clients to one slot at one *executor*: this node, or one peer.
 //!
-//! Writes at two sites would merge as concurrent ones, so a transaction could delete what it has not seen. The gate is
-//! a lock for each slot, which any number of requests for the same site share. Others wait in the order of their arrival.
+//! Writes at two executors would merge as concurrent ones, so a transaction could delete what it has not seen. The gate is
+//! a lock for each slot, which any number of requests for the same executor share. Others wait in the order of their arrival.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-use parking_lot::{Mutex, MutexGuard};
 use smallvec::{SmallVec, smallvec};
 use tokio::sync::oneshot;
 
+use crate::base::lock_order::{Mutex, MutexGuard};
 use crate::cluster::slot::SLOTS;
 
 /// Stands for the keys of scripts that declare none. If this node owns all keys, each of its writes enters it too.
@@ -19,7 +19,7 @@ const STRIPES: usize = 256;
 
 /// The node that executes a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Site {
+pub(crate) enum Executor {
     Here,
     /// The peer with this incarnation.
     Peer(u64),
@@ -34,9 +34,9 @@ pub(crate) struct Gate {
 #[derive(Debug)]
 struct HeldSlot {
     slot: u16,
-    site: Site,
+    executor: Executor,
     holders: usize,
-    waiters: Vec<(Site, oneshot::Sender<SlotVisit>)>,
+    waiters: Vec<(Executor, oneshot::Sender<SlotVisit>)>,
 }
 
 /// The slots that some requests have entered. Dropping it leaves them.
@@ -67,14 +67,14 @@ impl Gate {
         !self.is_active() && !self.is_active.swap(true, SeqCst)
     }
 
-    /// Returns the site of a slot's writes in flight.
-    pub(super) fn site_of(&self, slot: u16) -> Option<Site> {
-        self.stripe(slot).iter().find(|held| held.slot == slot).map(|held| held.site)
+    /// Returns the executor of a slot's writes in flight.
+    pub(super) fn executor_of(&self, slot: u16) -> Option<Executor> {
+        self.stripe(slot).iter().find(|held| held.slot == slot).map(|held| held.executor)
     }
 
-    /// Adds a slot to `visit`, unless that needs a wait. All slots of a visit have the same site.
-    pub(crate) fn try_enter(self: &Arc<Self>, visit: &mut SlotVisit, slot: u16, site: Site) -> bool {
-        self.enter_or(visit, slot, site, |_| ()).is_none()
+    /// Adds a slot to `visit`, unless that needs a wait. All slots of a visit have the same executor.
+    pub(crate) fn try_enter(self: &Arc<Self>, visit: &mut SlotVisit, slot: u16, executor: Executor) -> bool {
+        self.enter_or(visit, slot, executor, |_| ()).is_none()
     }
 
     /// Adds a slot to `visit`, or returns a place in its queue. To prevent deadlocks, the caller must hold no
@@ -83,11 +83,11 @@ impl Gate {
         self: &Arc<Self>,
         visit: &mut SlotVisit,
         slot: u16,
-        site: Site,
+        executor: Executor,
     ) -> Option<oneshot::Receiver<SlotVisit>> {
-        self.enter_or(visit, slot, site, |held| {
+        self.enter_or(visit, slot, executor, |held| {
             let (admit, admitted) = oneshot::channel();
-            held.waiters.push((site, admit));
+            held.waiters.push((executor, admit));
             admitted
         })
     }
@@ -96,26 +96,26 @@ impl Gate {
         self: &Arc<Self>,
         visit: &mut SlotVisit,
         slot: u16,
-        site: Site,
+        executor: Executor,
         refused: impl FnOnce(&mut HeldSlot) -> R,
     ) -> Option<R> {
         let place = visit.slots.binary_search(&slot).err().filter(|_| !visit.skipped.contains(&slot))?;
         let mut stripe = self.stripe(slot);
         if let Some(held) = stripe.iter_mut().find(|held| held.slot == slot) {
             while held.waiters.pop_if(|(_, admit)| admit.is_closed()).is_some() {}
-            if held.site != site || !held.waiters.is_empty() {
+            if held.executor != executor || !held.waiters.is_empty() {
                 return Some(refused(held));
             }
             held.holders += 1;
         } else {
-            stripe.push(HeldSlot { slot, site, holders: 1, waiters: Vec::new() });
+            stripe.push(HeldSlot { slot, executor, holders: 1, waiters: Vec::new() });
         }
         visit.gate.get_or_insert_with(|| self.clone());
         visit.slots.insert(place, slot);
         None
     }
 
-    /// The last holder passes the slot to the oldest waiter, and to all others for the same site.
+    /// The last holder passes the slot to the oldest waiter, and to all others for the same executor.
     fn leave(self: &Arc<Self>, slot: u16) {
         let mut stripe = self.stripe(slot);
         let Some(index) = stripe.iter().position(|held| held.slot == slot) else { return };
@@ -124,9 +124,9 @@ impl Gate {
         if held.holders > 0 {
             return;
         }
-        let Some(&(site, _)) = held.waiters.first() else { return drop(stripe.swap_remove(index)) };
-        let admitted = Vec::from_iter(held.waiters.extract_if(.., |(wanted, _)| *wanted == site));
-        held.site = site;
+        let Some(&(executor, _)) = held.waiters.first() else { return drop(stripe.swap_remove(index)) };
+        let admitted = Vec::from_iter(held.waiters.extract_if(.., |(wanted, _)| *wanted == executor));
+        held.executor = executor;
         held.holders = admitted.len();
         drop(stripe);
 
@@ -177,34 +177,34 @@ impl Drop for SlotVisit {
 mod tests {
     use super::*;
 
-    fn enter(gate: &Arc<Gate>, site: Site) -> Result<SlotVisit, oneshot::Receiver<SlotVisit>> {
+    fn enter(gate: &Arc<Gate>, executor: Executor) -> Result<SlotVisit, oneshot::Receiver<SlotVisit>> {
         let mut visit = SlotVisit::default();
-        gate.enter_or_queue(&mut visit, 7, site).map_or(Ok(visit), Err)
+        gate.enter_or_queue(&mut visit, 7, executor).map_or(Ok(visit), Err)
     }
 
     #[test]
-    fn sites_share_a_slot_in_turns() {
+    fn executors_share_a_slot_in_turns() {
         let gate = Arc::default();
-        let first = [enter(&gate, Site::Peer(1)), enter(&gate, Site::Peer(1))].map(Result::unwrap);
-        let mut here = enter(&gate, Site::Here).expect_err("a peer has the slot");
-        let mut later = enter(&gate, Site::Peer(1)).expect_err("it must not overtake a waiter");
-        assert!(gate.try_enter(&mut SlotVisit::default(), 7 + STRIPES as u16, Site::Here));
+        let first = [enter(&gate, Executor::Peer(1)), enter(&gate, Executor::Peer(1))].map(Result::unwrap);
+        let mut here = enter(&gate, Executor::Here).expect_err("a peer has the slot");
+        let mut later = enter(&gate, Executor::Peer(1)).expect_err("it must not overtake a waiter");
+        assert!(gate.try_enter(&mut SlotVisit::default(), 7 + STRIPES as u16, Executor::Here));
 
         drop(first);
         let visit = here.try_recv().expect("it is the oldest waiter");
         assert!(later.try_recv().is_err());
         drop(visit);
-        assert_eq!(gate.site_of(7), Some(Site::Peer(1)));
+        assert_eq!(gate.executor_of(7), Some(Executor::Peer(1)));
         drop(later);
-        assert_eq!(gate.site_of(7), None);
+        assert_eq!(gate.executor_of(7), None);
     }
 
     #[test]
     fn waiter_that_has_gone_blocks_nobody() {
         let gate = Arc::default();
-        let first = enter(&gate, Site::Here).expect("the slot is free");
-        let gone = enter(&gate, Site::Peer(1));
-        let mut last = enter(&gate, Site::Peer(2)).expect_err("this node has the slot");
+        let first = enter(&gate, Executor::Here).expect("the slot is free");
+        let gone = enter(&gate, Executor::Peer(1));
+        let mut last = enter(&gate, Executor::Peer(2)).expect_err("this node has the slot");
         drop(gone);
         drop(first);
         assert!(last.try_recv().is_ok());

@@ -13,11 +13,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::prober::Prober;
-use super::queue::{Health, OwnerQueue};
+use super::queue::{OwnerQueue, PACING};
 use super::turns::ForwardingTurns;
-use super::{Site, Work};
+use super::{Executor, Work};
 use crate::cluster::placement::{Owners, Share};
 use crate::cluster::slot::SLOTS;
+use crate::protocols::peers::send_queue::{Health, Patience};
 
 /// How long the order of the owners is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
@@ -46,7 +47,7 @@ pub(super) struct Link {
 impl Link {
     fn new(prober: Arc<Prober>, peer: Peer) -> Self {
         let incarnation = peer.info().incarnation;
-        let queue = OwnerQueue::default();
+        let queue = OwnerQueue::new(PACING, Patience::default());
         Self {
             peer,
             incarnation,
@@ -163,37 +164,42 @@ impl Links {
         }
     }
 
-    /// Returns those of the slots whose latest updates an incarnation other than `site` has executed.
+    /// Returns those of the slots whose latest updates an incarnation other than `executor` has executed.
     pub(super) fn updated_elsewhere(
         &self,
         slots: impl IntoIterator<Item = u16>,
-        site: u64,
+        executor: u64,
         now: Instant,
     ) -> BTreeMap<u16, Affinity> {
         let updated = slots.into_iter().filter_map(|slot| Some((slot, self.affinity(slot, now)?)));
-        updated.filter(|(_, affinity)| affinity.incarnation != site).collect()
+        updated.filter(|(_, affinity)| affinity.incarnation != executor).collect()
     }
 
     /// Returns the peer that has a slot's updates in flight, or else the one that has executed the latest.
-    pub(super) fn latest_site(&self, slot: u16, in_flight: Option<Site>, now: Instant) -> Option<u64> {
+    pub(super) fn latest_executor(
+        &self,
+        slot: u16,
+        in_flight: Option<Executor>,
+        now: Instant,
+    ) -> Option<u64> {
         match in_flight {
-            Some(Site::Peer(incarnation)) => Some(incarnation),
+            Some(Executor::Peer(incarnation)) => Some(incarnation),
             _ => self.affinity(slot, now).map(|affinity| affinity.incarnation),
         }
     }
 
-    /// Returns a common owner of the slots that can execute `work`. `site` is where the first slot has updates in
+    /// Returns a common owner of the slots that can execute `work`. `executor` is where the first slot has updates in
     /// flight, and `failures` counts how often an incarnation has not executed the command.
     pub(super) fn choose(
         &self,
         slots: &(impl Iterator<Item = u16> + Clone),
-        site: Option<Site>,
+        executor: Option<Executor>,
         work: &Work,
         failures: impl Fn(u64) -> usize,
         now: Instant,
     ) -> Option<&Link> {
         let owners = self.owners.as_ref()?;
-        let previous = self.latest_site(slots.clone().next()?, site, now);
+        let previous = self.latest_executor(slots.clone().next()?, executor, now);
         let mut best = None;
         for link in &self.all {
             let is_owner =

@@ -6,6 +6,7 @@
 mod answer;
 mod commands;
 mod exchange;
+mod executors;
 mod gate;
 mod links;
 mod messages;
@@ -14,7 +15,6 @@ mod prober;
 mod queue;
 mod rounds;
 mod sender;
-mod sites;
 mod turns;
 mod updated_slots;
 mod version_5;
@@ -24,26 +24,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::{Mutex, MutexGuard};
 use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
 use self::links::Links;
-use self::prober::{Prober, lag_limit};
-use self::queue::{Health, Patience};
+use self::prober::lag_limit;
 use super::invalidation::InvalidationService;
 use super::reads::ReadService;
+use crate::base::lock_order::{Mutex, MutexGuard, rank};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::protocols::peers::Peers;
+use crate::protocols::peers::send_queue::{Health, Patience};
 use crate::replica::Replica;
 
 pub(crate) use commands::{ForwardedAnswer, ForwardedCommands};
-pub(crate) use gate::{Site, SlotVisit, UNDECLARED_SLOT};
+pub(crate) use gate::{Executor, SlotVisit, UNDECLARED_SLOT};
 pub(crate) use messages::{
     AwaitDelivery, AwaitReplication, Execute, Executed, ForwardedOutcome, HasMerged, Outcomes, Work,
 };
 pub(crate) use payload::{INLINE_BYTES_LIMIT, KeepPayload, LARGE_BYTES, Payload, PayloadPart, UploadPart};
-pub(crate) use prober::QUIET_LIMIT;
+pub(crate) use prober::{Prober, QUIET_LIMIT};
 pub(crate) use queue::COMMANDS_LIMIT;
 pub(crate) use turns::TurnUse;
 
@@ -58,8 +58,7 @@ pub(crate) struct ForwardingService {
     invalidation: Arc<InvalidationService>,
     /// Forwarding shares its latency estimates and its budget for hedged requests with the reads.
     reads: Arc<ReadService>,
-    /// Only `paces`, the gate and the probers may be locked under this lock.
-    links: Mutex<Links>,
+    links: Mutex<Links, rank::ForwardingLinks>,
     pub(crate) gate: Arc<gate::Gate>,
     /// By the peer's incarnation.
     probers: Mutex<BTreeMap<u64, Arc<Prober>>>,

@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::protocols::peers::{PeerError, Peers, Probe, Rpc};
 
@@ -23,7 +23,7 @@ pub(super) fn lag_limit(peer: &Peer) -> Duration {
 
 /// The probes of one connection. At most one is in flight.
 pub(crate) struct Prober {
-    pub(super) peer: Peer,
+    pub(crate) peer: Peer,
     peers: Arc<Peers>,
     times: Mutex<Times>,
     probe_ended: Notify,

@@ -1,7 +1,4 @@
-//! The commands that wait for one owner. This module does no I/O, and is given the time.
-//!
-//! A request costs both nodes as much as many commands do, so the commands of all clients share batches. Batches
-//! are held back while the owner is late, because a command that was never sent can still run elsewhere.
+//! The batches of commands that wait in the [queue](SendQueue) for one owner, and their results.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
@@ -13,43 +10,16 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Outcomes, SlotVisit, Work};
+use crate::protocols::peers::send_queue::{Pacing, SendQueue};
 
 /// Maximum number of commands in a batch. An owner executes no more.
 pub(crate) const COMMANDS_LIMIT: usize = 1024;
 /// No more commands are added to a batch of this size.
 const BATCH_BYTES_LIMIT: usize = 256 * 1024;
-/// Maximum time that a batch waits for the reply to an earlier one. The owner may be far away.
-const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
-/// No more batches are sent while this many await their replies.
-const IN_FLIGHT_LIMIT: usize = 64;
+/// A batch waits at most 2 ms for the reply to an earlier one, because the owner may be far away.
+pub(super) const PACING: Pacing = Pacing { in_flight_limit: 64, batch_delay: Duration::from_millis(2) };
 
-/// How an owner responds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Health {
-    Prompt,
-    /// A reply is late. Commands that need this owner wait, and the others use another.
-    Late,
-    /// It is not sent any commands.
-    Silent,
-}
-
-/// The times after which an owner that owes a reply is [late](Health::Late) and [silent](Health::Silent).
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Patience {
-    pub(super) late: Duration,
-    pub(super) silent: Duration,
-}
-
-impl Patience {
-    /// Returns the health of an owner that has owed a reply for this long.
-    pub(super) fn judge(self, owed_for: Option<Duration>) -> Health {
-        match owed_for {
-            Some(time) if time >= self.silent => Health::Silent,
-            Some(time) if time >= self.late => Health::Late,
-            _ => Health::Prompt,
-        }
-    }
-}
+pub(super) type OwnerQueue = SendQueue<CommandBatch>;
 
 /// What has become of a batch.
 #[derive(Debug, PartialEq, Eq)]
@@ -159,102 +129,15 @@ impl Drop for CommandBatch {
     }
 }
 
-/// The unsent batches for one owner, and the times of those in flight.
-#[derive(Debug, Default)]
-pub(super) struct OwnerQueue {
-    pub(super) patience: Patience,
-    waiting: Vec<CommandBatch>,
-    /// When each unanswered batch was taken for sending, oldest first.
-    in_flight: Vec<Instant>,
-    answered_at: Option<Instant>,
-    /// The number of reasons to send the owner nothing.
-    suspensions: usize,
-}
-
 impl OwnerQueue {
     /// Returns a batch with room for `commands` more commands. Its count is zero if it is new.
-    pub(super) fn open(&mut self, work: &Work, commands: usize, now: Instant) -> &mut CommandBatch {
+    pub(super) fn open_for(&mut self, work: &Work, commands: usize, now: Instant) -> &mut CommandBatch {
         let has_room = |batch: &CommandBatch| {
             batch.work == *work
                 && batch.count + commands <= COMMANDS_LIMIT
                 && batch.commands.len() < BATCH_BYTES_LIMIT
         };
-        let index = self.waiting.iter().position(has_room).unwrap_or(self.waiting.len());
-        if index == self.waiting.len() {
-            self.waiting.push(CommandBatch::new(work.clone(), now));
-        }
-        &mut self.waiting[index]
-    }
-
-    /// Returns since when the owner has owed a reply without sending any.
-    fn quiet_since(&self) -> Option<Instant> {
-        self.in_flight.first().map(|sent_at| self.answered_at.map_or(*sent_at, |at| at.max(*sent_at)))
-    }
-
-    pub(super) fn health(&self, now: Instant) -> Health {
-        if self.is_suspended() {
-            Health::Silent
-        } else {
-            self.patience.judge(self.quiet_since().map(|since| now - since))
-        }
-    }
-
-    pub(super) fn is_suspended(&self) -> bool {
-        self.suspensions > 0
-    }
-
-    pub(super) fn awaits_reply(&self) -> bool {
-        !self.in_flight.is_empty() || !self.waiting.is_empty()
-    }
-
-    /// Returns when the next batch may be sent, unless that depends on a reply.
-    fn due_at(&self, now: Instant) -> Option<Instant> {
-        let may_send = self.health(now) == Health::Prompt && self.in_flight.len() < IN_FLIGHT_LIMIT;
-        may_send.then(|| self.in_flight.last().map_or(now, |sent_at| *sent_at + BATCH_DELAY_MAX))
-    }
-
-    /// Returns the number of commands that [`poll_batches`](Self::poll_batches) would return now.
-    pub(super) fn due_commands(&self, now: Instant) -> usize {
-        let is_due = self.due_at(now).is_some_and(|due_at| due_at <= now);
-        if is_due { self.waiting.iter().map(|batch| batch.count).sum() } else { 0 }
-    }
-
-    /// Returns the batches to send now. Report the end of each with [`handle_end`](Self::handle_end). Those that
-    /// wait for a silent owner are given back to their clients.
-    pub(super) fn poll_batches(&mut self, now: Instant) -> Vec<CommandBatch> {
-        if self.health(now) == Health::Silent {
-            self.waiting.clear();
-        }
-        if self.due_commands(now) == 0 {
-            return Vec::new();
-        }
-        self.in_flight.extend(self.waiting.iter().map(|_| now));
-        std::mem::take(&mut self.waiting)
-    }
-
-    /// Returns when to poll again if nothing else happens.
-    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        let silent_at = self.quiet_since().map(|since| since + self.patience.silent);
-        self.due_at(now).or(silent_at).filter(|_| !self.waiting.is_empty())
-    }
-
-    /// Records the end of a batch that was taken at `sent_at`. Without an answer, the owner is
-    /// [suspended](Self::suspend).
-    pub(super) fn handle_end(&mut self, sent_at: Instant, is_answered: bool, now: Instant) {
-        if let Some(index) = self.in_flight.iter().position(|at| *at == sent_at) {
-            self.in_flight.remove(index);
-        }
-        if is_answered { self.answered_at = Some(now) } else { self.suspend() }
-    }
-
-    /// Sends the owner nothing until a matching call of [`resume`](Self::resume).
-    pub(super) fn suspend(&mut self) {
-        self.suspensions += 1;
-        self.waiting.clear();
-    }
-
-    pub(super) fn resume(&mut self) {
-        self.suspensions = self.suspensions.saturating_sub(1);
+        self.open(has_room, || CommandBatch::new(work.clone(), now))
     }
 }
 
@@ -262,15 +145,16 @@ impl OwnerQueue {
 mod tests {
     use super::*;
     use crate::protocols::forwarding::messages::ForwardedOutcome;
+    use crate::protocols::peers::send_queue::{Health, Patience};
 
     const MS: Duration = Duration::from_millis(1);
 
     fn queue() -> OwnerQueue {
-        OwnerQueue { patience: Patience { late: 10 * MS, silent: 100 * MS }, ..OwnerQueue::default() }
+        OwnerQueue::new(PACING, Patience { late: 10 * MS, silent: 100 * MS })
     }
 
     fn submit(queue: &mut OwnerQueue, now: Instant) -> Arc<SharedResult> {
-        let batch = queue.open(&Work::Short { resp3: false }, 1, now);
+        let batch = queue.open_for(&Work::Short { resp3: false }, 1, now);
         batch.push(b"INCR k\r\n", true);
         batch.result.clone()
     }
@@ -285,9 +169,9 @@ mod tests {
         submit(&mut queue, now);
         assert_eq!(counts(&queue.poll_batches(now)), [1]);
         (0..=COMMANDS_LIMIT).for_each(|_| drop(submit(&mut queue, now)));
-        queue.open(&Work::Short { resp3: true }, 1, now).push(b"GET k\r\n", false);
+        queue.open_for(&Work::Short { resp3: true }, 1, now).push(b"GET k\r\n", false);
         assert!(queue.poll_batches(now).is_empty());
-        assert_eq!(queue.poll_timeout(now), Some(now + BATCH_DELAY_MAX));
+        assert_eq!(queue.poll_timeout(now), Some(now + PACING.batch_delay));
         queue.handle_end(now, true, now + MS);
         assert_eq!(counts(&queue.poll_batches(now + MS)), [COMMANDS_LIMIT, 1, 1]);
         assert_eq!(queue.poll_timeout(now + MS), None);

@@ -11,12 +11,13 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::commands::{ForwardedAnswer, ForwardedCommands, Part};
-use super::queue::{CommandBatch, Health};
+use super::queue::CommandBatch;
 use super::sender::LinkSender;
 use super::turns::{EarlierTurns, ForwardingTurn, TurnUse};
-use super::{ForwardingService, Site, SlotVisit, Work};
+use super::{Executor, ForwardingService, SlotVisit, Work};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::base::traces::Tracer;
+use crate::protocols::peers::send_queue::Health;
 
 /// After this many rounds, or this much time, the client's node fetches the keys of the remaining commands.
 const ROUNDS_LIMIT: usize = 5;
@@ -109,11 +110,11 @@ impl ForwardingService {
             let slots = keys[command.keys.clone()].iter().map(|key| key.slot);
             let earlier = assigned.iter().find(|(slot, _)| *slot == command.slot).map(|(_, part)| *part);
             command.part = earlier.unwrap_or_else(|| {
-                let site = self.gate.is_active().then(|| self.gate.site_of(command.slot)).flatten();
+                let executor = self.gate.is_active().then(|| self.gate.executor_of(command.slot)).flatten();
                 let failures = |owner| {
                     parts[..first].iter().filter(|it| it.incarnation == owner && it.has_failed()).count()
                 };
-                let link = links.choose(&slots, site, work, failures, now)?;
+                let link = links.choose(&slots, executor, work, failures, now)?;
                 let known = (first..parts.len()).find(|index| parts[*index].incarnation == link.incarnation);
                 Some(known.unwrap_or_else(|| {
                     parts.push(Part::new(link, work));
@@ -137,7 +138,7 @@ impl ForwardingService {
         updated.sort_unstable();
         for (slot, index) in updated {
             let part = &mut forwarded.parts[usize::from(index)];
-            self.enter_slot(&mut part.visit, slot, Site::Peer(part.incarnation)).await;
+            self.enter_slot(&mut part.visit, slot, Executor::Peer(part.incarnation)).await;
         }
     }
 
@@ -175,7 +176,10 @@ impl ForwardingService {
                 self.reads.paces.lock().missed(part.prober.peer.node(), Instant::now());
                 return false;
             }
-            if !copies.iter().all(|(key, _)| self.replica.queues_all_for(key, part.incarnation)) {
+            if !copies
+                .iter()
+                .all(|(key, _)| self.replica.foreign_copies().queues_all_for(key, part.incarnation))
+            {
                 return false;
             }
         }
@@ -186,7 +190,7 @@ impl ForwardingService {
 
     /// Returns whether a part's slots have writes in flight. Another owner may lack one that a read has already shown.
     fn is_busy(&self, forwarded: &ForwardedCommands, index: usize) -> bool {
-        forwarded.keys_of(index).any(|(_, slot)| self.gate.site_of(slot).is_some())
+        forwarded.keys_of(index).any(|(_, slot)| self.gate.executor_of(slot).is_some())
     }
 
     /// Sends the parts. Short commands join those of other clients. If the commands take a turn, returns the turns before it.
@@ -219,7 +223,7 @@ impl ForwardingService {
                 self.send_alone(link, batch);
                 continue;
             }
-            let batch = link.queue.open(work, part.count, now);
+            let batch = link.queue.open_for(work, part.count, now);
             let is_new = batch.count == 0;
             forwarded.fill(index, batch);
             match &link.sender {

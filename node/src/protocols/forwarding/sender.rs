@@ -1,19 +1,17 @@
-//! The task that sends the queued batches of one link. It never sends a batch twice.
+//! Sends the queued batches of one link to its owner.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::ForwardingService;
 use super::links::Link;
 use super::prober::Prober;
-use super::queue::{CommandBatch, OwnerQueue, Patience};
+use super::queue::{CommandBatch, OwnerQueue};
 use crate::base::timeouts::SILENCE_LIMIT;
-use crate::protocols::reads::gather;
+use crate::protocols::peers::send_queue::{BatchSender, Patience, send_batches};
 
 /// The pause before each probe of an owner that has failed.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
@@ -30,31 +28,21 @@ impl LinkSender {
         link.sender.as_ref().is_some_and(|wake| Arc::ptr_eq(wake, &self.wake))
     }
 
-    /// Calls `with` with the queue, unless the link is gone.
+    pub(super) async fn run(self) {
+        send_batches(&self, &self.wake).await;
+    }
+}
+
+impl BatchSender for LinkSender {
+    type Batch = CommandBatch;
+
     fn with_queue<R>(&self, with: impl FnOnce(&mut OwnerQueue) -> R) -> Option<R> {
         let mut links = self.service.links.lock();
         links.all.iter_mut().find(|link| self.serves(link)).map(|link| with(&mut link.queue))
     }
 
-    pub(super) async fn run(self) {
-        let mut exchanges = FuturesUnordered::new();
-        loop {
-            gather(|| self.with_queue(|queue| queue.due_commands(Instant::now())).unwrap_or(0)).await;
-            let now = Instant::now();
-            let polled =
-                self.with_queue(|queue| (queue.poll_batches(now), queue.patience, queue.poll_timeout(now)));
-            let Some((batches, patience, wake_at)) = polled else { break };
-            for batch in batches {
-                exchanges.push(self.deliver(batch, patience, now));
-            }
-            tokio::select! {
-                biased;
-                Some(()) = exchanges.next() => {}
-                () = self.wake.notified() => {}
-                Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
-            }
-        }
-        while exchanges.next().await.is_some() {}
+    fn due_commands(&self) -> usize {
+        self.with_queue(|queue| queue.due(Instant::now()).iter().map(|batch| batch.count).sum()).unwrap_or(0)
     }
 
     /// Sends a batch and resolves it. After a failure, keeps the owner suspended until it answers a probe.

@@ -29,7 +29,7 @@ impl ForwardedUpdates for ForwardingService {
         let links = self.links.lock();
         search.prefer(|key| {
             let slot = slot_of(key);
-            let latest = links.latest_site(slot, self.gate.site_of(slot), now)?;
+            let latest = links.latest_executor(slot, self.gate.executor_of(slot), now)?;
             let owner = links.all.iter().find(|link| link.incarnation == latest)?.peer.node();
             (!self.reads.paces.lock().is_penalized(owner, now)).then_some(owner)
         });
@@ -46,16 +46,16 @@ impl ForwardedUpdates for ForwardingService {
 }
 
 impl ForwardingService {
-    /// Waits until `site` has these updates. If that takes too long, later requests do not wait for them again.
-    async fn await_or_give_up(&self, site: u64, updated: BTreeMap<u16, Affinity>) {
-        if !self.await_updates(site, &updated, Instant::now() + REPLY_TIMEOUT).await {
+    /// Waits until `executor` has these updates. If that takes too long, later requests do not wait for them again.
+    async fn await_or_give_up(&self, executor: u64, updated: BTreeMap<u16, Affinity>) {
+        if !self.await_updates(executor, &updated, Instant::now() + REPLY_TIMEOUT).await {
             let mut links = self.links.lock();
             updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
         }
     }
 
-    fn updated_elsewhere(&self, keys: &[Bytes], site: u64) -> BTreeMap<u16, Affinity> {
-        self.links.lock().updated_elsewhere(keys.iter().map(|key| slot_of(key)), site, Instant::now())
+    fn updated_elsewhere(&self, keys: &[Bytes], executor: u64) -> BTreeMap<u16, Affinity> {
+        self.links.lock().updated_elsewhere(keys.iter().map(|key| slot_of(key)), executor, Instant::now())
     }
 
     /// Returns whether an owner may have made this write of a key for one of this node's clients.
@@ -84,17 +84,18 @@ impl ForwardingService {
     /// Waits until a primary has the updates that other owners have made to the visited slots. Their barriers do not
     /// wait for a primary that lags.
     pub(crate) async fn await_updates_at_primary(&self, primary: &Peer, visit: &SlotVisit) {
-        let site = primary.info().incarnation;
-        let updated = self.links.lock().updated_elsewhere(visit.slots(), site, Instant::now());
+        let executor = primary.info().incarnation;
+        let updated = self.links.lock().updated_elsewhere(visit.slots(), executor, Instant::now());
         if !updated.is_empty() {
-            Box::pin(self.await_or_give_up(site, updated)).await;
+            Box::pin(self.await_or_give_up(executor, updated)).await;
         }
     }
 
     /// Records that a primary has written to the visited slots. Its barrier has not waited for the owners that lag.
     pub(crate) fn note_routed_writes(&self, primary: &Peer, visit: &SlotVisit) {
-        let is_forwarded =
-            |slot: &u16| *slot != UNDECLARED_SLOT && !self.replica.store.serves_slot(usize::from(*slot));
+        let is_forwarded = |slot: &u16| {
+            *slot != UNDECLARED_SLOT && !self.replica.store.slots.serves_slot(usize::from(*slot))
+        };
         for slot in visit.slots().filter(is_forwarded) {
             let affinity = Affinity {
                 incarnation: primary.info().incarnation,
@@ -106,11 +107,11 @@ impl ForwardingService {
         }
     }
 
-    /// Waits until the incarnation `site` has these updates, or their writers count as failed. Returns `false` if the
+    /// Waits until the incarnation `executor` has these updates, or their writers count as failed. Returns `false` if the
     /// deadline passes first.
     pub(super) async fn await_updates(
         &self,
-        site: u64,
+        executor: u64,
         updated: &BTreeMap<u16, Affinity>,
         deadline: Instant,
     ) -> bool {
@@ -119,31 +120,31 @@ impl ForwardingService {
             let time = latest.entry(affinity.incarnation).or_default();
             *time = affinity.written.max(*time);
         }
-        // Both nodes are asked: the writer may have failed, and the site cannot know that a write was not meant for it.
+        // Both nodes are asked: the writer may have failed, and the executor cannot know that a write was not meant for it.
         let confirmations = latest.into_iter().map(|(writer, written)| async move {
             tokio::select! {
                 biased;
-                () = self.await_merged(site, writer, written) => {}
-                true = self.await_delivery(site, writer) => {}
+                () = self.await_merged(executor, writer, written) => {}
+                true = self.await_delivery(executor, writer) => {}
             }
         });
         timeout_at(deadline, join_all(confirmations)).await.is_ok()
     }
 
-    async fn await_delivery(&self, site: u64, writer: u64) -> bool {
+    async fn await_delivery(&self, executor: u64, writer: u64) -> bool {
         let Some(peer) = self.peers.by_incarnation(writer) else { return false };
-        AwaitDelivery(site).send(&peer, REPLY_TIMEOUT).await.unwrap_or(false)
+        AwaitDelivery(executor).send(&peer, REPLY_TIMEOUT).await.unwrap_or(false)
     }
 
-    async fn await_merged(&self, site: u64, writer: u64, written: Hlc) {
+    async fn await_merged(&self, executor: u64, writer: u64, written: Hlc) {
         let actor = ActorId::new(writer);
         while self.peers.by_incarnation(writer).is_some_and(|peer| !self.reads.is_suspect(&peer)) {
-            let is_settled = if site == self.replica.incarnation {
-                self.replica.log_merged_through(actor) >= written
-            } else if let Some(peer) = self.peers.by_incarnation(site) {
+            let is_settled = if executor == self.replica.incarnation {
+                self.replica.remover().log_merged_through(actor) >= written
+            } else if let Some(peer) = self.peers.by_incarnation(executor) {
                 HasMerged(vec![(actor, written)]).send(&peer, lag_limit(&peer)).await.unwrap_or(false)
             } else {
-                // Nothing can be sent to that site any more.
+                // Nothing can be sent to that executor any more.
                 true
             };
             if is_settled {
@@ -158,9 +159,9 @@ impl Serve<AwaitDelivery> for ForwardingService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,
-        AwaitDelivery(site): AwaitDelivery,
+        AwaitDelivery(executor): AwaitDelivery,
     ) -> Result<bool, RequestRefused> {
-        let Some(peer) = self.peers.by_incarnation(site) else { return Ok(false) };
+        let Some(peer) = self.peers.by_incarnation(executor) else { return Ok(false) };
         Ok(self.deliver_log(&peer, lag_limit(&peer)).await && !self.replica.fanout.overflowed(peer.node()))
     }
 }
@@ -171,6 +172,6 @@ impl Serve<HasMerged> for ForwardingService {
         _: &PeerInfo,
         HasMerged(writes): HasMerged,
     ) -> Result<bool, RequestRefused> {
-        Ok(writes.into_iter().all(|(writer, time)| self.replica.log_merged_through(writer) >= time))
+        Ok(writes.into_iter().all(|(writer, time)| self.replica.remover().log_merged_through(writer) >= time))
     }
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use parking_lot::Mutex;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
@@ -22,6 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::base::consistency::{Consistency, Tally};
 use crate::base::fault_points::Limit;
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::{BRIEF_WAIT, QUICK_REPLY_TIMEOUT, REPLY_TIMEOUT};
 use crate::cluster::configuration::ConfigProgress;
 use crate::protocols::peers::{PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
@@ -93,7 +93,7 @@ impl InvalidationService {
 
     /// Sends the invalidations to the sender of a request, before it is given entries that they may hide.
     pub(super) async fn send_before_reply(&self, from: &PeerInfo) -> Result<(), RequestRefused> {
-        let is_behind = self.replica.has_left_behind(rumour_crdt::ActorId::new(from.incarnation));
+        let is_behind = self.replica.remover().has_left_behind(rumour_crdt::ActorId::new(from.incarnation));
         if !self.replica.store.invalidations().has_any() && !is_behind {
             return Ok(());
         }
@@ -211,7 +211,7 @@ impl InvalidationService {
 
     /// Sends a peer every invalidation that this node had at the call. Waiting for later ones too might never end.
     pub(crate) async fn send_all(&self, peer: &Peer) -> Result<(), PeerError> {
-        if self.replica.has_left_behind(crate::protocols::peers::actor_of(peer)) {
+        if self.replica.remover().has_left_behind(crate::protocols::peers::actor_of(peer)) {
             self.replica.apply_local_invalidations(&self.replica.store.invalidations().take_owed());
         }
         let incarnation = peer.info().incarnation;

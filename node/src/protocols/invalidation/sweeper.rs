@@ -77,7 +77,7 @@ impl Sweeper {
         }
 
         let mut from = Bytes::new();
-        while let Some(next) = replica.sweep_stale(&from) {
+        while let Some(next) = replica.loader().sweep_stale(&from) {
             from = next;
             self.pay(SweepWork { looked: SWEEP_BATCH as u64, reclaimed: 0 }, records).await;
         }

@@ -13,11 +13,11 @@ mod stored;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use parking_lot::RwLock;
 use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
+use crate::base::lock_order::{RwLock, rank};
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::protocols::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::error::CacheError;
@@ -74,7 +74,7 @@ impl State {
 
 pub(crate) struct LibraryService {
     peers: Arc<Peers>,
-    state: RwLock<State>,
+    state: RwLock<State, rank::Libraries>,
     /// The running offers by incarnation. Over a slow link, further ones would repeat the transfer.
     offers: Jobs<u64>,
 }

@@ -21,11 +21,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::base::lock_order::Mutex;
 use crate::cluster::configuration::GroupView;
 use crate::cluster::lock_group::attendance::Attendance;
 use crate::cluster::lock_group::client::Client;

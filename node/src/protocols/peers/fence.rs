@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::Poll;
 
-use parking_lot::RwLock;
+use crate::base::lock_order::{RwLock, rank};
 
 /// The fences by incarnation. A cluster without reigns has none.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(crate) struct Fences {
 struct Fence {
     is_raised: AtomicBool,
     /// Locked for reading while a task is being polled. No writer waits for it.
-    polled: RwLock<()>,
+    polled: RwLock<(), rank::Fence>,
 }
 
 impl Fences {

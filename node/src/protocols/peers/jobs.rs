@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::Peers;
+use crate::base::lock_order::Mutex;
 
 /// The running jobs, each identified by a key.
 pub(crate) struct Jobs<K>(Arc<Mutex<BTreeSet<K>>>);

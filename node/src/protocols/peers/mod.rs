@@ -4,6 +4,7 @@ mod fence;
 mod jobs;
 mod lite;
 mod rpc;
+pub(crate) mod send_queue;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,7 +12,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer, PeerInfo, Process, Transport};
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::env::Observer;
 use crate::base::lite::is_lite;
-use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::lock_order::{Mutex, rank};
 use crate::base::worker;
 use crate::cluster::gossip::{Member, MembershipView};
 use crate::replica::Replica;
@@ -38,8 +38,8 @@ pub(crate) struct Peers {
     pub(crate) replica: Arc<Replica>,
     /// The running node owns the transport. Once it is gone, no peer is connected.
     transport: Weak<Transport>,
-    pub(crate) view: RankedMutex<MembershipView>,
-    pub(crate) rng: RankedMutex<SmallRng>,
+    pub(crate) view: Mutex<MembershipView, rank::View>,
+    pub(crate) rng: Mutex<SmallRng, rank::Rng>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) started: Instant,
     pub(crate) stop: CancellationToken,
@@ -65,10 +65,10 @@ impl Peers {
         rng: SmallRng,
         observer: Option<Arc<dyn Observer>>,
     ) -> Self {
-        let view = RankedMutex::new(MembershipView::new(me.clone(), suspicion));
+        let view = Mutex::new(MembershipView::new(me.clone(), suspicion));
         let started = Instant::now();
         let stop = CancellationToken::new();
-        let rng = RankedMutex::new(rng);
+        let rng = Mutex::new(rng);
         let process = Process::current();
         let silent = Jobs::default();
         let banned = Mutex::default();
@@ -214,12 +214,4 @@ async fn until(stop: CancellationToken, task: BoxFuture<'static, ()>) {
         () = stop.cancelled_owned() => {}
         () = task => {}
     }
-}
-
-impl Ranked for MembershipView {
-    const RANK: Rank = Rank::View;
-}
-
-impl Ranked for SmallRng {
-    const RANK: Rank = Rank::Rng;
 }

@@ -43,7 +43,7 @@ impl Rpc for MergedRequest {
 
 impl MergedRequest {
     pub(crate) async fn ask(replica: &Replica, peer: &Peer) -> Result<(Hlc, Vec<Layer>), PeerError> {
-        Self(replica.merged_lineage(), replica.evictable()).send(peer, SLOW_REPLY_TIMEOUT).await
+        Self(replica.remover().merged_lineage(), replica.evictable()).send(peer, SLOW_REPLY_TIMEOUT).await
     }
 }
 
@@ -82,7 +82,9 @@ impl ProgressService {
                     }
                 }
                 PollReason::Removal { is_waiting } => {
-                    if let Some((request, slot_changes)) = self.replica.delivery_request(writer, is_waiting) {
+                    if let Some((request, slot_changes)) =
+                        self.replica.remover().delivery_request(writer, is_waiting)
+                    {
                         let asking = self.clone().ask_for_report(peer.clone(), request, slot_changes);
                         self.asking.spawn(&self.peers, (writer, DeliveryRequest::KIND), asking);
                     }
@@ -117,7 +119,13 @@ impl ProgressService {
         let Ok(report) = request.send(writer, SLOW_REPLY_TIMEOUT).await else { return false };
         let keeps_up = report.settled.at <= later(report.delivered.at, SLOW_REPLY_TIMEOUT);
         if let Ok(clock) = self.peers.advance_clock_past(report.clock) {
-            self.replica.handle_delivery_report(actor_of(writer), request, slot_changes, report, clock);
+            self.replica.remover().handle_delivery_report(
+                actor_of(writer),
+                request,
+                slot_changes,
+                report,
+                clock,
+            );
         }
         keeps_up
     }
@@ -131,7 +139,7 @@ impl Serve<DeliveryRequest> for ProgressService {
     ) -> Result<DeliveryReport, RequestRefused> {
         self.replica.follow(request.clock, Stamp::ZERO);
         self.peers.track_owners();
-        Ok(self.replica.delivery_report(&from.node, ActorId::new(from.incarnation), request))
+        Ok(self.replica.remover().delivery_report(&from.node, ActorId::new(from.incarnation), request))
     }
 }
 
@@ -141,7 +149,7 @@ impl Serve<MergedRequest> for ProgressService {
         _: &PeerInfo,
         MergedRequest(lineage, theirs): MergedRequest,
     ) -> Result<(Hlc, Vec<Layer>), RequestRefused> {
-        let layers = self.replica.merged_for(lineage, theirs);
+        let layers = self.replica.remover().merged_for(lineage, theirs);
         Ok((self.replica.clock.send_time(), layers))
     }
 }

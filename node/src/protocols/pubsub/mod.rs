@@ -14,13 +14,13 @@ mod unlinked;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use parking_lot::Mutex;
 use rumour_crdt::Stamp;
 use rumour_transport::Peer;
 use tokio::sync::watch;
 
 use super::routing::RoutingService;
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::lock_order::{Mutex, rank};
 use crate::protocols::peers::Peers;
 pub(crate) use backlog_limits::BacklogLimits;
 pub(crate) use broadcast::PublishReceipt;
@@ -38,15 +38,15 @@ pub(crate) struct PubSubService {
     peers: Arc<Peers>,
     routing: Arc<RoutingService>,
     pub(crate) subscribers: Arc<Subscribers>,
-    log: Mutex<log::Log>,
+    log: Mutex<log::Log, rank::MessageLog>,
     is_started: AtomicBool,
     /// Changes when messages are released or acknowledged.
     progress: watch::Sender<()>,
     /// The number of the first message that is not complete.
     complete: watch::Sender<u64>,
-    senders: Mutex<senders::Senders>,
+    senders: Mutex<senders::Senders, rank::Publishers>,
     /// The lock also keeps signals in order.
-    kept: Mutex<expiries::Kept>,
+    kept: Mutex<expiries::Kept, rank::KeptExpiries>,
     delivered: Mutex<expiries::Delivered>,
     setting: Mutex<EventSetting>,
 }

@@ -50,7 +50,7 @@ impl PubSubService {
             // A foreign copy may be stale. But the owners may never see a write of this node that is replaced soon.
             let is_own =
                 matches!(signal, Signal::Expired(it) if it.stamp.actor.get() == self.peers.me.incarnation);
-            if replica.store.is_foreign(&key) && !(is_own && replica.fanout.holds(&key)) {
+            if replica.store.slots.is_foreign(&key) && !(is_own && replica.fanout.holds(&key)) {
                 continue;
             }
             match self.judge(&key, signal, Duration::ZERO) {
@@ -165,7 +165,7 @@ impl PubSubService {
     /// Disconnects the subscribers of expiries if some keys have no connected owner that could report them.
     pub(super) fn check_reporters(&self) {
         let replica = &self.peers.replica;
-        if !self.reports_expiries() || replica.store.holds_all() {
+        if !self.reports_expiries() || replica.store.slots.holds_all() {
             return;
         }
         let mut nodes = Vec::from_iter(self.peers.connected().iter().map(|peer| peer.node().clone()));

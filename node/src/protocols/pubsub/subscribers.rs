@@ -5,13 +5,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::BacklogLimits;
 use crate::base::counters::Counter;
 use crate::base::glob;
+use crate::base::lock_order::{Mutex, RwLock, rank};
 use crate::replica::tracking::Inbox;
 
 /// The memory that the subscriptions of one subscriber may take, and the part of it besides each name.
@@ -125,7 +125,7 @@ impl BacklogGauge {
 /// The subscriptions of one node.
 #[derive(Default)]
 pub(crate) struct Subscribers {
-    table: RwLock<Table>,
+    table: RwLock<Table, rank::Subscribers>,
     /// The number of subscribers that were disconnected because they missed a message.
     pub(crate) disconnected: Counter,
 }

@@ -16,6 +16,7 @@ use super::request::LargeKeys;
 use super::{Given, KEYS_LIMIT, ReadKeys, ReadService, TRANSFER_GRACE, Wanted, is_transferring};
 use crate::base::timeouts::{BRIEF_WAIT, REPLY_TIMEOUT};
 use crate::protocols::peers::PeerError;
+use crate::protocols::peers::send_queue::gather;
 
 /// Number of in-flight requests to a peer at which further reads are queued.
 const IN_FLIGHT_LIMIT: usize = 2;
@@ -25,9 +26,6 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Timeout of a batch, in addition to three round trips. After it, the reads are sent individually, because a
 /// large value for one of them may be delaying the rest.
 const BATCH_TIMEOUT: Duration = BRIEF_WAIT.saturating_mul(2);
-/// Maximum number of times that a growing batch waits for the other tasks.
-const GATHER_YIELDS: usize = 4;
-
 /// A peer's incarnation, and what is wanted from it.
 type Target = (u64, Wanted);
 
@@ -61,20 +59,6 @@ impl ReadBatch {
         };
         let count = self.waiting.iter().take_while(fits).count();
         self.waiting.drain(..count).collect()
-    }
-}
-
-/// Lets the connections that are ready add to a batch, for as long as its `size` grows. A nearby peer replies so soon
-/// that its batches would otherwise serve only a few clients.
-pub(crate) async fn gather(size: impl Fn() -> usize) {
-    let mut before = 0;
-    for _ in 0..GATHER_YIELDS {
-        let present = size();
-        if present <= before {
-            return;
-        }
-        before = present;
-        tokio::task::yield_now().await;
     }
 }
 
@@ -142,10 +126,10 @@ impl ReadService {
         try_join_all(lags).await?;
         // This must not happen for an abandoned request: without the pin, this node may have written and
         // released the key after the peer read it.
-        if !self.replica.store.holds_all() {
+        if !self.replica.store.slots.holds_all() {
             for (key, answer) in answers() {
-                if answer.has_contents && self.replica.store.is_foreign(&key.name) {
-                    self.replica.note_fetched(&key.name, peer.info().incarnation);
+                if answer.has_contents && self.replica.store.slots.is_foreign(&key.name) {
+                    self.replica.foreign_copies().note_fetched(&key.name, peer.info().incarnation);
                 }
             }
         }

@@ -93,7 +93,7 @@ impl RecallState {
             evidence.answered.clear();
             evidence.answered.extend(answers.iter().map(|(owner, _)| *owner));
             let verdict = replica.store.conclude(key, &evidence, now_ms);
-            if verdict == RecallVerdict::Held && !replica.store.serves_slot(at.slot.into()) {
+            if verdict == RecallVerdict::Held && !replica.store.slots.serves_slot(at.slot.into()) {
                 let same = replica
                     .store
                     .version(key)
@@ -135,7 +135,8 @@ impl ReadService {
             // A slow first answer must not use up the time for confirmations.
             let began = *first_round_ended.get_or_insert_with(Instant::now);
             // Copies take longer to prove current during a move, and a write that gave up would reset the key.
-            let is_patient = intent == Intent::Write && self.replica.store.is_protecting_keys();
+            let is_patient =
+                intent == Intent::Write && self.replica.store.move_protection().is_protecting_keys();
             let ends_at =
                 if is_patient { deadline } else { deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt) };
             let is_last = Instant::now() >= ends_at;
@@ -277,7 +278,7 @@ mod tests {
     fn foreign_keys_end_as_copies_or_as_absent() {
         let replica = engine_at(1, 1_000_000);
         replica.engine().set_plain("held", "value");
-        replica.store.hold(&SlotSet::none(), &SlotSet::none());
+        replica.store.slots.hold(&SlotSet::none(), &SlotSet::none());
         let version = replica.store.version(b"held").expect("it was written");
         let answer = |version| KeyAnswer {
             version,

@@ -106,7 +106,7 @@ impl ReadService {
             let keys = keys.into_iter().map(|name| ReadKey::new(store, name)).collect();
             let mut asking = Asking::begin(self, keys, (wanted, intent));
             let asked = self.replica.clock.send_time();
-            let is_served = |key: &ReadKey| store.serves_slot(key.at.slot.into());
+            let is_served = |key: &ReadKey| store.slots.serves_slot(key.at.slot.into());
             let (served, foreign): (Vec<ReadKey>, Vec<ReadKey>) =
                 asking.keys.iter().cloned().partition(is_served);
             let foreign = OptionFuture::from(
@@ -174,7 +174,7 @@ impl ReadService {
                 [&fetched.absent, &fetched.unsure, &fetched.large].iter().any(|keys| keys.contains(key))
             };
             let is_unproven =
-                |key: &Bytes| !store.is_foreign(key) && !is_settled(key) && store.needs_recall(key);
+                |key: &Bytes| !store.slots.is_foreign(key) && !is_settled(key) && store.needs_recall(key);
             evicted.extend(keys.into_iter().filter(is_unproven));
         }
         // One owner's miss is enough for a plain read, unless a copy here still waits for another owner and may have
@@ -192,7 +192,7 @@ impl ReadService {
     async fn wait_until_serving(&self, keys: &BTreeSet<Bytes>, until: Instant) {
         let store = &self.replica.store;
         let cluster = &self.replica.cluster;
-        while keys.iter().any(|key| !store.is_foreign(key) && !store.serves(key))
+        while keys.iter().any(|key| !store.slots.is_foreign(key) && !store.slots.serves(key))
             && Instant::now() < until
             && !cluster.lock().has_caught_up()
         {

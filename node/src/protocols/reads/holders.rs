@@ -26,7 +26,9 @@ impl ReadService {
     pub(super) fn usable_holders(&self, keys: &ReadKeys) -> Vec<Holder> {
         let mut holders = self.connected_holders(keys);
         self.sort_by_preference(&mut holders, |(peer, _)| peer);
-        self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
+        self.replica
+            .remover()
+            .retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
         holders
     }
 

@@ -19,7 +19,7 @@ mod export;
 mod fetch;
 mod holders;
 mod keys;
-mod large;
+mod known_large_keys;
 mod messages;
 mod outcome;
 mod owner;
@@ -37,8 +37,7 @@ use std::time::Duration;
 
 use batch::Batches;
 use fetch::Fetches;
-use large::Large;
-use parking_lot::Mutex;
+use known_large_keys::Large;
 use request::{Given, KeyAnswer};
 use rumour_crdt::ActorId;
 use rumour_transport::{NodeId, Peer};
@@ -46,11 +45,10 @@ use search::PeerLatencies;
 use tokio::time::Instant;
 
 use super::invalidation::InvalidationService;
-use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::lock_order::{Mutex, rank};
 use crate::protocols::peers::{Jobs, Peers};
 use crate::replica::Replica;
 
-pub(super) use batch::gather;
 pub(crate) use export::ExportRequest;
 pub(crate) use export::{ExportPage, KeyCopy};
 pub(crate) use keys::{ReadKey, ReadKeys};
@@ -84,7 +82,7 @@ pub(crate) struct ReadService {
     fetches: Mutex<Fetches>,
     batches: Mutex<Batches>,
     forwarded: OnceLock<Weak<dyn ForwardedUpdates>>,
-    pub(super) paces: RankedMutex<PeerLatencies>,
+    pub(super) paces: Mutex<PeerLatencies, rank::PeerLatencies>,
     large: Mutex<Large>,
     /// The owners that left a recall unanswered, and are skipped until they answer a probe.
     probes: Jobs<ActorId>,
@@ -157,8 +155,4 @@ impl ReadService {
 /// Returns whether a large message to or from a peer has made progress `within` this time.
 pub(super) fn is_transferring(peer: &Peer, within: Duration) -> bool {
     peer.is_open() && peer.bulk_moved_at().is_some_and(|at| at.elapsed() < within)
-}
-
-impl Ranked for PeerLatencies {
-    const RANK: Rank = Rank::PeerLatencies;
 }

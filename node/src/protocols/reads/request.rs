@@ -165,7 +165,7 @@ impl ReadService {
             for key in keys {
                 let (held, is_large) = store.version_and_size_at(key.at).unzip();
                 // Only an owner receives the deltas that positions stand for.
-                if is_large == Some(true) && takes_positions && store.serves_slot(key.at.slot.into()) {
+                if is_large == Some(true) && takes_positions && store.slots.serves_slot(key.at.slot.into()) {
                     large.push(requested.len() as u32);
                 }
                 requested.push(RequestedKey { key: key.name.clone(), held });

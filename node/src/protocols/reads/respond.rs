@@ -59,7 +59,7 @@ async fn answer(
         let keys = Vec::from_iter(reply.entries.iter().map(|(key, _)| &key[..]));
         await_units(replica, &keys, peer).await?;
     }
-    if replica.has_left_behind(rumour_crdt::ActorId::new(peer.incarnation)) {
+    if replica.remover().has_left_behind(rumour_crdt::ActorId::new(peer.incarnation)) {
         // The peer's own copy may be a deleted one, which a miss here would not replace.
         reply.progress.caught_up = None;
     }
@@ -113,7 +113,7 @@ fn give(
         }
         let at = located[index % PREFETCH_LIMIT];
         // This node may stand in for unreachable owners.
-        if replica.store.is_foreign_slot(at.slot) {
+        if replica.store.slots.is_foreign_slot(at.slot) {
             replica.store_unstored_of(std::slice::from_ref(key));
         }
         if let Some(version) = add_positions(index, at) {
@@ -121,7 +121,7 @@ fn give(
             continue;
         }
         let mut version = replica.store.version_at(at);
-        let mut whole = replica.store.serves_slot(at.slot.into());
+        let mut whole = replica.store.slots.serves_slot(at.slot.into());
         if theirs.is_some() && *theirs == version {
             reply.held.push(ReplierKeyState { version, whole });
             continue;

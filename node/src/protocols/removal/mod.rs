@@ -79,12 +79,12 @@ impl RemovalService {
         let mut pause = PRESSED_TICK;
         loop {
             let peers = self.peers.track_owners();
-            let round = self.replica.begin_round(
+            let round = self.replica.remover().begin_round(
                 &self.removal_members(&peers, has_seeds),
                 self.tombstones_limit,
                 Instant::now(),
             );
-            self.replica.store.set_may_drop_shares(self.replica.data_holders().is_some());
+            self.replica.store.set_may_drop_shares(self.replica.remover().data_holders().is_some());
             self.progress.poll(&peers, PollReason::Removal { is_waiting: round.is_waiting });
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);
@@ -118,16 +118,16 @@ impl RemovalService {
 
     /// Removes the records that a round lets go. Returns how many went without some members.
     async fn finish_round(&self, round: &ProgressRound) -> u64 {
-        let mut collected = self.replica.continue_round(round);
+        let mut collected = self.replica.remover().continue_round(round);
         let mut forced = collected.forced;
         while !collected.is_complete {
             worker::yield_between_steps().await;
             // Otherwise every message of a routed request may wait for a whole step. Shorter steps would not keep up
             // with many clients that delete.
-            collected = worker::occupy(|| self.replica.continue_round(round));
+            collected = worker::occupy(|| self.replica.remover().continue_round(round));
             forced += collected.forced;
         }
-        self.replica.store.evict_dead_beyond(self.tombstones_limit);
+        self.replica.store.collector().evict_dead_beyond(self.tombstones_limit);
         self.replica.removals.ended.notify_waiters();
         forced
     }
@@ -166,20 +166,20 @@ impl RemovalService {
 
     /// Starts to compare the slots that this node has given up with their owners, if they may lack its removals.
     fn compare_former_slots(self: &Arc<Self>) {
-        if !self.replica.store.has_former_slots() {
+        if !self.replica.store.slots.has_former_slots() {
             return;
         }
         let service = Arc::clone(self);
         self.jobs.spawn(&self.peers, RemovalJob::CompareFormerSlots, async move {
             let replica = &service.replica;
             let mut failures = 0;
-            let hold = replica.hold_for_former_slots();
+            let hold = replica.remover().hold_for_former_slots();
             while let Some(patience) = FORMER_PATIENCE.get(failures)
-                && let Some((owner, slots)) = replica.next_former_slots()
+                && let Some((owner, slots)) = replica.remover().next_former_slots()
                 && let Some(link) = service.peers.by_name(&owner)
             {
                 if service.sync.compare_former(&link, &slots, *patience).await {
-                    replica.release_former_slots(|_| slots);
+                    replica.remover().release_former_slots(|_| slots);
                 } else {
                     failures += 1;
                 }
@@ -198,7 +198,7 @@ impl RemovalService {
         if records == 0 {
             return;
         }
-        let (_, waiting_for) = self.replica.removal_status();
+        let (_, waiting_for) = self.replica.remover().removal_status();
         if reported
             .as_ref()
             .is_none_or(|(at, members)| at.elapsed() >= EVENT_INTERVAL || *members != waiting_for)

@@ -34,14 +34,14 @@ impl RemovalService {
             }
 
             let began = Instant::now();
-            let mut sweep = self.replica.begin_share_sweep();
+            let mut sweep = self.replica.remover().begin_share_sweep();
             let listed = self.list_spent_shares(&sweep, &mut last_slot).await;
             pause = PAUSE.max(began.elapsed() * PAUSE_FACTOR);
             if listed.is_empty() {
                 continue;
             }
 
-            while !self.replica.advance_share_sweep(&mut sweep) {
+            while !self.replica.remover().advance_share_sweep(&mut sweep) {
                 self.replica.removals.ended.notified().await;
             }
             self.drop_spent_shares(&sweep, listed).await;
@@ -87,9 +87,9 @@ impl RemovalService {
             // The share may have arrived only in a recall or a read repair, which record no sighting. No agreement
             // would then cover it.
             if !self.replica.progress().has_merged_through(slot, last) {
-                self.replica.sight([last]);
+                self.replica.remover().sight([last]);
             }
-            self.replica.sweeps_shares_of(sweep, last.actor)
+            self.replica.remover().sweeps_shares_of(sweep, last.actor)
         };
 
         let mut elements = Vec::new();
@@ -112,7 +112,9 @@ impl RemovalService {
     async fn drop_spent_shares(&self, sweep: &ShareSweep, listed: Listed) {
         let replica = &self.replica;
         for (key, mut elements) in listed {
-            elements.retain_mut(|shares| shares.retain(|last| replica.sweeps_shares_of(sweep, last.actor)));
+            elements.retain_mut(|shares| {
+                shares.retain(|last| replica.remover().sweeps_shares_of(sweep, last.actor))
+            });
             for step in elements.chunks_mut(ELEMENTS_PER_STEP) {
                 replica.store.drop_spent_shares(&key, step, replica.clock.due_ms());
                 worker::yield_between_steps().await;

@@ -29,7 +29,7 @@ impl Serve<VersionsRequest> for RemovalService {
         _: VersionsRequest,
     ) -> Result<BTreeMap<ActorId, Option<u16>>, RequestRefused> {
         // Every node that can share a cluster with this one speaks version 5.
-        let members = self.replica.data_holders().unwrap_or_default();
+        let members = self.replica.remover().data_holders().unwrap_or_default();
         Ok(members.into_iter().map(|member| (member, Some(VERSION_5))).collect())
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 
 use super::messages::Ack;
 use super::reassembly::{Incoming, Reassembler};
+use crate::base::lock_order;
 use crate::replica::Replica;
 use crate::replica::outbox::{BatchId, PeerQueue};
 
@@ -41,11 +42,11 @@ pub(super) struct Arrival {
 pub(super) type Answer = (Option<Ack>, BTreeSet<Bytes>);
 
 /// Locked values, each of which exists only while a task refers to it.
-pub(super) struct Locks<K, T>(parking_lot::Mutex<BTreeMap<K, Weak<Mutex<T>>>>);
+pub(super) struct Locks<K, T>(lock_order::Mutex<BTreeMap<K, Weak<Mutex<T>>>>);
 
 impl<K, T> Default for Locks<K, T> {
     fn default() -> Self {
-        Self(parking_lot::Mutex::default())
+        Self(lock_order::Mutex::default())
     }
 }
 
@@ -73,7 +74,7 @@ pub(super) fn leave_to_fill(
     // Sync delivers neither evicted nor foreign keys.
     if ack.progress.caught_up.is_none() && !store.has_evicted_keys() {
         let is_copied = |key: &[u8]| {
-            !store.is_foreign(key)
+            !store.slots.is_foreign(key)
                 && store.message_bytes_at(store.position(key)) >= LARGE_ENTRY_BYTES
                 && store.peek(key, replica.clock.due_ms(), |entry| entry.contents().is_some()) == Some(true)
         };

@@ -60,9 +60,9 @@ pub(super) fn apply<G>(
     drop(paused);
 
     replica.counters.replication_applied.add(applied);
-    replica.hurry_removal();
+    replica.remover().hurry_removal();
     if last_seq > 0 {
-        replica.sight([Dot { actor: from, seq: last_seq }]);
+        replica.remover().sight([Dot { actor: from, seq: last_seq }]);
     }
     let clock = replica.clock.send_time();
     if has_entries {
@@ -72,7 +72,7 @@ pub(super) fn apply<G>(
     if let Some(logged) =
         progress.handle_frame(batch.number, complete && wanted.is_empty(), batch.header.as_ref())
     {
-        replica.note_merged(from, logged);
+        replica.remover().note_merged(from, logged);
     }
     attachments.retain(|_| complete);
     progress.release(attachments).for_each(|attachment| replica.units.deliver(from, &attachment));
@@ -298,7 +298,7 @@ impl<'a> Merger<'a> {
                         Partial::Patch(patch) => {
                             let suffices =
                                 |held: &Entry| held.stamp() > patch.stamp() || held.is_base_of(patch);
-                            store.serves(key) && store.peek(key, due_ms, suffices) != Some(true)
+                            store.slots.serves(key) && store.peek(key, due_ms, suffices) != Some(true)
                         }
                     };
                     lacks_base && expires_at_ms(*at).is_none_or(|at_ms| at_ms > due_ms)
@@ -431,7 +431,7 @@ impl<'a> Merger<'a> {
         let evicts = replica.store.has_evicted_keys();
         let is_start = evicts && whole && entry.contents().is_some() && is_written_only_by(&entry, from);
         let started = is_start.then(|| entry.version());
-        let is_copy = evicts && whole && entry.contents().is_some() && replica.store.is_foreign(key);
+        let is_copy = evicts && whole && entry.contents().is_some() && replica.store.slots.is_foreign(key);
         let foreign = is_copy.then(|| entry.version());
         let sender = EntrySender { actor: from, read };
         let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(sender));

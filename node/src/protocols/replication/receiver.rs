@@ -120,7 +120,7 @@ impl Channel<'_> {
                     let id: BatchId = codec::decode(&frame.body)?;
                     let mut locked = kept.lock().await;
                     // The removal of tombstones does not always wait for a sender that is disconnected.
-                    if locked.id != Some(id) || replica.has_removed_since(id.read) {
+                    if locked.id != Some(id) || replica.remover().has_removed_since(id.read) {
                         *locked = Arrival::default();
                     }
                     self.tx.send(kind::RESUME, codec::encode(&locked.parts)?).await?;
@@ -155,11 +155,11 @@ impl Channel<'_> {
     /// Lets a node that is being filled receive a large key from only one of the peers that offer it together.
     async fn handle_offer(&mut self, key: Bytes) -> Result<(), ChannelError> {
         let store = &self.replica.store;
-        let is_served = self.replica.phase.is_serving() && store.serves(&key);
+        let is_served = self.replica.phase.is_serving() && store.slots.serves(&key);
         let lock = self.arrivals.keys.of(key.clone());
         self.offered = Arc::clone(&lock).try_lock_owned().ok();
         let mut is_delivered = false;
-        if self.offered.is_none() && !is_served && !store.is_foreign(&key) {
+        if self.offered.is_none() && !is_served && !store.slots.is_foreign(&key) {
             self.offered = timeout(OTHER_COPY_PATIENCE, lock.lock_owned()).await.ok();
             // Sync makes up for another copy that fails. In a full cluster, that repair would come too late.
             is_delivered = if self.offered.is_some() {

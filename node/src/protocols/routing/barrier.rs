@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use parking_lot::Mutex;
 use rumour_crdt::Stamp;
 use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -16,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::jobs::REPLICATION_LIMIT;
 use super::lag::Lags;
 use super::{HOLD_LIMIT, Mandate, RoutingService};
+use crate::base::lock_order::Mutex;
 use crate::base::partition::Partition;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::reads::is_transferring;
@@ -136,7 +136,7 @@ impl RoutingService {
         let began = Instant::now();
         let mut deadline = began + HOLD_LIMIT;
         let mut trackers = BTreeMap::new();
-        while self.state.read().primaries.tenure.honours(mandate, replica.clock.steady_ms())
+        while self.state.read().primaries.tenure.honours(mandate, replica.clock.steady_time())
             && Instant::now() < deadline
         {
             let peers = self.state.read().connected.clone();
@@ -160,7 +160,7 @@ impl RoutingService {
     }
 
     pub(super) fn may_answer(&self, mandate: Mandate, holders: &[u64]) -> bool {
-        self.state.read().primaries.may_answer(mandate, holders, self.peers.replica.clock.steady_ms())
+        self.state.read().primaries.may_answer(mandate, holders, self.peers.replica.clock.steady_time())
     }
 
     /// Returns whether an acknowledged log counts towards a majority. The log is cleared when the peer restarts.

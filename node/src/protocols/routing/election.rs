@@ -139,7 +139,7 @@ impl RoutingService {
         let replica = &self.peers.replica;
         let primaries = &mut self.state.write().primaries;
         let had_lease = primaries.tenure.has_lease();
-        let has_changed = primaries.handle_time(replica.clock.steady_ms());
+        let has_changed = primaries.handle_time(replica.clock.steady_time());
         let result = input(primaries);
         replica.clock.hold_at(primaries.tenure.lease_end_ms());
         if let Some(end_ms) = primaries.poll_deposed_stamps_end_ms() {

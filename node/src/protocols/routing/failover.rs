@@ -11,9 +11,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::MoveError;
 use super::RoutingService;
 use super::election::{TERM_LIMIT, TICK};
-use super::primaries::{Heartbeat, PAUSE_MS};
+use super::primaries::Heartbeat;
+use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::configuration::Voters;
 use crate::protocols::peers::{PeerError, Probe, Rpc, Serve, VERSION_5};
+use crate::replica::clock::PAUSE_MS;
 
 /// The pause between two probes of one member. A tick may add to it.
 const PROBE_PAUSE: Duration = Duration::from_millis(400);
@@ -21,7 +23,7 @@ const PROBE_PAUSE: Duration = Duration::from_millis(400);
 /// a period, a tick and a round trip.
 const BEAT_PERIOD_MS: u64 = 250;
 /// How long a member may leave a probe or a heartbeat unanswered. A pause this long is noticed by the paused node.
-const BEAT_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS + 250);
+const BEAT_TIMEOUT: Duration = LAG_LIMIT.saturating_add(Duration::from_millis(PAUSE_MS));
 
 /// One node's knowledge of the primary.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -110,7 +112,7 @@ impl RoutingService {
     pub(super) async fn keep_time(self: Arc<Self>) {
         loop {
             if self.state.read().primaries.is_needed() {
-                self.disruptions.handle_need(Instant::now());
+                self.first_election.get_or_init(Instant::now);
                 self.refresh();
                 self.start_release();
                 self.start_reign();

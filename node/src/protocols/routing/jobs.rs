@@ -1,17 +1,13 @@
-//! Sends commands to their primary. Connections share requests, because a peer allows only so many streams.
+//! Sends commands to their primary.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, join_all, select};
-use parking_lot::Mutex;
+use futures_util::future::join_all;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::primaries::Choice;
@@ -19,7 +15,7 @@ use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::base::timeouts::{QUICK_REPLY_TIMEOUT, SILENCE_LIMIT, STALL_TIMEOUT, SYNC_STALL_TIMEOUT};
-use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, LARGE_BYTES, Payload, QUIET_LIMIT};
+use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, LARGE_BYTES, Payload};
 use crate::protocols::peers::{Probe, Rpc, VERSION_5, malformed, unavailable};
 use crate::protocols::reads::is_transferring;
 use crate::replica::Version;
@@ -34,8 +30,7 @@ pub(super) const REPLICATION_LIMIT: Duration = SYNC_STALL_TIMEOUT.saturating_mul
 /// How long a node may take to fetch and relay commands that were not uploaded. They must begin before their sender
 /// gives up.
 const FETCH_LIMIT: Duration = STALL_TIMEOUT.saturating_mul(2);
-const REQUESTS_IN_FLIGHT: usize = 32;
-const JOBS_LIMIT: usize = 256;
+pub(super) const JOBS_LIMIT: usize = 256;
 /// The longest pause between two attempts to find a primary.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -124,7 +119,7 @@ pub(crate) struct RouteError;
 
 pub(super) type Outcome = Result<JobResult, RouteError>;
 /// An outcome whose replies may still have to be fetched.
-type PackedOutcome = Result<(JobResult, Payload), RouteError>;
+pub(super) type PackedOutcome = Result<(JobResult, Payload), RouteError>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RoutedRequest {
@@ -149,30 +144,6 @@ impl Rpc for RoutedRequest {
     type Reply = RoutedReply;
 }
 
-type Submitted = ((Job, Payload), oneshot::Sender<PackedOutcome>);
-
-/// The primary, whether the link is for waiters, and whether it is for large jobs.
-type LinkName = (NodeId, bool, bool);
-
-/// The queue of jobs for one connection to a primary. Each client has at most one job in it.
-struct Link {
-    peer: Peer,
-    queue: mpsc::UnboundedSender<Submitted>,
-}
-
-/// The links to each primary. A job holds a reference to its link until it is answered. The attempts of waiters have
-/// their own link, because the requests in flight on the other one may be waiting for them. So do large jobs, because
-/// the reply to their request waits for their replication.
-#[derive(Default)]
-pub(super) struct Links(Mutex<BTreeMap<LinkName, Arc<Link>>>);
-
-impl Links {
-    /// Returns whether any job waits for a reply from `peer`.
-    pub(super) fn awaits(&self, peer: &Peer) -> bool {
-        self.0.lock().iter().any(|((node, ..), link)| node == peer.node() && Arc::strong_count(link) > 1)
-    }
-}
-
 impl RoutingService {
     /// Returns where the commands of a slot are executed now.
     pub(crate) fn primary(self: &Arc<Self>, slot: u16) -> Primary {
@@ -189,7 +160,7 @@ impl RoutingService {
             Choice::Here => {
                 let tenure = &state.primaries.tenure;
                 let mandate = state.primaries.tenure.mandate();
-                if tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
+                if tenure.honours(mandate, self.peers.replica.clock.steady_time()) {
                     Primary::Here(TermGuard {
                         _term: state.term.clone(),
                         mandate,
@@ -260,10 +231,7 @@ impl RoutingService {
             Payload::Inline(commands)
         };
 
-        let (done, outcome) = oneshot::channel();
-        if link.queue.send(((job, commands), done)).is_err() {
-            return Ok(JobResult::default());
-        }
+        let Some(outcome) = link.submit(job, commands) else { return Ok(JobResult::default()) };
         let (result, replies) = outcome.await.unwrap_or(Err(RouteError))?;
         let replies = self.forwarding.unpack(replies, primary).await.map_err(|_| RouteError)?;
         Ok(JobResult { replies, ..result })
@@ -283,62 +251,16 @@ impl RoutingService {
         (Instant::now() < deadline).then_some(uploaded)
     }
 
-    /// Releases the closed connections. A link's task ends with the last reference to the link.
     pub(crate) fn drop_closed_connections(&self) {
-        self.links.0.lock().retain(|_, link| link.peer.is_open() || Arc::strong_count(link) > 1);
+        self.links.drop_closed();
         self.reigns.drop_closed_connections();
     }
 
-    fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool, is_large: bool) -> Arc<Link> {
-        let mut links = self.links.0.lock();
-        let name = (peer.node().clone(), is_for_waiters, is_large);
-        if let Some(link) = links.get(&name).filter(|link| link.peer.since() == peer.since()) {
-            return link.clone();
-        }
-        let (queue, submitted) = mpsc::unbounded_channel();
-        let link = Arc::new(Link { peer: peer.clone(), queue });
-        links.insert(name, link.clone());
-        self.peers.spawn(self.clone().send_loop(peer.clone(), submitted));
-        link
-    }
-
-    async fn send_loop(self: Arc<Self>, peer: Peer, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
-        let requests = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT));
-        let prober = self.forwarding.prober(&peer);
-        while let Some(first) = submitted.recv().await {
-            let Ok(permit) = requests.clone().acquire_owned().await else { return };
-            if !prober.responds(QUIET_LIMIT, SILENCE_LIMIT).await {
-                close_silent(&peer);
-            }
-            let rest = std::iter::from_fn(|| submitted.try_recv().ok());
-            let awaited = [first].into_iter().chain(rest).filter(|(_, done)| !done.is_closed());
-            let (jobs, waiting): (Vec<_>, Vec<_>) = awaited.take(JOBS_LIMIT).unzip();
-            if jobs.is_empty() {
-                continue;
-            }
-            let service = self.clone();
-            let peer = peer.clone();
-            let prober = prober.clone();
-            self.peers.spawn(async move {
-                let exchange = pin!(service.exchange(&peer, jobs));
-                let probe =
-                    pin!(prober.await_silence(QUIET_LIMIT, SILENCE_LIMIT.saturating_sub(QUIET_LIMIT)));
-                let outcomes = match select(exchange, probe).await {
-                    Either::Left((outcomes, _)) => outcomes,
-                    Either::Right(((), exchange)) => {
-                        close_silent(&peer);
-                        exchange.await
-                    }
-                };
-                prober.handle_reply();
-                drop(permit);
-                // A job without an outcome fails when its sender is dropped.
-                waiting.into_iter().zip(outcomes).for_each(|(done, outcome)| drop(done.send(outcome)));
-            });
-        }
-    }
-
-    async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<(Job, Payload)>) -> Vec<PackedOutcome> {
+    pub(super) async fn exchange(
+        self: &Arc<Self>,
+        peer: &Peer,
+        jobs: Vec<(Job, Payload)>,
+    ) -> Vec<PackedOutcome> {
         let replica = &self.peers.replica;
         let count = jobs.len();
         let mut room = INLINE_BYTES_LIMIT;
@@ -441,11 +363,4 @@ impl RoutingService {
 
 fn has_uploads(jobs: &[(Job, Payload)]) -> bool {
     jobs.iter().any(|(_, commands)| matches!(commands, Payload::Uploaded(_)))
-}
-
-fn close_silent(primary: &Peer) {
-    if primary.is_open() {
-        tracing::warn!(peer = %primary.node(), "the primary is silent: failing over to the next candidate");
-        primary.close("the primary is silent");
-    }
 }

@@ -12,16 +12,16 @@ mod failover;
 mod holders;
 mod jobs;
 mod lag;
+mod links;
 mod primaries;
 mod receipts;
 mod reign;
 mod report;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
 use rumour_transport::Peer;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use super::anti_entropy::SyncService;
 use super::forwarding::ForwardingService;
 use super::invalidation::InvalidationService;
+use crate::base::lock_order::{Mutex, RwLock, rank};
 use crate::protocols::peers::{Jobs, Peers};
 pub(crate) use availability::AvailabilityQuery;
 pub(crate) use capability::Capability;
@@ -66,9 +67,9 @@ pub(crate) struct RoutingService {
     /// Whether this node has needed a primary.
     is_needed: AtomicBool,
     has_resigned: AtomicBool,
-    state: RwLock<State>,
+    state: RwLock<State, rank::Primaries>,
     /// Held while the surroundings are read and applied, so that older ones never replace newer ones.
-    refreshing: Mutex<()>,
+    refreshing: Mutex<(), rank::ElectionInput>,
     /// Wakes the election task.
     wake: Notify,
     /// Notified when a primary may have changed.
@@ -87,8 +88,9 @@ pub(crate) struct RoutingService {
     availability: Mutex<availability::Availability>,
     invalidation: Arc<InvalidationService>,
     barrier: barrier::BarrierState,
-    disruptions: Arc<abandoned::Disruptions>,
-    links: jobs::Links,
+    /// When this node learned that the cluster needs primaries.
+    first_election: OnceLock<Instant>,
+    links: links::Links,
     receipts: receipts::Receipts,
     reigns: reign::Reigns,
 }
@@ -145,8 +147,8 @@ impl RoutingService {
             availability: Mutex::default(),
             invalidation,
             barrier: barrier::BarrierState::default(),
-            disruptions: Arc::default(),
-            links: jobs::Links::default(),
+            first_election: OnceLock::new(),
+            links: links::Links::default(),
             receipts: receipts::Receipts::new(&peers.replica),
             reigns: reign::Reigns::new(replica),
         }

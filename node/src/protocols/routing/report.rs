@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::RoutingService;
 use super::jobs::Outcome;
 use super::primaries::Choice;
 use crate::base::counters::Counter;
+use crate::base::lock_order::Mutex;
 use crate::replica::report::status::RoutingStatus;
 
 #[derive(Default)]

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -16,6 +15,7 @@ pub(crate) use self::roster::WaiterReport;
 use self::roster::{Host, Roster};
 pub(crate) use self::waiter::Waiter;
 use super::routing::{Primary, RoutingService};
+use crate::base::lock_order::{Mutex, rank};
 use crate::base::timeouts::LAG_LIMIT;
 use crate::cluster::slot::slot_of;
 use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
@@ -45,7 +45,7 @@ impl Rpc for WaiterReport {
 pub(crate) struct WaitingService {
     peers: Arc<Peers>,
     routing: Arc<RoutingService>,
-    state: Mutex<State>,
+    state: Mutex<State, rank::Roster>,
 }
 
 #[derive(Default)]

@@ -151,7 +151,7 @@ impl Waiter {
             let is_new = member.wait.interest != Interest::Read || shown.version != *seen;
             // While the line moves, its elements belong to older waiters, and an attempt would only be held.
             let awaits_turn = is_in_line && roster.recent_calls.contains_key(key);
-            replica.store.serves(key) && (shown.elements > 0 && is_new && !awaits_turn || lacks(key))
+            replica.store.slots.serves(key) && (shown.elements > 0 && is_new && !awaits_turn || lacks(key))
         };
         let mut is_due = std::mem::take(&mut member.is_called) || !member.has_joined();
         if is_due || now >= self.checked_at + interval {

@@ -11,6 +11,7 @@
 //! two. The counter of a stamp therefore starts from the microseconds that have passed in its millisecond.
 
 mod origin;
+mod pauses;
 mod skew;
 
 use std::cell::Cell;
@@ -21,18 +22,19 @@ use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam_utils::CachePadded;
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, FutureTime, Hlc, Minter, Stamp};
 use rumour_transport::{NodeId, PeerInfo};
 use tokio::time::Instant;
 
 use crate::base::env::WallClock;
+use crate::base::lock_order::{Mutex, rank};
 use crate::base::standstill::Standstill;
 use crate::base::timeouts::Timeouts;
 use crate::cluster::lock_group::client::Moment;
 use crate::replica::error::CacheError;
 use origin::OriginMarks;
 pub(crate) use origin::{RoutedWrites, has_routed_mark};
+pub(crate) use pauses::{PAUSE_MS, Pulse, SteadyTime};
 pub(crate) use skew::SkewSample;
 use skew::{Judgement, Skew};
 
@@ -50,7 +52,7 @@ pub(crate) struct NodeClock {
     pub(crate) origins: OriginMarks,
     max_skew_ms: u64,
     pub(crate) timeouts: Timeouts,
-    skew: Mutex<Skew>,
+    skew: Mutex<Skew, rank::Skew>,
     /// The offset from steady time to the current time.
     offset_ms: AtomicI64,
     /// The greater of `offset_ms` and the offset of the peers' median clock.
@@ -62,6 +64,10 @@ pub(crate) struct NodeClock {
     standing: AtomicU8,
     fault: Mutex<Option<CacheError>>,
     standstill: Arc<Standstill>,
+    /// Beats while the node's tasks run.
+    task_pulse: Pulse,
+    /// Beats while the process runs. It is stopped while the clients have no other node to turn to.
+    pub(crate) client_pulse: Arc<Pulse>,
 }
 
 /// The clock state until the peers' clocks have been read.
@@ -130,6 +136,8 @@ impl NodeClock {
             standing: AtomicU8::new(UNSETTLED),
             fault: Mutex::new(None),
             standstill,
+            task_pulse: Pulse::default(),
+            client_pulse: Arc::default(),
         }
     }
 
@@ -287,13 +295,6 @@ impl NodeClock {
     /// Returns the steady time in milliseconds, which is the time base for readings of peers' clocks.
     pub(crate) fn steady_ms(&self) -> u64 {
         steady_ms(&*self.wall, self.began)
-    }
-
-    /// Returns a function that reads the steady time, and does not keep the node alive.
-    pub(crate) fn steady_reader(&self) -> impl Fn() -> u64 + Send + use<> {
-        let wall = self.wall.clone();
-        let began = self.began;
-        move || steady_ms(&*wall, began)
     }
 
     /// Reads the clocks by which the holder of a lock counts its lease.

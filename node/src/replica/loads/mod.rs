@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst, fence};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::Stamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::base::lock_order::{Mutex, rank};
 use crate::replica::store::invalidations::Basis;
 pub(crate) use shown::{ObservedKeys, WatchGuard};
 pub(crate) use sources::{Breaker, Sources};
@@ -209,7 +209,7 @@ struct Load<H> {
 
 /// The loads in flight. Each holds a guard `H` for its duration.
 pub(crate) struct Loads<H> {
-    table: Mutex<Table<H>>,
+    table: Mutex<Table<H>, rank::Loads>,
     /// The number of loads and remembered misses. While it is zero, writes skip the lookup.
     noted: AtomicUsize,
 }

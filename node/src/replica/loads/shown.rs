@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_crdt::{Parent, Stamp};
 use tokio::time::Instant;
+
+use crate::base::lock_order::Mutex;
 
 /// The maximum number of recorded keys. `STATES_LIMIT` is the maximum number of versions per key.
 const KEYS_LIMIT: usize = 65_536;

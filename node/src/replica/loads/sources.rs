@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::base::lock_order::Mutex;
 
 /// The maximum number of keys whose failed load is remembered.
 const KEYS_LIMIT: usize = 65_536;

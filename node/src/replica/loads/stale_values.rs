@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::{Stamp, Tags};
+
+use crate::base::lock_order::{Mutex, rank};
 
 /// The memory budget for stale values if the node has no memory limit.
 const BYTES_LIMIT: u64 = 64 * 1024 * 1024;
@@ -36,7 +37,7 @@ pub(crate) struct StaleValue {
 
 /// The stale values of one node.
 pub(crate) struct StaleValues {
-    table: Mutex<Table>,
+    table: Mutex<Table, rank::StaleValues>,
     /// Whether the table may be non-empty. Lets callers skip the lock.
     has_any: AtomicBool,
     bytes_limit: u64,

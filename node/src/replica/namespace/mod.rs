@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Acquire, Ordering::Release};
 
 use arc_swap::{ArcSwapOption, Guard};
-use parking_lot::Mutex;
 
 #[cfg(feature = "redis")]
 pub use by_name::InvalidRule;
 pub(crate) use counts::Counted;
 use counts::NamespaceCounts;
+
+use crate::base::lock_order::Mutex;
 pub use counts::NamespaceStats;
 #[cfg(feature = "settings")]
 pub(crate) use descriptions::{RuleValues, described_rules};

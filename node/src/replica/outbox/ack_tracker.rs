@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::base::consistency::Consistency;
+use crate::base::lock_order::Mutex;
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
 use crate::cluster::slot::slot_of;
 

@@ -5,7 +5,7 @@ use super::confirmations::Confirmations;
 use super::evictions::debts::Debts;
 use super::merged_writes::MergedWrites;
 use super::watermarks::Watermarks;
-use crate::base::lock_order::{Rank, Ranked, RankedGuard};
+use crate::base::lock_order::MutexGuard;
 
 pub(crate) use super::confirmations::{OwnerSlots, OwnerView};
 pub(crate) use super::coverage::WriterCoverage;
@@ -18,27 +18,23 @@ pub(crate) struct OwnerKnowledge {
     pub(crate) debts: Debts,
 }
 
-/// This is a trait so that its methods need an import. No shard may be locked under its guards.
+/// This is a trait so that its methods need an import.
 pub(crate) trait DirectAccess {
-    fn watermarks(&self) -> RankedGuard<'_, Watermarks>;
-    fn owners(&self) -> RankedGuard<'_, OwnerKnowledge>;
+    fn watermarks(&self) -> MutexGuard<'_, Watermarks>;
+    fn owners(&self) -> MutexGuard<'_, OwnerKnowledge>;
     fn merged(&self) -> &MergedWrites;
 }
 
 impl DirectAccess for Progress {
-    fn watermarks(&self) -> RankedGuard<'_, Watermarks> {
+    fn watermarks(&self) -> MutexGuard<'_, Watermarks> {
         self.watermarks.lock()
     }
 
-    fn owners(&self) -> RankedGuard<'_, OwnerKnowledge> {
+    fn owners(&self) -> MutexGuard<'_, OwnerKnowledge> {
         self.owners.lock()
     }
 
     fn merged(&self) -> &MergedWrites {
         &self.merged
     }
-}
-
-impl Ranked for OwnerKnowledge {
-    const RANK: Rank = Rank::OwnerKnowledge;
 }

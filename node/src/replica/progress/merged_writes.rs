@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use parking_lot::{Mutex, RwLock};
 use rumour_crdt::{ActorId, Dot, DotSet, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use crate::base::lock_order::{Mutex, RwLock, rank};
 use crate::cluster::slot_set::SlotSet;
 
 /// Maximum number of layers. There are several only while slots have different histories.
@@ -29,12 +29,12 @@ pub(crate) struct Layer {
 /// The union of some layers. Its lock may be taken under any other.
 #[derive(Default)]
 pub(crate) struct MergedWrites {
-    layers: RwLock<Vec<Layer>>,
+    layers: RwLock<Vec<Layer>, rank::MergedWrites>,
     /// The bits of a time that no merged write exceeds. It lets new writes pass without the lock.
     until: AtomicU64,
-    /// While members are absent, the merged writes when the last of them went. Lock it before `layers`.
-    before_absence: Mutex<Vec<Layer>>,
-    /// The members that have gone since all were last present. No lock is taken under this one.
+    /// While members are absent, the merged writes when the last of them went.
+    before_absence: Mutex<Vec<Layer>, rank::WritesBeforeAbsence>,
+    /// The members that have gone since all were last present.
     absent: Mutex<BTreeSet<ActorId>>,
 }
 

@@ -46,7 +46,7 @@ use std::sync::Arc;
 use rumour_crdt::ActorId;
 use rumour_transport::NodeId;
 
-use crate::base::lock_order::RankedMutex;
+use crate::base::lock_order::{Mutex, rank};
 use crate::base::timeouts::Timeouts;
 use confirmations::Confirmations;
 use evictions::debts::Debts;
@@ -69,8 +69,8 @@ pub(crate) use watermarks::{CollectedKey, OwnerTable, Transfer, later};
 
 /// One node's knowledge of replication. Its methods may be called under a shard's lock.
 pub(crate) struct Progress {
-    watermarks: Arc<RankedMutex<Watermarks>>,
-    owners: RankedMutex<OwnerKnowledge>,
+    watermarks: Arc<Mutex<Watermarks, rank::Watermarks>>,
+    owners: Mutex<OwnerKnowledge, rank::OwnerKnowledge>,
     merged: MergedWrites,
 }
 
@@ -79,8 +79,8 @@ impl Progress {
         let watermarks = Watermarks::new(node, me, Timeouts::default().publish_delay);
         let owners = OwnerKnowledge { confirmations: Confirmations::new(me), debts: Debts::new(me) };
         Self {
-            watermarks: Arc::new(RankedMutex::new(watermarks)),
-            owners: RankedMutex::new(owners),
+            watermarks: Arc::new(Mutex::new(watermarks)),
+            owners: Mutex::new(owners),
             merged: MergedWrites::default(),
         }
     }

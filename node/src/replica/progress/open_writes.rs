@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crossbeam_utils::CachePadded;
-use parking_lot::Mutex;
 use rumour_crdt::Hlc;
+
+use crate::base::lock_order::Mutex;
 
 /// Number of stripes. Threads have one each, so that every stripe is often without open writes even under load.
 const STRIPES: usize = 64;

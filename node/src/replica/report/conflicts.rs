@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Conflict, Merged, Side, Written};
 use rumour_transport::NodeId;
 use tokio::sync::broadcast;
 
+use crate::base::lock_order::Mutex;
 use crate::replica::namespace::Namespaces;
 use crate::replica::report::events::{ConflictReport, ConflictSide, Event, Events};
 use crate::replica::report::status::Warning;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::{Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -13,6 +12,7 @@ use tokio::time::timeout;
 use super::dirty_keys::DirtyKeys;
 use super::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteMode, WriteStamp, journal};
 use crate::base::counters::Counter;
+use crate::base::lock_order::{Mutex, rank};
 use crate::replica::namespace::{LOAD_LIMIT, NamespaceSettings};
 
 /// Maximum number of keys in one call to a source.
@@ -59,8 +59,8 @@ pub(crate) struct AttachedSource {
     pub(crate) namespace: String,
     pub(crate) prefix: String,
     pub(crate) settings: Source,
-    /// The write-behind queue. Lock it before any shard.
-    pub(crate) dirty: Mutex<DirtyKeys>,
+    /// The write-behind queue.
+    pub(crate) dirty: Mutex<DirtyKeys, rank::DirtyKeys>,
     pub(crate) refused: Counter,
     /// Number of writes that hit a conflict, each counted once.
     pub(crate) conflicts: Counter,
@@ -272,6 +272,8 @@ impl AttachedSource {
     }
 
     pub(crate) fn status(&self) -> SourceStatus {
+        let error = self.error.lock().clone();
+        let error = error.or_else(|| self.write_error.lock().clone());
         let dirty = self.dirty.lock();
         SourceStatus {
             queued: dirty.len() as u64,
@@ -279,7 +281,7 @@ impl AttachedSource {
             written: self.written.get(),
             rejected: self.rejected.get(),
             refused: self.refused.get(),
-            error: self.error.lock().clone().or_else(|| self.write_error.lock().clone()),
+            error,
         }
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use parking_lot::Mutex;
 
 use super::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
+use crate::base::lock_order::Mutex;
 
 /// A [`BackingStore`] in memory, which stands in for a database in tests. It supports all write modes. Clones
 /// share their data, so a test can keep one to inspect it and to make it fail.

@@ -42,7 +42,9 @@ impl Replica {
             if self.tally_write(level, tracker).is_none_or(|tally| tally.is_reached()) {
                 break;
             }
-            if reaching.is_none() && self.rerouted_at().is_some_and(|at| at + ROUTING_AGE_MAX >= began) {
+            if reaching.is_none()
+                && self.foreign_copies().rerouted_at().is_some_and(|at| at + ROUTING_AGE_MAX >= began)
+            {
                 let acknowledged = tracker.holders_of_each_slot();
                 let rerouted = self.cluster.lock().find_rerouted(level, &acknowledged);
                 reaching = rerouted.map(|write| reach_new_owners(write).fuse());

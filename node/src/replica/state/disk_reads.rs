@@ -132,7 +132,7 @@ impl Replica {
         };
         let bytes = key.len() + entry.heap_bytes();
         self.store.apply(&key, entry, self.clock.due_ms(), Delivery::FromDisk(hidden), |_, _| false);
-        self.on_journal_change(&key);
+        self.journal().on_journal_change(&key);
         Some(bytes)
     }
 }

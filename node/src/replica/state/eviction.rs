@@ -19,7 +19,9 @@ impl Replica {
         let limits = Arc::clone(&self.namespaces);
         self.store.set_hooks(Hooks {
             is_in_transit: Box::new(move |key, newest| {
-                in_transit.upgrade().is_some_and(|replica| replica.is_in_transit(key, newest))
+                in_transit
+                    .upgrade()
+                    .is_some_and(|replica| replica.foreign_copies().is_in_transit(key, newest))
             }),
             has_share: Box::new(move |key| limits.now().has_had_limit(key)),
             clock: Box::new(move || clock.upgrade().map_or(Hlc::ZERO, |replica| replica.clock.latest())),
@@ -29,7 +31,7 @@ impl Replica {
                 }
             }),
         });
-        self.store.set_shares(&self.namespaces);
+        self.store.namespace_limits().set_shares(&self.namespaces);
         self.store.set_value_ended_hook(move |key, cause, before| {
             if let Some(replica) = ended.upgrade() {
                 replica.on_change(key, ChangeCause::Ended { cause, before });

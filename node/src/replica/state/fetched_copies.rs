@@ -15,7 +15,7 @@ use crate::replica::store::{Applied, Delivery};
 impl Replica {
     /// Like [`apply`](Self::apply), for an entry in the reply to a read, whose request may have ended.
     pub(crate) fn apply_reply(&self, key: &Bytes, entry: Entry) -> Option<Applied> {
-        if !self.store.is_foreign(key) {
+        if !self.store.slots.is_foreign(key) {
             return self.apply(key, entry, Delivery::AsHeld);
         }
         self.store.pin([key]);
@@ -31,14 +31,14 @@ impl Replica {
         for ended in self.store.unpin(keys) {
             let key = &keys[ended.index];
             if ended.acknowledged.is_some() && self.store.version(key) == ended.acknowledged {
-                self.release(key, None);
+                self.foreign_copies().release(key, None);
             } else if let Some(fetched) = ended.fetched
                 && known.binary_search_by(|(name, version)| (name, *version).cmp(&(key, fetched))).is_err()
             {
-                self.release(key, Some(fetched));
+                self.foreign_copies().release(key, Some(fetched));
             }
         }
-        known.iter().for_each(|(key, version)| self.release(key, Some(*version)));
+        known.iter().for_each(|(key, version)| self.foreign_copies().release(key, Some(*version)));
     }
 
     /// Releases a foreign copy at the `version` that the node `sender` has replicated, if that node owns the key. A key
@@ -46,14 +46,14 @@ impl Replica {
     pub(crate) fn release_replicated(&self, key: &[u8], version: u64, sender: u64) {
         let is_from_owner = self.cluster.lock().owns(sender, slot_of(key));
         if is_from_owner {
-            self.release(key, Some(version));
+            self.foreign_copies().release(key, Some(version));
         }
     }
 
     /// Returns whether a read may queue this node's state of a key for an owner that is behind. A foreign copy would
     /// stay until that owner has it.
     pub(crate) fn may_repair(&self, key: &[u8]) -> bool {
-        !(self.store.has_evicted_keys() && self.store.is_foreign(key))
+        !(self.store.has_evicted_keys() && self.store.slots.is_foreign(key))
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     /// Returns a node that owns nothing, and two successive states of a key.
     fn non_owner() -> (Arc<Replica>, [Entry; 2]) {
         let (here, owner) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-        here.store.hold(&SlotSet::none(), &SlotSet::none());
+        here.store.slots.hold(&SlotSet::none(), &SlotSet::none());
         let states = ["old", "new"].map(|value| {
             owner.engine().set_plain("key", value);
             owner.store.peek(&key(), 0, Entry::clone).expect("it was just written")
@@ -107,7 +107,7 @@ mod tests {
         let version = state.version();
         here.apply(&key(), state, Delivery::AsHeld).expect("not in the future");
         let pinned = PinGuard::new(&here, vec![key()]);
-        here.release(&key(), Some(version));
+        here.foreign_copies().release(&key(), Some(version));
         assert_eq!(here.store.version(&key()), Some(version));
         drop(pinned);
         assert_eq!(here.store.version(&key()), None);

@@ -6,13 +6,14 @@
 //!
 //! Also tracks the keys that a new node has requested whole from their writers, so that its fill need not copy them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Hlc};
+
+use crate::base::lock_order::Mutex;
 
 /// Maximum number of tracked keys across all peers.
 const LIMIT: usize = 65_536;
@@ -27,6 +28,8 @@ pub(crate) struct HandedKeys {
     any: AtomicBool,
     keys: Mutex<BTreeMap<(ActorId, Position), Handed>>,
     requested: Mutex<BTreeMap<Position, Bytes>>,
+    /// The entries that were handed over during the join or in a former slot, and have not arrived yet.
+    awaited: Mutex<BTreeSet<Position>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +82,24 @@ impl HandedKeys {
         self.requested.lock().remove(&at);
     }
 
-    /// Forgets all keys. Called once this node holds all data that it should.
+    pub(super) fn add_awaited(&self, positions: impl Iterator<Item = Position>) {
+        self.awaited.lock().extend(positions);
+    }
+
+    pub(super) fn remove_awaited(&self, at: Position) {
+        self.awaited.lock().remove(&at);
+    }
+
+    /// Returns whether an entry has yet to arrive in any of the selected slots.
+    pub(crate) fn awaits(&self, is_selected: impl Fn(u16) -> bool) -> bool {
+        self.awaited.lock().iter().any(|at| is_selected(at.slot))
+    }
+
+    pub(crate) fn forget_awaited(&self, is_selected: impl Fn(u16) -> bool) {
+        self.awaited.lock().retain(|at| !is_selected(at.slot));
+    }
+
+    /// Forgets all keys but the awaited ones. Called once this node holds all data that it should.
     pub(crate) fn clear(&self) {
         self.requested.lock().clear();
         if self.any.swap(false, Relaxed) {

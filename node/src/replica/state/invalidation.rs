@@ -48,7 +48,7 @@ impl Replica {
         }
         if !are_tags {
             // The invalidation may cover keys that are being loaded.
-            self.invalidate_all_loads();
+            self.loading.invalidate_all();
         }
         true
     }
@@ -64,7 +64,7 @@ impl Replica {
     /// Records that a caller read `key`, present or absent. `version` returns its latest write and its tags.
     #[inline]
     pub(crate) fn show<'a>(&self, key: &[u8], version: impl FnOnce() -> (Stamp, &'a Tags)) {
-        if self.shown.is_watched() && self.namespaces.now().cascades_key(key) {
+        if self.loading.shown.is_watched() && self.namespaces.now().cascades_key(key) {
             let (newest, tags) = version();
             self.record_read(tag_of_key(key), newest, tags);
         }
@@ -72,9 +72,9 @@ impl Replica {
 
     #[cold]
     fn record_read(&self, tag: u64, newest: Stamp, tags: &Tags) {
-        self.shown.show(tag, newest, Instant::now());
+        self.loading.shown.show(tag, newest, Instant::now());
         if !tags.parents().is_empty() {
-            self.shown.show_parents(tag, tags.parents(), Instant::now());
+            self.loading.shown.show_parents(tag, tags.parents(), Instant::now());
         }
     }
 

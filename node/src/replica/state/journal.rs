@@ -11,13 +11,24 @@ use crate::base::database::database_of;
 use crate::replica::source::{AttachedSource, WriteMode, journal};
 
 impl Replica {
+    pub(crate) fn journal(&self) -> Journal<'_> {
+        Journal { replica: self }
+    }
+}
+
+/// Finds the sources of a replica's keys, and follows their journal.
+pub(crate) struct Journal<'a> {
+    replica: &'a Replica,
+}
+
+impl<'a> Journal<'a> {
     /// Returns the source of a key. Only database 0 has sources.
     #[inline]
-    pub(crate) fn source_of(&self, key: &[u8]) -> Option<&Arc<AttachedSource>> {
-        self.attached.iter().find(|source| {
+    pub(crate) fn source_of(&self, key: &[u8]) -> Option<&'a Arc<AttachedSource>> {
+        self.replica.attached.iter().find(|source| {
             key.starts_with(source.prefix.as_bytes())
                 && database_of(key) == 0
-                && *self.namespaces.now().of(key) == source.namespace
+                && *self.replica.namespaces.now().of(key) == source.namespace
         })
     }
 
@@ -27,13 +38,13 @@ impl Replica {
 
     /// Returns the source of a key, if writes are sent to that source.
     #[inline]
-    pub(crate) fn written_source_of(&self, key: &[u8]) -> Option<&Arc<AttachedSource>> {
+    pub(crate) fn written_source_of(&self, key: &[u8]) -> Option<&'a Arc<AttachedSource>> {
         self.source_of(key).filter(|source| source.settings.mode != WriteMode::Never)
     }
 
     /// Returns the journal entry for a key.
     pub(crate) fn journal_of(&self, key: &[u8]) -> Option<Entry> {
-        self.store.peek(&journal::key_for(key), self.clock.due_ms(), Entry::clone)
+        self.replica.store.peek(&journal::key_for(key), self.replica.clock.due_ms(), Entry::clone)
     }
 
     /// Returns whether a load that began at `stamp` may have missed a write.
@@ -46,7 +57,7 @@ impl Replica {
     /// Warns if a write from a peer or a snapshot waits for a source that this node does not write to.
     pub(crate) fn check_writable(&self, key: &[u8], entry: &Entry) {
         if journal::unwritten(entry).is_some() && self.written_source_of(key).is_none() {
-            let stranded = &self.counters.stranded_writes;
+            let stranded = &self.replica.counters.stranded_writes;
             stranded.add(1);
             // Log only when the count has doubled.
             if stranded.get().is_power_of_two() {
@@ -74,8 +85,10 @@ impl Replica {
             }
             entry
         };
-        if let Some(entry) = entry.filter(|_| !self.store.is_foreign(key)) {
-            self.store.invalidate_if(key, self.clock.due_ms(), |cached| journal::voids(&entry, cached));
+        if let Some(entry) = entry.filter(|_| !self.replica.store.slots.is_foreign(key)) {
+            self.replica
+                .store
+                .invalidate_if(key, self.replica.clock.due_ms(), |cached| journal::voids(&entry, cached));
         }
     }
 }

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::base::lock_order::Mutex;
 use crate::replica::error::CacheError;
 
 /// The maximum length of a key, in bytes.
@@ -56,7 +56,7 @@ pub(crate) enum Shortage {
 #[derive(Debug, Default)]
 pub(crate) struct WriteLimits {
     pub(crate) configured: SizeLimits,
-    /// At a lite node, the shortages of each connected owner, by incarnation. No other lock is taken under this one.
+    /// At a lite node, the shortages of each connected owner, by incarnation.
     pub(crate) shortages: Mutex<BTreeMap<u64, Vec<Shortage>>>,
 }
 

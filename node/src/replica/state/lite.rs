@@ -1,7 +1,4 @@
-//! The foreign copies of a [lite node](crate::base::lite).
-//!
-//! The owners stop keeping tombstones for such a node when it disconnects, so no write may outlast the link that was
-//! to deliver it. Each answered write has reached an owner, which relays it to the others.
+//! When a [lite node](crate::base::lite) must refuse a request.
 
 use super::Replica;
 use super::limits::Shortage;
@@ -29,25 +26,5 @@ impl Replica {
     #[inline(never)]
     fn is_shortage_reported(&self, shortage: &Shortage) -> bool {
         self.limits.shortages.lock().values().any(|reported| reported.contains(shortage))
-    }
-
-    /// Drops the logs of disconnected owners, and the copies that only they lack. Unlike other nodes, a lite node never
-    /// offers a copy again.
-    pub(super) fn drop_undelivered(&self) {
-        self.with_all_stored(|| {
-            if self.fanout.clear_unlinked(|| self.clock.latest()) {
-                self.store.note_undelivered(self.clock.minted());
-            }
-        });
-        self.departing.lock().forget_unsent();
-
-        let (copies, _) = self.store.foreign_copies(0, usize::MAX);
-        for key in copies {
-            if self.is_cut_off_from(&key) {
-                self.store.discard_foreign(&key);
-            } else if !self.store.is_pinned(&key) {
-                self.release(&key, None);
-            }
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! The decisions of the node that grants load leases, and the stale values that stand in during a load.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,8 +9,10 @@ use tokio::time::Instant;
 
 use super::limits::Shortage;
 use super::{ChangeCause, Replica, View};
-use crate::replica::loads::stale_values::StaleValue;
-use crate::replica::loads::{Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, LoadStart, StaleUse};
+use crate::replica::loads::stale_values::{StaleValue, StaleValues};
+use crate::replica::loads::{
+    Keep, Kept, Known, Lifetime, LoadDecision, LoadOutcome, LoadStart, Loads, ObservedKeys, Sources, StaleUse,
+};
 use crate::replica::namespace::LOAD_LIMIT;
 use crate::replica::outbox::{OutboundChange, Priority};
 use crate::replica::progress::Transfer;
@@ -27,6 +30,54 @@ const SOURCE_BACKOFF: Duration = Duration::from_secs(30);
 /// The maximum stamp.
 pub(crate) const LATEST: Stamp = Stamp { time: Hlc::MAX, actor: ActorId::new(u64::MAX), seq: u64::MAX };
 
+/// The state of the loads on a node.
+pub(crate) struct Loading {
+    /// The leases that this node has granted to members.
+    pub(crate) granted: Loads<Transfer>,
+    /// The keys that callers on this node want to load.
+    pub(crate) wanted: Loads<()>,
+    /// The key versions that were read while local loads are running.
+    pub(crate) shown: Arc<ObservedKeys>,
+    /// Expired or invalidated values that may be served until they are replaced.
+    pub(super) stale: StaleValues,
+    /// The health of the sources of this node's keys.
+    sources: Sources,
+}
+
+impl Loading {
+    pub(super) fn new(memory_limit_bytes: Option<u64>) -> Self {
+        Self {
+            granted: Loads::default(),
+            wanted: Loads::default(),
+            shown: Arc::default(),
+            stale: StaleValues::new(memory_limit_bytes),
+            sources: Sources::default(),
+        }
+    }
+
+    /// Keeps later callers from sharing a load that began before the write `newest`.
+    pub(super) fn invalidate(&self, key: &[u8], newest: Stamp) {
+        self.stale.changed(key, newest);
+        self.granted.changed(key, newest);
+        self.wanted.changed(key, newest);
+    }
+
+    /// Notifies all running loads that their keys may have changed.
+    pub(super) fn invalidate_all(&self) {
+        self.granted.all_changed();
+        self.wanted.all_changed();
+    }
+
+    /// Drops loads that are no longer renewed, and other expired state.
+    pub(crate) fn expire(&self, now: Instant, now_ms: u64) {
+        self.granted.expire_leases(now);
+        self.wanted.expire_leases(now);
+        self.sources.tidy(now);
+        self.shown.tidy(now, LOAD_LIMIT);
+        self.stale.drop_expired(now_ms);
+    }
+}
+
 impl Replica {
     /// Returns the stamp of the latest known write of a key, including flushes and invalidations.
     pub(crate) fn newest(&self, key: &[u8]) -> Stamp {
@@ -43,41 +94,55 @@ impl Replica {
         self.store.peek(key, now_ms, |entry| View::of(Held::Entry(entry), now_ms)?.text()).flatten()
     }
 
+    pub(crate) fn loader(&self) -> Loader<'_> {
+        Loader { replica: self, loading: &self.loading }
+    }
+}
+
+/// Grants the leases for loads of a replica's keys, and stores their values.
+pub(crate) struct Loader<'a> {
+    replica: &'a Replica,
+    loading: &'a Loading,
+}
+
+impl Loader<'_> {
     /// Keeps an expired or invalidated value as a stale fallback. Called while its shard is locked.
     pub(super) fn keep_stale(&self, key: &[u8], entry: &Entry, newest: Stamp) {
-        let Some(stale_for) = self.namespaces.now().loading(key).stale_for else { return };
+        let Some(stale_for) = self.replica.namespaces.now().loading(key).stale_for else { return };
         let Some(value) = entry.written_value() else { return };
         // This node would not receive later changes to a key that it does not own.
-        if !self.store.serves(key) {
+        if !self.replica.store.slots.serves(key) {
             return;
         }
-        let now_ms = self.clock.latest().millis();
+        let now_ms = self.replica.clock.latest().millis();
         let ended_ms = entry.expiry().at_ms.map_or(now_ms, |at_ms| at_ms.min(now_ms));
         let stale_ms = u64::try_from(stale_for.as_millis()).unwrap_or(u64::MAX);
         let until_ms =
             ended_ms.saturating_add(entry.tags().stale_ms().map_or(stale_ms, |own| own.min(stale_ms)));
         let stamp = entry.stamp();
         let tags = entry.tags().clone();
-        self.stale.keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
+        self.loading
+            .stale
+            .keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
     }
 
     /// Returns the stale value of a key, if it is still usable given the latest known write `known`.
     pub(crate) fn stale_value(&self, key: &[u8], known: Stamp) -> Option<Bytes> {
-        let stale = self.stale.get(key, self.clock.now_ms())?;
+        let stale = self.loading.stale.get(key, self.replica.clock.now_ms())?;
         // A soft invalidation keeps the old value usable as a stale one, so the value counts as current up to
         // the key's latest invalidation. A flush or a hard invalidation hides it instead.
-        let newest = stale.newest.max(self.store.floor(key));
+        let newest = stale.newest.max(self.replica.store.floor(key));
         let is_hidden = newest < known
-            || stale.stamp < self.store.flush_watermark_for(key)
-            || self.store.invalidations().hides_hard(key, stale.stamp, &stale.tags);
+            || stale.stamp < self.replica.store.flush_watermark_for(key)
+            || self.replica.store.invalidations().hides_hard(key, stale.stamp, &stale.tags);
         (!is_hidden).then_some(stale.value)
     }
 
     /// Drops a batch of invalidated stale values, starting at key `from`. Returns the key to continue from,
     /// or `None` at the end.
     pub(crate) fn sweep_stale(&self, from: &Bytes) -> Option<Bytes> {
-        let invalidations = self.store.invalidations();
-        self.stale.sweep(from, |key, stale| !invalidations.hides_hard(key, stale.stamp, &stale.tags))
+        let invalidations = self.replica.store.invalidations();
+        self.loading.stale.sweep(from, |key, stale| !invalidations.hides_hard(key, stale.stamp, &stale.tags))
     }
 
     /// Decides a load request while the key's source is failing. Returns `None` if the caller may query the
@@ -87,7 +152,7 @@ impl Replica {
             let takes = known.stale != StaleUse::Never;
             takes.then(|| self.stale_value(key, known.write)).flatten().map(LoadOutcome::Stale)
         };
-        if self.sources.has_failed(key, now) {
+        if self.loading.sources.has_failed(key, now) {
             if known.refreshes {
                 return Some(LoadDecision::Ended(LoadOutcome::Lost));
             }
@@ -95,9 +160,9 @@ impl Replica {
                 return Some(LoadDecision::Ended(stale));
             }
         }
-        let left = self.sources.rests(
-            &self.namespaces.now().of(key),
-            self.namespaces.now().loading(key).breaker,
+        let left = self.loading.sources.rests(
+            &self.replica.namespaces.now().of(key),
+            self.replica.namespaces.now().loading(key).breaker,
             now,
         )?;
         let left_alone = || {
@@ -109,7 +174,7 @@ impl Replica {
         }
         Some(match stale() {
             Some(stale) => LoadDecision::Ended(stale),
-            None if self.namespaces.now().loading(key).while_paused => LoadDecision::Full,
+            None if self.replica.namespaces.now().loading(key).while_paused => LoadDecision::Full,
             None => LoadDecision::Ended(left_alone()),
         })
     }
@@ -128,10 +193,10 @@ impl Replica {
     }
 
     fn try_acquire_lease(&self, key: &Bytes, loader: u64, known: Known, now: Instant) -> LoadDecision {
-        self.granted.ask(key, loader, known, now, || {
-            let now_ms = self.clock.now_ms();
-            let flushed = self.store.floor(key);
-            let shown = self.store.peek(key, now_ms, |entry| {
+        self.loading.granted.ask(key, loader, known, now, || {
+            let now_ms = self.replica.clock.now_ms();
+            let flushed = self.replica.store.floor(key);
+            let shown = self.replica.store.peek(key, now_ms, |entry| {
                 // The entry is about to be flushed, or the requester knows a later write or is refreshing
                 // this one.
                 let is_past = entry.stamp() < flushed
@@ -143,11 +208,11 @@ impl Replica {
                     kind => LoadOutcome::Failed(format!("the key holds a {kind}")),
                 })
             });
-            let newest = self.newest(key);
+            let newest = self.replica.newest(key);
             match shown.flatten() {
                 Some(outcome) => Err(LoadDecision::Ended(outcome)),
                 None => {
-                    let _open = self.store.open_writes().begin();
+                    let _open = self.replica.store.open_writes().begin();
                     let after = newest.max(known.write);
                     let stamp = self.stamp_for_load(after).map_err(LoadDecision::Later)?;
                     if let Some(turn) = self.throttle_failing_source(key, known, now) {
@@ -168,16 +233,16 @@ impl Replica {
         key: &[u8],
         now: Instant,
     ) -> Result<Option<(Stamp, Transfer)>, Duration> {
-        let after = self.newest(key);
-        let now_ms = self.clock.now_ms();
-        let _open = self.store.open_writes().begin();
+        let after = self.replica.newest(key);
+        let now_ms = self.replica.clock.now_ms();
+        let _open = self.replica.store.open_writes().begin();
         let stamp = self.stamp_for_load(after)?;
         Ok((stamp > after).then(|| (stamp, self.keep_tombstones_since(stamp, now_ms, now))))
     }
 
     /// Returns the stamp of a load that begins now, or the short delay after which it would be later than `after`.
     fn stamp_for_load(&self, after: Stamp) -> Result<Stamp, Duration> {
-        let stamp = self.clock.mint_lower_bound();
+        let stamp = self.replica.clock.mint_lower_bound();
         let early_ms = (after.time.millis() + 1).saturating_sub(stamp.time.millis());
         if stamp <= after && early_ms <= LOAD_DELAY_MS_MAX {
             Err(Duration::from_millis(early_ms))
@@ -189,7 +254,7 @@ impl Replica {
     /// Tombstones created since a load's stamp must be kept until its value arrives.
     fn keep_tombstones_since(&self, stamp: Stamp, now_ms: u64, now: Instant) -> Transfer {
         let back = Duration::from_millis(now_ms.saturating_sub(stamp.time.millis()));
-        self.progress().begin_transfer(now.checked_sub(back).unwrap_or(now))
+        self.replica.progress().begin_transfer(now.checked_sub(back).unwrap_or(now))
     }
 
     /// Handles the end of a load by the incarnation `loader`. Caches the value unless the key has changed
@@ -211,15 +276,15 @@ impl Replica {
         let is_nothing = outcome == LoadOutcome::Nothing && keep.basis.tags.is_empty();
         let nothing_until =
             keep_ms.flatten().filter(|_| is_nothing).map(|ms| now + Duration::from_millis(ms));
-        let Some(ended) = self.granted.end(number, loader, nothing_until) else { return Kept::No };
+        let Some(ended) = self.loading.granted.end(number, loader, nothing_until) else { return Kept::No };
         let has_failed = matches!(outcome, LoadOutcome::Failed(_)) && !outcome.is_unstorable();
-        let rules = self.namespaces.now().loading(&ended.key);
-        let namespace = self.namespaces.now().of(&ended.key);
+        let rules = self.replica.namespaces.now().loading(&ended.key);
+        let namespace = self.replica.namespaces.now().of(&ended.key);
         if outcome == LoadOutcome::Lost {
-            self.sources.cancel_probe(&namespace, now);
+            self.loading.sources.cancel_probe(&namespace, now);
         } else {
             let breaker = rules.breaker.filter(|_| !outcome.is_repeated_failure());
-            self.sources.ended(&ended.key, &namespace, !has_failed, breaker, SOURCE_BACKOFF, now);
+            self.loading.sources.ended(&ended.key, &namespace, !has_failed, breaker, SOURCE_BACKOFF, now);
         }
         if let Some(value) = self.stale_value(&ended.key, ended.begun.after).filter(|_| has_failed) {
             ended.notify_waiters(LoadOutcome::Stale(value.clone()));
@@ -229,7 +294,7 @@ impl Replica {
         let tags = &keep.basis.tags;
         if matches!(outcome, LoadOutcome::Value(_) | LoadOutcome::Nothing)
             && (tags.parents().iter().any(|parent| parent.seen > began)
-                || self.store.invalidations().hides_incoming(&ended.key, began, tags).is_some())
+                || self.replica.store.invalidations().hides_incoming(&ended.key, began, tags).is_some())
         {
             // Waiters must try again even if the value would not have been cached.
             ended.notify_waiters(LoadOutcome::Lost);
@@ -257,35 +322,39 @@ impl Replica {
         stamp: Stamp,
         basis: Basis,
     ) -> Kept {
-        if !self.phase.is_serving()
-            || self.clock.check().is_err()
-            || !self.store.has_room()
-            || self.owner_reports(&Shortage::Memory)
-            || self.is_void(key, stamp)
+        if !self.replica.phase.is_serving()
+            || self.replica.clock.check().is_err()
+            || !self.replica.store.has_room()
+            || self.replica.owner_reports(&Shortage::Memory)
+            || self.replica.journal().is_void(key, stamp)
         {
             return Kept::No;
         }
-        let now_ms = self.clock.now_ms();
+        let now_ms = self.replica.clock.now_ms();
         let ends_at_ms = match keep_ms {
             Some(ms) => Some(now_ms.saturating_add(ms)),
-            None => self.namespaces.now().key_rules(key).ends_at_ms(now_ms, stamp),
+            None => self.replica.namespaces.now().key_rules(key).ends_at_ms(now_ms, stamp),
         };
         let ends_at_ms = basis.end(ends_at_ms);
         let tags = basis.tags;
-        let changing = self.store.changing(key);
+        let changing = self.replica.store.changing(key);
         // The requester found no value on any owner, so the remains of an earlier value do not matter.
-        let is_evicted = self.store.may_have_evicted_after(key, stamp.time);
-        let kept = self.store.modify(key, now_ms, |present, _| {
+        let is_evicted = self.replica.store.may_have_evicted_after(key, stamp.time);
+        let kept = self.replica.store.modify(key, now_ms, |present, _| {
             let is_latest = !is_evicted && present.as_ref().is_none_or(|entry| entry.newest() < stamp);
             // Check under the shard's lock, so that a sweep covers any later invalidation.
-            if self.store.invalidations().hides_incoming(key, stamp, &tags).is_some() {
+            if self.replica.store.invalidations().hides_incoming(key, stamp, &tags).is_some() {
                 return Kept::Invalidated;
             }
-            if !is_latest || stamp < self.store.flush_watermark_for(key) {
+            if !is_latest || stamp < self.replica.store.flush_watermark_for(key) {
                 return Kept::No;
             }
             let loaded = Entry::value(value.clone(), ends_at_ms, stamp, present.as_ref()).tagged(tags);
-            self.store.replace_entry(key, present, self.namespaces.now().key_rules(key).stored(loaded));
+            self.replica.store.replace_entry(
+                key,
+                present,
+                self.replica.namespaces.now().key_rules(key).stored(loaded),
+            );
             Kept::Yes
         });
         if kept == Kept::Yes {
@@ -297,15 +366,15 @@ impl Replica {
     /// Deletes a value whose refresh found nothing, unless it has changed since. Returns whether it was
     /// deleted.
     fn drop_loaded(&self, key: &Bytes, stamp: Stamp) -> bool {
-        if !self.phase.is_serving() || self.clock.check().is_err() {
+        if !self.replica.phase.is_serving() || self.replica.clock.check().is_err() {
             return false;
         }
-        let changing = self.store.changing(key);
-        let dropped = self.store.modify(key, self.clock.now_ms(), |present, _| {
+        let changing = self.replica.store.changing(key);
+        let dropped = self.replica.store.modify(key, self.replica.clock.now_ms(), |present, _| {
             let is_older = present.as_ref().is_some_and(|entry| entry.is_visible() && entry.newest() < stamp);
             if is_older {
                 let tombstone = Entry::tombstone(stamp, present.as_ref());
-                self.store.replace_entry(key, present, tombstone);
+                self.replica.store.replace_entry(key, present, tombstone);
             }
             is_older
         });
@@ -317,25 +386,11 @@ impl Replica {
 
     /// Ends the write of a load. It has no client, so nothing waits for the other owners to acknowledge it.
     fn finish_load(&self, key: &Bytes, stamp: Stamp, changing: Changing<'_>) {
-        if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
-            self.keep_unsent(key);
+        if !self.replica.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
+            self.replica.foreign_copies().keep_unsent(key);
         }
-        self.on_change(key, ChangeCause::Load { stamp });
+        self.replica.on_change(key, ChangeCause::Load { stamp });
         drop(changing);
-        self.store.keep_within_limit();
-    }
-
-    /// Drops loads that are no longer renewed, and other expired load state.
-    pub(crate) fn expire_loads(&self, now: Instant) {
-        self.granted.expire_leases(now);
-        self.wanted.expire_leases(now);
-        self.sources.tidy(now);
-        self.shown.tidy(now, LOAD_LIMIT);
-        self.stale.drop_expired(self.clock.now_ms());
-    }
-
-    /// Drops the leases of an incarnation that is gone or suspect. Returns whether it had any.
-    pub(crate) fn drop_leases_of(&self, incarnation: u64) -> bool {
-        self.granted.gone(incarnation)
+        self.replica.store.keep_within_limit();
     }
 }

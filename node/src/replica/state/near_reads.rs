@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Replica;
 use crate::base::database::{JOURNAL, database_of};
+use crate::base::lock_order::{Mutex, MutexGuard, rank};
 use crate::replica::store::Delivery;
 use crate::replica::tracking::near_copies::NearCopies;
 use crate::replica::tracking::{Inbox, ListenerGuard, TrackedKeys};
 
 /// The near copies, and the change notices that invalidate them.
 pub(crate) struct Near {
-    copies: Mutex<NearCopies>,
+    copies: Mutex<NearCopies, rank::NearCopies>,
     inbox: Arc<Inbox>,
     listening: ListenerGuard,
 }
@@ -27,7 +27,7 @@ impl Near {
         Self { copies: Mutex::new(NearCopies::new(bytes_limit)), inbox, listening }
     }
 
-    /// Applies the pending notices, and returns the remaining copies. Take this lock before a shard's lock.
+    /// Applies the pending notices, and returns the remaining copies.
     pub(crate) fn copies(&self) -> MutexGuard<'_, NearCopies> {
         let mut copies = self.copies.lock();
         self.inbox.take().into_iter().for_each(|changed| copies.drop_changed(changed));
@@ -40,8 +40,12 @@ impl Replica {
     /// Puts the near copy of a pinned key into the store, if there is one. Returns the version that its owner
     /// has.
     pub(crate) fn read_near(&self, key: &Bytes) -> Option<u64> {
-        let entry =
-            self.near.as_ref().filter(|_| self.store.is_foreign(key))?.copies().get(key, Instant::now())?;
+        let entry = self
+            .near
+            .as_ref()
+            .filter(|_| self.store.slots.is_foreign(key))?
+            .copies()
+            .get(key, Instant::now())?;
         let version = entry.version();
         self.apply_observed(key, entry, self.clock.due_ms(), Delivery::AsHeld);
         self.counters.near_hits.add(1);
@@ -53,7 +57,7 @@ impl Replica {
     pub(crate) fn keep_near(&self, key: &Bytes, version: u64, notices: u64) {
         // Changes to the journal produce no notices.
         let Some(near) =
-            self.near.as_ref().filter(|_| self.store.is_foreign(key) && database_of(key) != JOURNAL)
+            self.near.as_ref().filter(|_| self.store.slots.is_foreign(key) && database_of(key) != JOURNAL)
         else {
             return;
         };

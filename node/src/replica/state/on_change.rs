@@ -50,10 +50,10 @@ impl Replica {
     pub(crate) fn on_change(&self, key: &[u8], cause: ChangeCause<'_>) {
         match cause {
             ChangeCause::Write { listener } => self.on_write(key, listener),
-            ChangeCause::RemoteWrite => self.wanted.changed_elsewhere(key),
+            ChangeCause::RemoteWrite => self.loading.wanted.changed_elsewhere(key),
             ChangeCause::Peer { newest, is_silent } => {
                 if let Some(newest) = newest.filter(|_| self.namespaces.now().loads_key(key)) {
-                    self.invalidate_loads(key, newest);
+                    self.loading.invalidate(key, newest);
                 }
                 if self.signals.is_notifying() {
                     self.signal_arrived_expiry(key);
@@ -66,7 +66,7 @@ impl Replica {
                 }
             }
             ChangeCause::Load { stamp } => {
-                self.stale.changed(key, stamp);
+                self.loading.stale.changed(key, stamp);
                 self.publish(key, Some(stamp));
             }
             ChangeCause::Ended { .. } if journal::subject_of(key).is_some() => {}
@@ -81,7 +81,7 @@ impl Replica {
                     Some(_) => {}
                 }
                 if let Some((entry, newest)) = before {
-                    self.keep_stale(key, entry, newest);
+                    self.loader().keep_stale(key, entry, newest);
                 }
             }
             ChangeCause::Evicted => {
@@ -93,7 +93,7 @@ impl Replica {
 
     /// Like [`on_change`](Self::on_change), for a flush by this node or a peer.
     pub(crate) fn on_flush(&self) {
-        self.invalidate_all_loads();
+        self.loading.invalidate_all();
         self.tracked.all_changed(self.reason(Cause::Flushed));
     }
 
@@ -110,12 +110,6 @@ impl Replica {
         self.reason(if is_deleted == Some(true) { Cause::Deleted } else { Cause::Written })
     }
 
-    /// Notifies all running loads that their keys may have changed.
-    pub(super) fn invalidate_all_loads(&self) {
-        self.granted.all_changed();
-        self.wanted.all_changed();
-    }
-
     #[inline]
     fn on_write(&self, key: &[u8], listener: Option<u64>) {
         if self.tracked.has_listeners() {
@@ -125,7 +119,7 @@ impl Replica {
         let rules = self.namespaces.now().count_write(key);
         if rules.loads {
             // The key may have been evicted since the write.
-            self.invalidate_loads(key, self.newest_held(key).unwrap_or(LATEST));
+            self.loading.invalidate(key, self.newest_held(key).unwrap_or(LATEST));
         }
         if rules.cascades {
             self.cascade(key, self.newest_held(key).unwrap_or_else(|| self.clock.mint(None)));
@@ -182,18 +176,11 @@ impl Replica {
     #[inline]
     fn publish(&self, key: &[u8], newest: Option<Stamp>) {
         // A write to the source may have reached the journal meanwhile.
-        self.on_journal_change(key);
+        self.journal().on_journal_change(key);
         self.tracked.changed(key, None, || self.reason_for_write(key));
         self.wake_waiters(key);
         if let Some(newest) = newest.filter(|_| self.namespaces.now().cascades_key(key)) {
             self.cascade(key, newest);
         }
-    }
-
-    /// Keeps later callers from sharing a load that began before the write `newest`.
-    fn invalidate_loads(&self, key: &[u8], newest: Stamp) {
-        self.stale.changed(key, newest);
-        self.granted.changed(key, newest);
-        self.wanted.changed(key, newest);
     }
 }

@@ -1,20 +1,19 @@
 //! The state of one replica, which the engine, the services and the node's tasks share.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Body, Entry, Hlc, Merged, Stamp, WriteRecord, Written};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
+use super::loading::Loading;
 use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource, Units};
 use crate::base::counters::Counters;
-use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::lock_order::{Mutex, rank};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
@@ -25,13 +24,11 @@ use crate::replica::clock::NodeClock;
 use crate::replica::crdt_actors::CrdtActors;
 use crate::replica::hyperloglog_estimates::Estimates;
 use crate::replica::key_signals::KeySignals;
-use crate::replica::loads::stale_values::StaleValues;
-use crate::replica::loads::{Loads, ObservedKeys, Sources};
 use crate::replica::namespace::Namespaces;
 use crate::replica::outbox::{Fanout, OutboundChange, Priority};
 use crate::replica::progress::Transfer;
 use crate::replica::report::conflicts::ConflictLog;
-use crate::replica::report::events::EventLog;
+use crate::replica::report::events::{Event, EventLog};
 use crate::replica::report::status::MemoryStatus;
 use crate::replica::source::{AttachedSource, journal};
 use crate::replica::state::handed_keys::HandedKeys;
@@ -64,44 +61,27 @@ pub(crate) struct Replica {
     /// Notified when a new invalidation is recorded.
     pub(crate) invalidated: Notify,
     /// A guard that holds back the agreed watermark until the store has been swept of invalidated entries.
-    pub(crate) unswept: RankedMutex<Option<Transfer>>,
-    /// The load leases that this node has granted to members. Lock it before a shard and the watermarks.
-    pub(crate) granted: Loads<Transfer>,
-    /// The keys that callers on this node want to load.
-    pub(crate) wanted: Loads<()>,
-    /// The key versions that were read while local loads are running. No other lock is taken under its lock.
-    pub(crate) shown: Arc<ObservedKeys>,
-    /// Expired or invalidated values that may be served until they are replaced. May be locked under a shard
-    /// or `granted`. Only the invalidation table may be locked under it.
-    pub(crate) stale: StaleValues,
-    /// The listeners to notify when keys change. May be locked under any other lock.
+    pub(crate) unswept: Mutex<Option<Transfer>, rank::Unswept>,
+    pub(crate) loading: Loading,
+    /// The listeners to notify when keys change.
     pub(crate) tracked: Arc<TrackedKeys>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) signals: KeySignals,
     pub(crate) crdt_actors: CrdtActors,
-    /// May be locked under a shard. No other lock is taken under its locks.
     pub(crate) estimates: Estimates,
     /// The peers that poll this node for changed keys.
-    pub(crate) subscriptions: Mutex<Subscriptions>,
-    /// The health of the sources of this node's keys. No other lock is taken under its lock.
-    pub(crate) sources: Sources,
+    pub(crate) subscriptions: Mutex<Subscriptions, rank::Subscriptions>,
     /// Near copies of keys that other nodes own, if enabled.
     pub(crate) near: Option<Near>,
     /// The sources attached to namespaces.
     pub(crate) attached: Vec<Arc<AttachedSource>>,
-    /// This node's view of the cluster. A store shard, an ack tracker and `paces` may be locked under it.
-    pub(crate) cluster: RankedMutex<ClusterConfig>,
-    /// The slots that this node holds, as applied to its store and queues. Lock it before the cluster
-    /// configuration and the watermarks.
-    pub(crate) slot_state: RankedMutex<SlotState>,
+    /// This node's view of the cluster.
+    pub(crate) cluster: Mutex<ClusterConfig, rank::Cluster>,
+    /// The slots that this node holds, as applied to its store and queues.
+    pub(crate) slot_state: Mutex<SlotState, rank::SlotState>,
     pub(crate) removals: Removals,
-    pub(crate) departing: RankedMutex<Departing>,
-    /// Only the owners' confirmations and debts may be locked under this lock.
-    pub(crate) filling: RankedMutex<Filling>,
-    /// Whether this node has caught up for the first time, and still awaits the purges that follow in a full cluster.
-    pub(crate) awaits_purges: AtomicBool,
-    /// Whether this node withholds its readiness while it awaits the purges after its first catch-up.
-    pub(crate) is_settling: AtomicBool,
+    pub(super) departing: Mutex<Departing, rank::Departing>,
+    pub(crate) filling: Mutex<Filling, rank::Filling>,
     /// Notified when the set of owners that count towards a quorum changes.
     pub(crate) progress_changed: Notify,
     /// Whether the last write that needed other owners was acknowledged by enough of them in time.
@@ -111,9 +91,6 @@ pub(crate) struct Replica {
     /// The times up to which this node has received the peers' state of keys that sync handed over to
     /// replication.
     pub(crate) handed: HandedKeys,
-    /// The entries that sync found too large for its messages during the join or in a former slot, and that
-    /// replication has yet to deliver.
-    pub(crate) awaited: Mutex<BTreeSet<Position>>,
 }
 
 fn is_delete(entry: &Entry) -> bool {
@@ -132,6 +109,15 @@ impl Replica {
         self.fanout.has_peers() || self.partition == Partition::Majority
     }
 
+    /// Returns whether this node's settings promise the answers of one server, even after a restart.
+    pub(crate) fn needs_latest_data(&self) -> bool {
+        self.partition == Partition::Majority && self.route == Route::All && !self.is_lite()
+    }
+
+    pub(crate) fn emit(&self, event: Event) {
+        self.event_log.emit(self.clock.now_ms(), event);
+    }
+
     /// Merges an entry from a peer and updates the counters. Returns `None` if the entry is refused because
     /// its stamp is too far in the future.
     pub(crate) fn apply(&self, key: &[u8], entry: Entry, brought: Delivery) -> Option<Applied> {
@@ -146,9 +132,9 @@ impl Replica {
     /// supplies the [time](NodeClock::due_ms).
     pub(crate) fn apply_observed(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
         if let Some(subject) = journal::subject_of(key) {
-            self.check_writable(subject, &entry);
+            self.journal().check_writable(subject, &entry);
             let applied = self.merge(key, entry, due_ms, brought);
-            self.on_journal_change(subject);
+            self.journal().on_journal_change(subject);
             return applied;
         }
         let newest = self.is_loaded_or_cascading(key).then(|| entry.newest());
@@ -205,7 +191,7 @@ impl Replica {
 
     /// Returns whether an entry is a foreign copy that this node has fetched. A large one arrives by replication.
     fn is_fetched(&self, key: &[u8], brought: Delivery) -> bool {
-        self.store.is_foreign(key) && (matches!(brought, Delivery::AsHeld) || self.store.is_pinned(key))
+        self.store.slots.is_foreign(key) && (matches!(brought, Delivery::AsHeld) || self.store.is_pinned(key))
     }
 
     /// Notifies everything that depends on a key of a peer's entry, and counts its conflicts. See
@@ -221,7 +207,7 @@ impl Replica {
         // Update the stale values even if the merge changed nothing, as happens for a delete that is older
         // than a soft invalidation.
         if let Some(newest) = newest.filter(|_| self.namespaces.now().loads_key(key)) {
-            self.stale.changed(key, newest);
+            self.loading.stale.changed(key, newest);
         }
         // A discarded write still supersedes everything that depends on the key.
         let is_discarded = matches!(applied, Applied::Discarded) && brought != Delivery::AsHeld;
@@ -262,7 +248,7 @@ impl Replica {
             applied => return applied,
         };
         if !self.fanout.enqueue(key, &OutboundChange::Whole, Priority::Normal, None) {
-            self.keep_unsent(key);
+            self.foreign_copies().keep_unsent(key);
         }
         Applied::Merged(merged)
     }
@@ -300,9 +286,9 @@ impl Replica {
     /// former slot is not compared.
     pub(crate) fn expect_arrival(&self, at: Vec<Position>) {
         let is_joining = self.phase.state() == MemberState::Joining;
-        self.awaited
-            .lock()
-            .extend(at.into_iter().filter(|at| is_joining || self.store.is_former(at.slot.into())));
+        self.handed.add_awaited(
+            at.into_iter().filter(|at| is_joining || self.store.slots.is_former(at.slot.into())),
+        );
     }
 
     /// Records that replication has delivered a peer's whole state of a key, as of time `read` on the peer's
@@ -311,8 +297,8 @@ impl Replica {
         if self.handed.has_any() {
             self.handed.arrived(peer, self.store.position(key), read);
         }
-        if self.phase.state() == MemberState::Joining || self.store.has_former_slots() {
-            self.awaited.lock().remove(&self.store.position(key));
+        if self.phase.state() == MemberState::Joining || self.store.slots.has_former_slots() {
+            self.handed.remove_awaited(self.store.position(key));
         }
     }
 
@@ -323,24 +309,4 @@ impl Replica {
         entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         entries
     }
-}
-
-impl Ranked for ClusterConfig {
-    const RANK: Rank = Rank::Cluster;
-}
-
-impl Ranked for SlotState {
-    const RANK: Rank = Rank::SlotState;
-}
-
-impl Ranked for Option<Transfer> {
-    const RANK: Rank = Rank::Unswept;
-}
-
-impl Ranked for Filling {
-    const RANK: Rank = Rank::Filling;
-}
-
-impl Ranked for Departing {
-    const RANK: Rank = Rank::Departing;
 }

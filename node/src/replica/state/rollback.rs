@@ -86,25 +86,25 @@ impl<'a> Rollback<'a> {
         let clock = replica.clock.send_time();
         let own_flush = store.flushed();
         if own_flush > self.flushed && self.origins.is_routed(own_flush) {
-            store.undo_flush(self.flushed);
+            store.restorer().undo_flush(self.flushed);
             replica.units.undo_flush();
             replica.fanout.undo_flush();
         }
         replica.follow_flush(self.flushed);
-        store.forget_undone(self.origins, clock);
+        store.restorer().forget_undone(self.origins, clock);
 
         let evicting = std::mem::replace(&mut self.evicting, SlotSet::none());
         if !evicting.is_empty() {
             store.note_evictions();
-            store.distrust_recall_filter();
+            store.comparisons().distrust_recall_filter();
         }
         evicting.iter().for_each(|slot| store.inherit_horizon(slot, clock, clock, SlotContents::Served));
-        self.on_disk.drain(..).for_each(|at| store.drop_from_disk(at));
+        self.on_disk.drain(..).for_each(|at| store.restorer().drop_from_disk(at));
         let due_ms = replica.clock.due_ms();
         for (key, theirs) in std::mem::take(&mut self.entries) {
             let may_be_evicted = theirs.is_none() && self.has_source_evicted;
-            if !(may_be_evicted && store.evict_instead_of_splitting(&key, self.origins, due_ms)) {
-                store.restore(&key, theirs, self.origins, due_ms);
+            if !(may_be_evicted && store.restorer().evict_instead_of_splitting(&key, self.origins, due_ms)) {
+                store.restorer().restore(&key, theirs, self.origins, due_ms);
             }
             replica.on_change(&key, ChangeCause::Peer { newest: None, is_silent: false });
             self.restored_keys += 1;
@@ -131,8 +131,8 @@ impl<'a> Rollback<'a> {
         let members = Vec::from_iter(configured.into_iter().flatten().map(|member| member.node));
         let due_ms = replica.clock.due_ms();
         for (key, entry) in replica.fanout.logged_writes(source, &members, replica.store.actor()) {
-            if replica.store.may_replay(&key, &entry, self.origins)
-                && let Some(entry) = replica.store.discard_if_evicted(&key, entry, due_ms)
+            if replica.store.restorer().may_replay(&key, &entry, self.origins)
+                && let Some(entry) = replica.store.restorer().discard_if_evicted(&key, entry, due_ms)
             {
                 replica.apply_observed(&key, entry, due_ms, Delivery::FromLog);
             }
@@ -147,14 +147,10 @@ impl Replica {
         let Self {
             store,
             fanout,
-            granted,
-            wanted,
-            stale,
+            loading,
             handed,
-            awaited,
             // These have followed each restored key or the flush watermark.
             units: _,
-            shown: _,
             tracked: _,
             waiters: _,
             signals: _,
@@ -175,14 +171,11 @@ impl Replica {
             event_log: _,
             status: _,
             tracer: _,
-            sources: _,
             // The members agree on these apart from any reign.
             cluster: _,
             slot_state: _,
             departing: _,
             filling: _,
-            awaits_purges: _,
-            is_settling: _,
             phase: _,
             // These are settings.
             node: _,
@@ -195,12 +188,11 @@ impl Replica {
             attached: _,
             consistency_patience: _,
         } = self;
-        fanout.roll_back(&|key| store.is_foreign(key));
-        granted.all_changed();
-        wanted.all_changed();
-        stale.retain(|_| false);
+        fanout.roll_back(&|key| store.slots.is_foreign(key));
+        loading.invalidate_all();
+        loading.stale.retain(|_| false);
         handed.clear();
-        awaited.lock().clear();
+        handed.forget_awaited(|_| true);
         store.keep_within_limit();
     }
 

@@ -20,7 +20,7 @@ impl Replica {
         invalidations.note_folded(part.folded_tags, self.clock.send_time());
         let mut writers = VersionVector::new();
         part.entries.iter().flat_map(|(_, entry)| entry.dots()).for_each(|dot| writers.insert(dot));
-        self.sight(writers.iter());
+        self.remover().sight(writers.iter());
         for (key, mut entry) in part.entries.into_iter().filter(|(key, _)| slots.contains(slot_of(key))) {
             // The store checks incoming entries only against individual tags, not folded ones.
             if invalidations.hides_incoming(&key, entry.stamp(), entry.tags()) == Some(Hidden::ByTag) {
@@ -32,7 +32,7 @@ impl Replica {
             self.apply_observed(&key, entry, 0, Delivery::FromSnapshot);
             // A snapshot has no use counts, so a full node would evict these keys as early as any other.
             if was_in_use {
-                self.store.mark_in_use(&key, self.clock.due_ms());
+                self.store.access_hints().mark_in_use(&key, self.clock.due_ms());
             }
         }
     }

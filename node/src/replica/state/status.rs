@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Replica;
+use crate::base::lock_order::{Mutex, rank};
 use crate::cluster::gossip::RedisAddr;
 use crate::replica::report::status::warnings::membership_warnings;
 use crate::replica::report::status::{
@@ -16,7 +16,7 @@ use crate::replica::store::disk::DiskTier;
 
 /// What the ports contribute to the status.
 pub(crate) struct StatusSource {
-    parts: Mutex<Vec<ReadStatus>>,
+    parts: Mutex<Vec<ReadStatus>, rank::StatusParts>,
     pub(crate) cluster: String,
     redis: Mutex<Option<RedisAddresses>>,
     /// The listen address of the Sentinel port.
@@ -168,12 +168,12 @@ fn configuration(replica: &Replica) -> Option<ConfigurationStatus> {
 
 fn collection(replica: &Replica) -> CollectionStatus {
     let counters = &replica.counters;
-    let (agreed, waiting_for) = replica.removal_status();
+    let (agreed, waiting_for) = replica.remover().removal_status();
     let forced_ms = replica.progress().forced_until().millis();
     CollectionStatus {
         agreed_ms: agreed.millis(),
         waiting_for,
-        kept: replica.store.kept_tombstones() as u64,
+        kept: replica.store.collector().kept_tombstones() as u64,
         collected: counters.collected.get(),
         forced: counters.collected_forced.get(),
         forced_ms,

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Replica;
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::QUICK_REPLY_TIMEOUT;
 use crate::replica::outbox::AckTracker;
 use crate::replica::snapshot::protocol::LatestUnits;
@@ -35,7 +35,7 @@ pub(crate) type LogTimes = BTreeMap<ActorId, Hlc>;
 /// Takes the writer of a unit, and the unit's [attachment](Replica::attach).
 type AttachmentHandler = Box<dyn Fn(ActorId, &[u8]) + Send + Sync>;
 
-/// A node's state about its own units and those of its peers. No other lock is taken under its locks.
+/// A node's state about its own units and those of its peers.
 #[derive(Default)]
 pub(crate) struct Units {
     /// The number of threads that are executing a unit.

@@ -18,14 +18,14 @@ impl Replica {
         self.fanout.take_unstored(&mut |record| {
             self.store_record(record);
             // The last owner may have acknowledged it meanwhile.
-            self.release(record.key, None);
+            self.foreign_copies().release(record.key, None);
         });
     }
 
     /// Like [`store_unstored`](Self::store_unstored), if one of these keys needs it. Pin them first.
     pub(crate) fn store_unstored_of(&self, keys: &[Bytes]) {
         let is_unstored = |key: &Bytes| self.fanout.may_have_unstored(key, slot_of(key));
-        if !self.store.holds_all() && keys.iter().any(is_unstored) {
+        if !self.store.slots.holds_all() && keys.iter().any(is_unstored) {
             self.store_unstored();
         }
     }
@@ -69,7 +69,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::configuration::Standing;
+    use crate::cluster::configuration::ClusterState;
     use crate::cluster::placement::testing::{copies, founded, members};
     use crate::cluster::placement::{Configuration, Owners};
     use crate::engine::PinGuard;
@@ -91,8 +91,8 @@ mod tests {
     fn cluster() -> [Arc<Replica>; 3] {
         let nodes = engines::<3>();
         let (here, configuration) = (&nodes[0], Some(configuration()));
-        let standing = nodes[1].cluster.lock().standing(&here.node, here.incarnation);
-        here.cluster.lock().met(Standing { configuration, ..standing }, 1_000_000);
+        let cluster_state = nodes[1].cluster.lock().cluster_state(&here.node, here.incarnation);
+        here.cluster.lock().met(ClusterState { configuration, ..cluster_state }, 1_000_000);
         here.apply_configuration(false);
         nodes
     }
@@ -149,9 +149,9 @@ mod tests {
             let [mut first, _] = set(&nodes);
             first.carry();
             if restarts {
-                nodes[0].restart_queue(&nodes[2].node);
+                nodes[0].foreign_copies().restart_queue(&nodes[2].node);
             } else {
-                nodes[0].forget_peer(&nodes[2].node);
+                nodes[0].foreign_copies().forget_peer(&nodes[2].node);
             }
             assert_eq!(values(&nodes), [true, true, false]);
         }

@@ -197,7 +197,8 @@ impl Replica {
             }
             payload => payload,
         };
-        let write = KeyWrite { key, slot, is_foreign: self.store.is_foreign_slot(slot), priority, tracker };
+        let write =
+            KeyWrite { key, slot, is_foreign: self.store.slots.is_foreign_slot(slot), priority, tracker };
         self.with_scope(|scope| {
             if scope.buffering != Buffering::Off {
                 if scope.buffer.len() == 0 {
@@ -251,7 +252,7 @@ impl Replica {
     pub(crate) fn flush(&self, watermark: Stamp) {
         let is_in_unit = self.with_scope(|scope| {
             // Otherwise the keys have different owners, and forwarded reads must carry the watermark at once.
-            if scope.buffering == Buffering::Unit && self.store.holds_all() && !scope.has_flushed {
+            if scope.buffering == Buffering::Unit && self.store.slots.holds_all() && !scope.has_flushed {
                 scope.has_flushed = true;
                 self.store.open_writes().keep_open();
             }
@@ -338,7 +339,7 @@ impl Replica {
             let mut latest = self.units.latest.lock();
             latest.any = latest.any.max(ended);
         }
-        buffer.unlogged().for_each(|key| self.keep_unsent(key));
+        buffer.unlogged().for_each(|key| self.foreign_copies().keep_unsent(key));
         marks.drain(..).for_each(|mark| self.fanout.unmark_buffered(mark));
         guards.clear();
         buffer.clear();

@@ -150,7 +150,7 @@ impl Store {
         if !apply_flush(key, &mut incoming, shard.flushed()) {
             return Applied::Flushed;
         }
-        self.complete_copy(&mut shard, at, &mut incoming, brought, now_ms);
+        self.move_protection().complete_copy(&mut shard, at, &mut incoming, brought, now_ms);
         let may_be_evicted = self.check_horizon(&mut shard, at, &incoming, brought);
         // An evicted entry may have been newer.
         let may_be_overtaken = may_be_evicted && incoming.stamp().time <= shard.recent.horizon(slot);
@@ -197,7 +197,7 @@ impl Store {
     #[inline]
     fn check_horizon(&self, shard: &mut Shard, at: Located<'_>, incoming: &Entry, brought: Delivery) -> bool {
         let Located { slot, hash, key } = at;
-        if !self.held.contains(slot) || !self.has_horizon(shard, slot, key) {
+        if !self.slots.held.contains(slot) || !self.has_horizon(shard, slot, key) {
             return false;
         }
         if self.replaces_fresh_start(shard, at, incoming.stamp())
@@ -213,7 +213,10 @@ impl Store {
     /// Returns whether this node would pass a delta on to the owners as a whole key. They may have evicted the rest.
     #[inline]
     fn is_stray_delta(&self, shard: &Shard, at: Located<'_>, incoming: &Entry) -> bool {
-        incoming.is_delta() && self.has_evicted_keys() && !self.held.contains(at.slot) && !at.is_in(shard)
+        incoming.is_delta()
+            && self.has_evicted_keys()
+            && !self.slots.held.contains(at.slot)
+            && !at.is_in(shard)
     }
 
     /// Merges an entry with the checks that its delivery needs, and tells the fetches and the comparisons of its key.
@@ -228,11 +231,11 @@ impl Store {
         is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
         let Located { slot, hash, key } = at;
-        let is_held = self.held.contains(slot);
+        let is_held = self.slots.held.contains(slot);
         let is_replicated = matches!(brought, Delivery::ByReplication(_));
         let checks = Checks {
             may_ask: is_held && is_replicated,
-            fences: (is_held || self.is_former(slot))
+            fences: (is_held || self.slots.is_former(slot))
                 && !matches!(brought, Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_))
                 && self.would_hold(at, &entry),
         };
@@ -260,7 +263,7 @@ impl Store {
     /// Returns whether a patch will be merged into a stored state. Discarding or fencing it would treat its edits as
     /// a value.
     fn admits_patch(&self, shard: &Shard, at: Located<'_>, patch: &Entry) -> bool {
-        self.held.contains(at.slot)
+        self.slots.held.contains(at.slot)
             && at.is_in(shard)
             && !self.replaces_fresh_start(shard, at, patch.stamp())
             && !self.progress.has_merged(at.slot, patch.stamp())

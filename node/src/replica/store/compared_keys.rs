@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
-use parking_lot::Mutex;
 use rumour_crdt::ActorId;
 use smallvec::SmallVec;
+
+use crate::base::lock_order::Mutex;
 
 /// Maximum number of keys. Forgetting a key costs at most one comparison with each owner.
 const KEYS_LIMIT: usize = 16 * 1024;
 
-/// The large keys that reads have compared, by their hashes. No other lock is taken under its lock.
+/// The large keys that reads have compared, by their hashes.
 #[derive(Debug, Default)]
 pub(crate) struct ComparedKeys {
     keys: Mutex<BTreeMap<u64, Known>>,

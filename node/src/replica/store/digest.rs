@@ -1,67 +1,18 @@
-//! The store's interface for anti-entropy: slot cells, versions, and entries by hash.
+//! The store's interface for anti-entropy: slot cells, and versions and entries by hash.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::{Position, Replica};
 use rumour_crdt::{Cell, DigestKey, Entry, Hlc, Stamp};
-use serde::{Deserialize, Serialize};
 
 use super::layout::actors::Actors;
 use super::layout::copies::Copies;
-use super::layout::order::PART_RECORDS_MAX;
 use super::layout::record::Record;
 use super::layout::shard::Shard;
 use super::layout::slots::Slot;
-use super::{SLOTS_PER_SHARD, Store};
+use super::{SLOTS_PER_SHARD, Store, VersionItem};
 use crate::cluster::slot::SLOTS;
-
-/// An item of a version listing: a key's slot and hash, and its version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct VersionItem {
-    pub(crate) at: Position,
-    pub(crate) version: u64,
-}
-
-/// The versions of one slot in hash order. It locks the shard for one part at a time, so it may omit a key that is
-/// created or removed meanwhile.
-pub(crate) struct VersionListing<'a> {
-    store: &'a Store,
-    slot: u16,
-    now_ms: u64,
-    /// The remaining items of the current part, in descending order.
-    items: Vec<VersionItem>,
-    /// The first hash of the next part.
-    from: Option<u64>,
-}
-
-impl VersionListing<'_> {
-    fn read_part(&mut self, from: u64) {
-        let Self { store, slot, now_ms, .. } = *self;
-        let item = |hash, version| VersionItem { at: Position { slot, hash }, version };
-        let index = usize::from(slot) % SLOTS_PER_SHARD;
-
-        let mut shard = store.shard(usize::from(slot));
-        let part = shard.part(&store.digest_key, index, from..=u64::MAX, PART_RECORDS_MAX);
-        self.items.extend(part.records.iter().map(|(hash, record)| item(*hash, record.version(part.actors))));
-        let on_disk = part.on_disk.iter().filter(|entry| entry.ends_at_ms() > now_ms);
-        self.items.extend(on_disk.map(|entry| item(entry.hash, entry.version)));
-        self.from = part.last.checked_add(1);
-    }
-}
-
-impl Iterator for VersionListing<'_> {
-    type Item = VersionItem;
-
-    fn next(&mut self) -> Option<VersionItem> {
-        while self.items.is_empty() {
-            self.read_part(self.from?);
-            self.items.sort_unstable_by_key(|item| Reverse(*item));
-        }
-        self.items.pop()
-    }
-}
 
 /// The result of looking up a position.
 #[derive(Debug, Clone, PartialEq)]
@@ -148,19 +99,13 @@ impl Store {
             // Check which slots are held under the shard's lock, because a slot is emptied only after it is
             // released.
             digests.extend(
-                (first..first + SLOTS_PER_SHARD).map(|slot| self.held.contains(slot).then_some(vacant)),
+                (first..first + SLOTS_PER_SHARD).map(|slot| self.slots.held.contains(slot).then_some(vacant)),
             );
             for (index, slot) in shard.occupied() {
                 digests[first + index] = digests[first + index].map(|_| slot.cell().fingerprint(0));
             }
         }
         digests
-    }
-
-    /// Returns the versions of one slot's keys from the hash `from` on, in hash order. Keys on disk are
-    /// included as long as their values may be visible on any node.
-    pub(crate) fn versions(&self, slot: u16, from: u64, now_ms: u64) -> VersionListing<'_> {
-        VersionListing { store: self, slot, now_ms, items: Vec::new(), from: Some(from) }
     }
 
     /// Returns the position of a key in version listings. It does not touch the store's memory.
@@ -253,7 +198,7 @@ impl Store {
         let mut versions = Vec::new();
         let mut from = 0;
         while let Some(slot) = self.next_occupied(from..SLOTS) {
-            versions.extend(self.versions(slot as u16, 0, now_ms));
+            versions.extend(self.slot_versions(slot as u16, 0, now_ms));
             from = slot + 1;
         }
         versions

@@ -3,7 +3,7 @@
 //! A node can operate on any key, by first fetching it if other nodes own it. Such a *foreign copy* is
 //! dropped once no local request uses it and the owners have its changes.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
 use rumour_crdt::{Entry, Stamp, WriteRecord};
@@ -14,123 +14,19 @@ use super::layout::shard::Shard;
 use super::layout::slots::Slot;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
-use crate::cluster::slot::{SLOTS, slot_of};
-use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::{EvictedWrite, Loss};
 
 /// Maximum number of records removed under one shard lock.
 const RECORDS_PER_LOCK: usize = 256;
 
-/// A set of slots that any thread can read while another thread replaces it.
-pub(super) struct Marked {
-    words: Box<[AtomicU64]>,
-    all: AtomicBool,
-}
-
-impl Marked {
-    pub(super) fn all() -> Self {
-        let words = (0..SLOTS / 64).map(|_| AtomicU64::new(u64::MAX)).collect();
-        Self { words, all: AtomicBool::new(true) }
-    }
-
-    pub(super) fn none() -> Self {
-        let marked = Self::all();
-        marked.replace(&SlotSet::none());
-        marked
-    }
-
-    fn replace(&self, slots: &SlotSet) {
-        // Clear the flag first, so that no unmarked slot appears marked while the words change.
-        self.all.store(false, SeqCst);
-        for (word, new) in self.words.iter().zip(slots.words()) {
-            word.store(*new, SeqCst);
-        }
-        self.all.store(slots.is_all(), SeqCst);
-    }
-
-    pub(super) fn remove(&self, slot: usize) {
-        self.all.store(false, SeqCst);
-        self.words[slot / 64].fetch_and(!(1 << (slot % 64)), SeqCst);
-    }
-
-    pub(super) fn is_all(&self) -> bool {
-        self.all.load(Relaxed)
-    }
-
-    pub(super) fn contains(&self, slot: usize) -> bool {
-        self.is_all() || self.words[slot / 64].load(Relaxed) >> (slot % 64) & 1 == 1
-    }
-}
-
 impl Store {
-    /// Sets the slots that this node holds at least partially, and those that it serves because it holds them
-    /// completely.
-    pub(crate) fn hold(&self, holds: &SlotSet, serves: &SlotSet) {
-        self.held.replace(holds);
-        self.served.replace(serves);
-        self.is_gaining.store(false, SeqCst);
-    }
-
-    /// Sets the former slots. Their keys are not released, so that an absent key still counts as removed.
-    pub(crate) fn set_former(&self, slots: &SlotSet) {
-        self.former.replace(slots);
-        self.has_former.store(!slots.is_empty(), SeqCst);
-    }
-
-    /// Sets the slots in which other nodes keep foreign copies. Their dead records are removed only by force.
-    pub(crate) fn set_copied(&self, slots: &SlotSet) {
-        self.copied.replace(slots);
-    }
-
-    /// Returns whether there is any former slot. This check is cheap.
-    pub(crate) fn has_former_slots(&self) -> bool {
-        self.has_former.load(Relaxed)
-    }
-
-    /// Returns the number of former slots.
-    pub(crate) fn count_former_slots(&self) -> usize {
-        self.former.words.iter().map(|word| word.load(Relaxed).count_ones() as usize).sum()
-    }
-
-    pub(crate) fn is_former(&self, slot: usize) -> bool {
-        self.former.contains(slot)
-    }
-
-    /// Returns whether this node holds a key's slot completely.
-    pub(crate) fn serves(&self, key: &[u8]) -> bool {
-        self.served.is_all() || self.served.contains(usize::from(slot_of(key)))
-    }
-
-    /// Returns whether this node holds a slot completely.
-    pub(crate) fn serves_slot(&self, slot: usize) -> bool {
-        self.served.contains(slot)
-    }
-
-    /// Returns whether this node serves every slot. This check is cheap.
-    pub(crate) fn serves_all(&self) -> bool {
-        self.served.is_all()
-    }
-
-    /// Returns whether this node holds every slot. This check is cheap.
-    pub(crate) fn holds_all(&self) -> bool {
-        self.held.is_all()
-    }
-
-    /// Whether a key is in a slot that this node does not hold.
-    pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
-        !self.held.is_all() && !self.held.contains(usize::from(slot_of(key)))
-    }
-
-    pub(crate) fn is_foreign_slot(&self, slot: u16) -> bool {
-        !self.held.contains(usize::from(slot))
-    }
-
     /// Calls `mint` under the shard's lock if a key is foreign, has no copy here, and no request needs one.
     pub(crate) fn mint_unstored(&self, key: &[u8], slot: u16, mint: impl FnOnce() -> Stamp) -> Option<Stamp> {
         let slot = usize::from(slot);
         let hash = self.digest_key.key_hash(key);
         let shard = self.shard(slot);
-        let is_needed = self.held.contains(slot) || self.is_former(slot) || self.pins.contains(hash);
+        let is_needed =
+            self.slots.held.contains(slot) || self.slots.is_former(slot) || self.pins.contains(hash);
         (!is_needed && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()).then(mint)
     }
 
@@ -147,7 +43,7 @@ impl Store {
     /// slot in which `limit` is reached. Also returns the slot to continue with, or `None` at the end.
     pub(crate) fn foreign_copies(&self, from: u16, limit: usize) -> (Vec<Bytes>, Option<u16>) {
         let mut foreign_copies = Vec::new();
-        if self.held.is_all() {
+        if self.slots.held.is_all() {
             return (foreign_copies, None);
         }
         for index in usize::from(from) / SLOTS_PER_SHARD..SHARDS {
@@ -203,7 +99,7 @@ impl Store {
                 pin.fetched = held;
             }
         });
-        if self.held.contains(slot) || self.is_in_use(slot, hash, key, is_queued) {
+        if self.slots.held.contains(slot) || self.is_in_use(slot, hash, key, is_queued) {
             return false;
         }
         let may_go = |name: &[u8], entry: &Entry| {
@@ -236,7 +132,7 @@ impl Store {
     pub(crate) fn evict_foreign(&self, key: &[u8], is_needed: impl Fn(&[u8]) -> bool) {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        if !self.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {
+        if !self.slots.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {
             let may_go =
                 |record: &Record, _: &_| record.key() == key && self.may_evict(key, || record.has_expiry());
             self.remove_record_if(&mut shard, slot, hash, LossCause::Delivered, may_go);
@@ -261,7 +157,7 @@ impl Store {
             let contents = entry.contents();
             contents.is_some_and(|held| held.unbroken_since() > since && held.last_of(self.actor) > since)
         };
-        let record = shard.slot(index).find(hash, key).filter(|_| !self.held.contains(slot));
+        let record = shard.slot(index).find(hash, key).filter(|_| !self.slots.held.contains(slot));
         if record.and_then(|record| record.with_writes(shard.actors(), is_broken)) == Some(true) {
             shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
                 entry
@@ -282,7 +178,7 @@ impl Store {
         };
         for keys in keys.chunks(RECORDS_PER_LOCK) {
             let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-            if self.held.contains(slot) {
+            if self.slots.held.contains(slot) {
                 return;
             }
             for key in keys {
@@ -309,7 +205,7 @@ impl Store {
     }
 
     fn is_in_use(&self, slot: usize, hash: u64, key: &[u8], is_queued: impl Fn(&[u8]) -> bool) -> bool {
-        self.is_former(slot)
+        self.slots.is_former(slot)
             || self.pins.contains(hash)
             || self.memory.is_changing(slot / SLOTS_PER_SHARD)
             || is_queued(key)
@@ -317,7 +213,7 @@ impl Store {
 
     /// How many keys there are in slots that this node does not hold.
     pub(crate) fn foreign_len(&self) -> usize {
-        if self.held.is_all() {
+        if self.slots.held.is_all() {
             return 0;
         }
         let foreign_of = |index: usize| {
@@ -330,6 +226,6 @@ impl Store {
     /// Returns the occupied slots of a shard that this node does not hold, with their numbers.
     fn foreign_slots<'a>(&self, index: usize, shard: &'a Shard) -> impl Iterator<Item = (usize, &'a Slot)> {
         let numbered = shard.occupied().map(move |(slot, found)| (index * SLOTS_PER_SHARD + slot, found));
-        numbered.filter(|(slot, _)| !self.held.contains(*slot))
+        numbered.filter(|(slot, _)| !self.slots.held.contains(*slot))
     }
 }

@@ -168,7 +168,7 @@ impl Store {
     /// Returns whether a whole key of this epoch needs no comparison with what this node may have evicted.
     fn is_clear_of_evictions(&self, shard: &Shard, at: Located<'_>, epoch: Stamp) -> bool {
         let Located { slot, hash, key } = at;
-        let is_held = self.held.contains(slot);
+        let is_held = self.slots.held.contains(slot);
         if is_held && !self.has_horizon(shard, slot, key) {
             return true;
         }

@@ -63,8 +63,8 @@ impl Store {
                 let was_live = !incoming.is_dead(now_ms);
                 let is_removed = if was_live {
                     // The other owners of a former slot would not hear of the removal without a tombstone.
-                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.slot)
-                } else if !self.held.contains(at.slot) && self.pins.contains(hash) {
+                    kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.slots.is_former(at.slot)
+                } else if !self.slots.held.contains(at.slot) && self.pins.contains(hash) {
                     // A request that has fetched a foreign key needs its state, even if that is dead.
                     false
                 } else {
@@ -119,7 +119,7 @@ impl Store {
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            if is_rebased && merged.changed && self.held.contains(at.slot) && self.may_any_evict() {
+            if is_rebased && merged.changed && self.slots.held.contains(at.slot) && self.may_any_evict() {
                 Applied::Rebased(merged)
             } else {
                 applied(merged)

@@ -16,6 +16,7 @@ mod flush;
 mod foreign_copies;
 mod garbage;
 mod held_expiry;
+mod held_slots;
 mod in_place;
 mod inspection;
 mod invalidation;
@@ -29,6 +30,7 @@ mod rollback;
 mod scan;
 mod status;
 mod tag_index;
+mod versions;
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::AtomicBool;
@@ -36,14 +38,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, DigestKey, Entry, Stamp, Unfreed};
 use rumour_transport::NodeId;
 
 use crate::base::database::DATABASES;
 use crate::base::env::Observer;
 use crate::base::fault_points::FaultPoints;
-use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
+use crate::base::lock_order::{Mutex, MutexGuard, rank};
 use crate::base::slot_locks::SlotLocks;
 use crate::base::standstill::Standstill;
 use crate::cluster::slot::{SLOTS, SLOTS_PER_SHARD, slot_of};
@@ -58,7 +59,7 @@ pub(crate) use coherence::purge::{Purged, SlotContents};
 use coherence::recall_filter::RecallFilter;
 use compared_keys::ComparedKeys;
 pub(crate) use cut::{Cut, LogWait, RelayedWrites};
-pub(crate) use digest::{Found, VersionItem};
+pub(crate) use digest::Found;
 pub(crate) use eviction::Changing;
 pub use eviction::access::KeyUse;
 use eviction::access::{Ticks, Usage};
@@ -71,8 +72,8 @@ pub use eviction::memory::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 use eviction::newcomers::{NewcomerCounts, Newcomers};
 pub(crate) use expiry::ExpiryCursor;
 pub(crate) use flush::apply_flush;
-use foreign_copies::Marked;
 use garbage::Garbage;
+use held_slots::HeldSlots;
 pub(crate) use in_place::InPlaceChange;
 pub(crate) use large_keys::LargeKey;
 use layout::actors::Actors;
@@ -92,12 +93,13 @@ pub(crate) use scan::cursor_at;
 pub(crate) use scan::{CURSORS_END, KeySelection, ListedKey, StoreListing, StoredKey, Tombstones, slots_of};
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};
+pub(crate) use versions::{VersionItem, compare_versions, version_page};
 
 const SHARDS: usize = SLOTS / SLOTS_PER_SHARD;
 
 /// All entries of one node.
 pub(crate) struct Store {
-    shards: Box<[RankedMutex<Shard>]>,
+    shards: Box<[Mutex<Shard, rank::Shard>]>,
     /// The memory addresses of each shard's slots, for prefetching.
     places: Box<[Places]>,
     digest_key: DigestKey,
@@ -114,21 +116,9 @@ pub(crate) struct Store {
     pub(crate) compared: ComparedKeys,
     progress: Progress,
     hints: Arc<Hints>,
-    /// Slots that this node holds.
-    held: Marked,
-    /// The held slots that this node holds completely.
-    served: Marked,
-    /// The slots that this node has given up, and whose keys it keeps until it has compared them with an owner's.
-    former: Marked,
-    has_former: AtomicBool,
-    /// Whether slots are prepared that this node does not hold yet.
-    is_gaining: AtomicBool,
-    /// The slots whose dead records stay, because other nodes keep foreign copies in them.
-    copied: Marked,
+    pub(crate) slots: HeldSlots,
     standstill: Arc<Standstill>,
     slot_locks: SlotLocks,
-    /// The slots in which this node has discarded no write to a key that it may not evict.
-    complete: Marked,
     may_drop_shares: AtomicBool,
     pruned: PrunedDots,
     removed: RemovedRecords,
@@ -139,7 +129,7 @@ pub(crate) struct Store {
 
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
 struct ShardGuard<'a> {
-    shard: RankedGuard<'a, Shard>,
+    shard: MutexGuard<'a, Shard>,
     before: Summands,
     /// Dropped last, after the shard's lock is released.
     freed: Freed<'a>,
@@ -168,9 +158,9 @@ impl Store {
             let seed = digest_key.entry_hash(index, 0);
             let usage = Usage::new(limit.policy, Arc::clone(&ticks), newcomers, Arc::clone(&hints), seed);
             let tags = ShardTags::new(Arc::clone(&tags), index as usize * SLOTS_PER_SHARD);
-            RankedMutex::new(Shard::new(SLOTS_PER_SHARD, usage, tags))
+            Mutex::new(Shard::new(SLOTS_PER_SHARD, usage, tags))
         };
-        let shards: Box<[RankedMutex<Shard>]> = (0..SHARDS as u64).map(shard).collect();
+        let shards: Box<[Mutex<Shard, rank::Shard>]> = (0..SHARDS as u64).map(shard).collect();
         let places = shards.iter().map(|shard| Places::of(&shard.lock())).collect();
         Self {
             shards,
@@ -188,15 +178,9 @@ impl Store {
             recall_filter: RecallFilter::default(),
             compared: ComparedKeys::default(),
             hints,
-            held: Marked::all(),
-            served: Marked::all(),
-            former: Marked::none(),
-            has_former: AtomicBool::new(false),
-            is_gaining: AtomicBool::new(false),
-            copied: Marked::none(),
+            slots: HeldSlots::new(),
             standstill: Arc::default(),
             slot_locks: SlotLocks::default(),
-            complete: Marked::all(),
             may_drop_shares: AtomicBool::new(false),
             pruned: PrunedDots::default(),
             removed: RemovedRecords::default(),
@@ -451,12 +435,12 @@ impl Store {
 
     /// Locks the shard of a slot for reading.
     #[inline]
-    fn shard(&self, slot: usize) -> RankedGuard<'_, Shard> {
+    fn shard(&self, slot: usize) -> MutexGuard<'_, Shard> {
         self.lock_shard_for_read(slot / SLOTS_PER_SHARD)
     }
 
     #[inline]
-    fn lock_shard_for_read(&self, index: usize) -> RankedGuard<'_, Shard> {
+    fn lock_shard_for_read(&self, index: usize) -> MutexGuard<'_, Shard> {
         self.shards[index].lock_blocking()
     }
 }
@@ -496,10 +480,6 @@ impl Drop for Freed<'_> {
             self.dispose();
         }
     }
-}
-
-impl Ranked for Shard {
-    const RANK: Rank = Rank::Shard;
 }
 
 #[cfg(test)]

@@ -19,21 +19,32 @@ pub(crate) trait WriteOrigins: Sync {
 }
 
 impl Store {
+    pub(crate) fn restorer(&self) -> Restorer<'_> {
+        Restorer { store: self }
+    }
+}
+
+/// Returns the keys of a store to the state of a later reign.
+pub(crate) struct Restorer<'a> {
+    store: &'a Store,
+}
+
+impl Restorer<'_> {
     /// Lowers the flush watermark. The flushed keys must then be [restored](Self::restore).
     pub(crate) fn undo_flush(&self, watermark: Stamp) {
-        *self.flushed.lock() = watermark;
+        *self.store.flushed.lock() = watermark;
         for index in 0..SHARDS {
-            self.lock(index).undo_flush(watermark);
+            self.store.lock(index).undo_flush(watermark);
         }
-        if let Some(observer) = &self.observer {
-            observer.flush_undone(&self.node, watermark);
+        if let Some(observer) = &self.store.observer {
+            observer.flush_undone(&self.store.node, watermark);
         }
     }
 
     /// Forgets what the store knows of writes that may be undone, apart from its keys. The pattern names every field, so
     /// that the author of a new one must decide whether it outlasts a rollback.
     pub(crate) fn forget_undone(&self, origins: &dyn WriteOrigins, clock: Hlc) {
-        let Self {
+        let Store {
             invalidations,
             progress,
             // The rollback replaces these, or they follow each key that it restores.
@@ -56,20 +67,14 @@ impl Store {
             pruned: _,
             removed: _,
             may_drop_shares: _,
-            complete: _,
             // The configuration and the settings decide these.
-            held: _,
-            served: _,
-            former: _,
-            has_former: _,
-            is_gaining: _,
-            copied: _,
+            slots: _,
             places: _,
             digest_key: _,
             node: _,
             actor: _,
             observer: _,
-        } = self;
+        } = self.store;
         // An invalidated tag stays, because the successor may not have removed the values that it hides yet.
         invalidations.undo_prefixes(&|stamp| origins.is_routed(stamp), clock);
         // A write that this node ceases to hold was not deleted, and may arrive again.
@@ -79,9 +84,9 @@ impl Store {
     /// Drops an entry of the disk tier. Its slot has had a horizon since it left memory.
     pub(crate) fn drop_from_disk(&self, at: Position) {
         let slot = usize::from(at.slot);
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
-        self.memory.note_unlisted(self.unlist_lost(&mut slot, |on_disk| on_disk.hash == at.hash));
+        let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
+        let mut slot = shard.slot_mut(&self.store.digest_key, slot % SLOTS_PER_SHARD);
+        self.store.memory.note_unlisted(self.store.unlist_lost(&mut slot, |on_disk| on_disk.hash == at.hash));
     }
 
     /// Replaces a key by the successor's entry, and keeps the unrouted writes which that entry lacks.
@@ -92,40 +97,44 @@ impl Store {
         origins: &dyn WriteOrigins,
         now_ms: u64,
     ) {
-        let (slot, hash) = self.locate(key);
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let (slot, hash) = self.store.locate(key);
+        let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
         if let Some(entry) = &mut theirs {
             entry.expire(now_ms);
-            self.hide_incoming(key, entry, true);
+            self.store.hide_incoming(key, entry, true);
         }
         theirs.take_if(|entry| !apply_flush(key, entry, shard.flushed()));
         let at = Located { slot, hash, key };
         if let Some(outdated) = theirs.take_if(|entry| self.lacks_evicted_write(&shard, at, entry)) {
-            return self.discard(&mut shard, at, outdated, now_ms, Delivery::FromLog);
+            return self.store.discard(&mut shard, at, outdated, now_ms, Delivery::FromLog);
         }
 
-        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
-        slot.change = Some((ANY_WRITER, self.floor_time()));
+        let mut slot = shard.slot_mut(&self.store.digest_key, slot % SLOTS_PER_SHARD);
+        slot.change = Some((ANY_WRITER, self.store.floor_time()));
         slot.modify(hash, key, now_ms, |present| {
             let before = present.take();
             *present = match &before {
                 Some(ours) => {
                     // Later increments must not continue a share whose latest versions are taken back.
-                    self.note_contributions(ours);
+                    self.store.note_contributions(ours);
                     restored(ours, theirs, origins, now_ms)
                 }
                 None => theirs,
             };
             if let Some(contents) = present.as_mut().and_then(Entry::contents_mut) {
-                contents.set_unbroken_since(self.contributed_until());
+                contents.set_unbroken_since(self.store.contributed_until());
             }
-            if let Some(observer) = &self.observer {
-                observer.restored_routed(&self.node, key, before.as_ref(), present.as_ref(), &|stamp| {
-                    origins.is_routed(stamp)
-                });
+            if let Some(observer) = &self.store.observer {
+                observer.restored_routed(
+                    &self.store.node,
+                    key,
+                    before.as_ref(),
+                    present.as_ref(),
+                    &|stamp| origins.is_routed(stamp),
+                );
             }
         });
-        self.compared.renew_baseline(hash);
+        self.store.compared.renew_baseline(hash);
     }
 
     /// Evicts a key that the successor may have evicted, if a rollback would keep only a part of it. The other part may
@@ -136,14 +145,14 @@ impl Store {
         origins: &dyn WriteOrigins,
         now_ms: u64,
     ) -> bool {
-        let (slot, hash) = self.locate(key);
+        let (slot, hash) = self.store.locate(key);
         let is_split = |ours: &Entry| {
             restored(ours, None, origins, now_ms).is_some_and(|kept| kept.version() != ours.version())
         };
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        self.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |record, actors| {
+        let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
+        self.store.remove_record_if(&mut shard, slot, hash, LossCause::Stale, |record, actors| {
             record.key() == key
-                && self.may_evict(key, || record.has_expiry())
+                && self.store.may_evict(key, || record.has_expiry())
                 && record.read(actors, is_split)
         })
     }
@@ -154,33 +163,33 @@ impl Store {
             !doubt.lacking.is_empty() && doubt.write.may_be_missing_from(entry.stamp().time, entry.version())
         };
         self.may_have_evicted_later(shard, at, entry)
-            && self.doubts(shard, at.slot, at.hash).iter().any(is_missing)
+            && self.store.doubts(shard, at.slot, at.hash).iter().any(is_missing)
     }
 
     /// Returns whether this node lacks a key, and may have evicted a state that `entry` does not replace.
     fn may_have_evicted_later(&self, shard: &Shard, at: Located<'_>, entry: &Entry) -> bool {
         shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_none()
-            && self.has_horizon(shard, at.slot, at.key)
-            && self.may_evict(at.key, || entry.expiry().at_ms.is_some())
-            && !self.is_after_losses(shard, at, entry)
+            && self.store.has_horizon(shard, at.slot, at.key)
+            && self.store.may_evict(at.key, || entry.expiry().at_ms.is_some())
+            && !self.store.is_after_losses(shard, at, entry)
     }
 
     /// Returns a logged write, unless its key may have been evicted. The write then counts as evicted too.
     pub(crate) fn discard_if_evicted(&self, key: &[u8], write: Entry, now_ms: u64) -> Option<Entry> {
-        let (slot, hash) = self.locate(key);
+        let (slot, hash) = self.store.locate(key);
         let at = Located { slot, hash, key };
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
         if !self.may_have_evicted_later(&shard, at, &write) {
             return Some(write);
         }
-        self.discard(&mut shard, at, write, now_ms, Delivery::FromLog);
+        self.store.discard(&mut shard, at, write, now_ms, Delivery::FromLog);
         None
     }
 
     /// Returns whether a logged write is unrouted, and does not build on a value or an expiry that was rolled back.
     pub(crate) fn may_replay(&self, key: &[u8], write: &Entry, origins: &dyn WriteOrigins) -> bool {
         let header_of = |entry: &Entry| [entry.stamp(), entry.expiry().stamp];
-        let held = self.peek(key, 0, header_of).unwrap_or([Stamp::ZERO; 2]);
+        let held = self.store.peek(key, 0, header_of).unwrap_or([Stamp::ZERO; 2]);
         let mut stamps = header_of(write).into_iter().zip(held);
         let is_base_undone =
             stamps.any(|(stamp, held)| stamp > held && (stamp.is_derived() || origins.is_routed(stamp)));
@@ -285,7 +294,7 @@ mod tests {
         primary.apply(b"set", follower.store.peek(b"set", 0, Entry::clone).unwrap(), JUST_SENT);
         primary.engine().add_members(b"set", 5..9);
 
-        primary.store.restore(b"set", answered, &ByWriter, 0);
+        primary.store.restorer().restore(b"set", answered, &ByWriter, 0);
         assert_eq!(primary.engine().member_count(b"set"), Some(5));
     }
 }

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rumour_crdt::Tags;
 use rumour_crdt::reconcile::Position;
 
+use crate::base::lock_order::Mutex;
 use crate::cluster::slot::SLOTS;
 
 /// The memory that is counted for each tag of a key: 16 bytes in a B-tree node that is half full.

@@ -233,7 +233,7 @@ proptest! {
         let mut seen: BTreeMap<Bytes, usize> = BTreeMap::new();
         let mut cursor = 0;
         loop {
-            let (next, keys) = store.scan(0, cursor, count, 1);
+            let (next, keys) = store.scanner().scan(0, cursor, count, 1);
             keys.into_iter().for_each(|key| *seen.entry(key).or_default() += 1);
             if let Some((key, set)) = come_and_go.next() {
                 write(&store, &mut minter, name(key).as_bytes(), set.then_some(&b"v"[..]), 1);

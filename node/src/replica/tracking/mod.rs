@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::database::{database_of, name_of};
+use crate::base::lock_order::{Mutex, RwLock, rank};
 pub(crate) use interference::InterferenceWatch;
 pub use notices::Cause;
 pub(crate) use notices::{Changed, Notices, Reason};
@@ -164,8 +164,8 @@ impl Listener {
 /// The listeners of one node and the keys that they track.
 #[derive(Debug)]
 pub(crate) struct TrackedKeys {
-    parts: Box<[Mutex<Part>]>,
-    listeners: RwLock<Listeners>,
+    parts: Box<[Mutex<Part, rank::TrackedKeys>]>,
+    listeners: RwLock<Listeners, rank::Listeners>,
     last: AtomicU64,
     /// Whether any listener exists. Lets callers skip the locks.
     has_any: AtomicBool,
@@ -472,7 +472,7 @@ impl TrackedKeys {
         }
     }
 
-    fn part(&self, key: &[u8]) -> &Mutex<Part> {
+    fn part(&self, key: &[u8]) -> &Mutex<Part, rank::TrackedKeys> {
         &self.parts[xxh3_64(key) as usize % PARTS]
     }
 }

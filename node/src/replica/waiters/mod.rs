@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -22,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::holds::Hold;
 pub(crate) use self::queues::Queues;
+use crate::base::lock_order::{Mutex, rank};
 
 /// How long a held command waits before it checks its deadline, or returns to the node that has routed it.
 pub(crate) const HOLD_STEP: Duration = Duration::from_millis(20);
@@ -87,7 +87,7 @@ pub(crate) struct Visitor {
 #[derive(Debug)]
 pub(crate) struct Waiters {
     filter: Arc<QueuedKeyFilter>,
-    queues: Mutex<Queues>,
+    queues: Mutex<Queues, rank::Waiters>,
     /// Wakes the task that delivers [calls](Queues::poll_calls).
     pub(crate) called: Notify,
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::Runtime;
 use crate::base::timeouts::REPLY_TIMEOUT;
 use crate::cluster::agreement::Request;
-use crate::cluster::configuration::{ConfigOutcome, MoveOn, Standing};
+use crate::cluster::configuration::{ClusterState, ConfigOutcome, SlotRelease};
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{PeerError, Rpc};
 use crate::replica::error::NodeError;
@@ -23,7 +23,7 @@ use crate::runtime::change_detector::{ChangeDetector, LaggingPeers};
 pub(crate) use requests::AsksForAll;
 
 const TICK: Duration = Duration::from_millis(250);
-/// Number of ticks between resending this node's standing to a random peer, in case an earlier message was
+/// Number of ticks between resending this node's cluster state to a random peer, in case an earlier message was
 /// lost.
 const TICKS_PER_RESEND: u64 = 20;
 /// Number of ticks between enquiries about the `replicas` setting of members that have not answered.
@@ -40,7 +40,7 @@ const FOREIGN: &str = "it belongs to a separately founded cluster: the first nod
 
 impl Runtime {
     pub(super) async fn configuration_loop(self: Arc<Self>) {
-        self.start_decided().await;
+        self.snapshots.start_decided().await;
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut change_detector = ChangeDetector::default();
@@ -69,7 +69,7 @@ impl Runtime {
             self.fill();
             self.note_readiness();
             self.note_running_members();
-            self.record_completeness();
+            self.snapshots.record_completeness();
             self.renew_lease();
             self.drain_if_missing();
             self.report_notices();
@@ -82,48 +82,48 @@ impl Runtime {
                 if let Some(peer) = peers.into_iter().choose(&mut *self.peers.rng.lock()) {
                     self.forward_maintenance(&peer);
                     self.services.libraries.offer(&peer);
-                    self.send_standing(peer);
+                    self.send_cluster_state(peer);
                 }
             }
         }
     }
 
-    /// Sends this node's standing to a peer and processes the peer's standing from the reply.
+    /// Exchanges cluster states with a peer.
     pub(super) async fn meet(self: &Arc<Self>, peer: &Peer) -> Result<ConfigOutcome, PeerError> {
         self.services.admit(peer).await?;
-        let standing = self.standing(peer.node(), peer.info().incarnation);
-        self.stands(peer, standing.send(peer, REPLY_TIMEOUT).await?)
+        let cluster_state = self.cluster_state(peer.node(), peer.info().incarnation);
+        self.stands(peer, cluster_state.send(peer, REPLY_TIMEOUT).await?)
     }
 
-    /// Returns the standing to send to an incarnation of a peer. The clock is read last, so that every write
-    /// accepted before this node reached that standing has an older timestamp.
-    pub(super) fn standing(&self, to: &NodeId, incarnation: u64) -> Standing {
-        let standing = self.replica.cluster.lock().standing(to, incarnation);
-        Standing { clock: self.replica.clock.send_time(), ..standing }
+    /// Returns the cluster state to send to an incarnation of a peer. The clock is read last, so that every write
+    /// accepted before this node reached that state has an older timestamp.
+    pub(super) fn cluster_state(&self, to: &NodeId, incarnation: u64) -> ClusterState {
+        let cluster_state = self.replica.cluster.lock().cluster_state(to, incarnation);
+        ClusterState { clock: self.replica.clock.send_time(), ..cluster_state }
     }
 
-    /// Handles a peer's standing, received in a request or in a reply.
+    /// Handles a peer's cluster state, received in a request or in a reply.
     pub(super) fn stands(
         self: &Arc<Self>,
         peer: &Peer,
-        standing: Standing,
+        cluster_state: ClusterState,
     ) -> Result<ConfigOutcome, PeerError> {
         let info = peer.info();
-        if (&standing.share.node, standing.share.incarnation) != (&info.node, info.incarnation) {
-            return Err(PeerError::Protocol("the standing names a node other than its sender"));
+        if (&cluster_state.share.node, cluster_state.share.incarnation) != (&info.node, info.incarnation) {
+            return Err(PeerError::Protocol("the cluster state names a node other than its sender"));
         }
-        if !standing.share.is_valid() {
-            return Err(PeerError::Protocol("the standing describes an invalid member"));
+        if !cluster_state.share.is_valid() {
+            return Err(PeerError::Protocol("the cluster state describes an invalid member"));
         }
         if !peer.is_open() {
             return Err(PeerError::Disconnected);
         }
-        let standing = if self.awaits_snapshot() {
-            Standing { configuration: None, caught_up: None, moved_on: None, ..standing }
+        let cluster_state = if self.snapshots.awaits_snapshot() {
+            ClusterState { configuration: None, caught_up: None, released: None, ..cluster_state }
         } else {
-            standing
+            cluster_state
         };
-        let outcome = self.replica.cluster.lock().met(standing, self.replica.clock.wall_ms());
+        let outcome = self.replica.cluster.lock().met(cluster_state, self.replica.clock.wall_ms());
         match outcome {
             ConfigOutcome::Forgotten => self.fail(&NodeError::Forgotten { by: info.node.clone() }),
             ConfigOutcome::Foreign => {}
@@ -147,7 +147,7 @@ impl Runtime {
         let error = format!("{} is refused: {FOREIGN}", info.node);
         let mut rng = self.peers.rng.lock();
         for addr in BTreeSet::from([info.addr, peer.remote_addr()]) {
-            self.dial_plan.lock().estranged(addr, error.clone(), Instant::now(), &mut *rng);
+            self.addresses.dial_plan.lock().estranged(addr, error.clone(), Instant::now(), &mut *rng);
         }
         drop(rng);
         self.serving_peers.lock().remove(&info.node);
@@ -171,7 +171,7 @@ impl Runtime {
         let given = self.given();
         let from = self.replica.cluster.lock().catch_up_sources(given);
         from.iter().for_each(|member| self.services.sync.request_sync(&member.node));
-        self.move_on();
+        self.release_slots();
     }
 
     /// Checks whether this node has just caught up with the configuration, and if so notifies all peers.
@@ -187,7 +187,7 @@ impl Runtime {
             }
             (has, cluster.progress().known)
         };
-        self.check_cluster_survived(has);
+        self.snapshots.check_cluster_survived(has);
         if has {
             self.peers.trace_progress(format_args!("has caught up"));
             self.report_notices();
@@ -195,7 +195,7 @@ impl Runtime {
             self.replica.handed.clear();
             tracing::info!(epoch = known.map(|(_, epoch)| epoch.number), "caught up with the configuration");
             self.replica.progress_changed.notify_waiters();
-            self.broadcast_standing();
+            self.broadcast_cluster_state();
         }
     }
 
@@ -204,7 +204,7 @@ impl Runtime {
         if !self.replica.phase.is_serving() {
             return;
         }
-        if self.peers.started.elapsed() >= self.tuning.join_patience && self.is_own_only_seed() {
+        if self.peers.started.elapsed() >= self.tuning.join_patience && self.addresses.is_own_only_seed() {
             self.replica.cluster.lock().note_alone();
         }
         let given = self.given();
@@ -251,16 +251,16 @@ impl Runtime {
     }
 
     /// Drops the slots that this node no longer owns, once it has synced all their data to the new owners.
-    fn move_on(self: &Arc<Self>) {
-        let moved_on = self.replica.cluster.lock().move_on();
-        match moved_on {
-            MoveOn::NotNow => {}
-            MoveOn::Done { keeps_copies } => {
-                self.peers.trace_progress(format_args!("moves on"));
+    fn release_slots(self: &Arc<Self>) {
+        let released = self.replica.cluster.lock().release_slots();
+        match released {
+            SlotRelease::NotNow => {}
+            SlotRelease::Done { keeps_copies } => {
+                self.peers.trace_progress(format_args!("releases its former slots"));
                 self.replica.apply_configuration(!keeps_copies);
-                self.broadcast_standing();
+                self.broadcast_cluster_state();
             }
-            MoveOn::ShowFirst(to_show) => {
+            SlotRelease::ShowFirst(to_show) => {
                 to_show.iter().for_each(|owner| self.services.sync.request_sync(&owner.node));
             }
         }
@@ -285,29 +285,29 @@ impl Runtime {
                 "adopts configuration {}.{} of {:?}",
                 change.number, change.generation, change.members
             ));
-            self.emit(Event::Configured(change));
+            self.replica.emit(Event::Configured(change));
         }
         self.report_notices();
         self.catch_up();
-        self.broadcast_standing();
+        self.broadcast_cluster_state();
     }
 
     fn update_locks(&self) {
         if let Some(event) = self.services.locks.handle_configuration() {
-            self.emit(event);
+            self.replica.emit(event);
         }
     }
 
-    pub(super) fn broadcast_standing(self: &Arc<Self>) {
+    pub(super) fn broadcast_cluster_state(self: &Arc<Self>) {
         for peer in self.peers.connected() {
-            self.send_standing(peer);
+            self.send_cluster_state(peer);
         }
     }
 
-    fn send_standing(self: &Arc<Self>, peer: Peer) {
+    fn send_cluster_state(self: &Arc<Self>, peer: Peer) {
         let runtime = self.clone();
         self.peers.spawn(async move {
-            // A lost standing is resent soon.
+            // A lost cluster state is resent soon.
             if matches!(runtime.meet(&peer).await, Ok(ConfigOutcome::Foreign)) {
                 runtime.turn_away(&peer);
             }
@@ -337,7 +337,7 @@ impl Runtime {
     /// If it is this node's turn, asks the nodes that have no configuration for consent to create the first
     /// one.
     fn campaign(self: &Arc<Self>) {
-        let seeds_known_at = self.seeds_known_at();
+        let seeds_known_at = self.addresses.seeds_known_at();
         if self.poll_seed_wait() || Instant::now() < seeds_known_at {
             return;
         }

@@ -6,11 +6,11 @@ use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::agreement::{Reply, Request};
-use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing};
+use crate::cluster::configuration::{Candidacy, ClusterState, LeaseRequest};
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, malformed, unavailable};
 use crate::runtime::Runtime;
 
-impl Rpc for Standing {
+impl Rpc for ClusterState {
     const KIND: u8 = 32;
     const SINCE: u16 = VERSION_5;
     const MEMBERS_ONLY: bool = false;
@@ -18,15 +18,19 @@ impl Rpc for Standing {
 }
 
 /// Replies even to a node of another cluster, so that it finds that out too.
-impl Serve<Standing> for Runtime {
-    async fn serve(self: &Arc<Self>, from: &PeerInfo, theirs: Standing) -> Result<Standing, RequestRefused> {
+impl Serve<ClusterState> for Runtime {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        theirs: ClusterState,
+    ) -> Result<ClusterState, RequestRefused> {
         let peer = self.peers.sender(from).map_err(unavailable)?;
         self.services.admit(&peer).await.map_err(unavailable)?;
         self.stands(&peer, theirs).map_err(|error| match error {
             PeerError::Disconnected => unavailable(error),
             _ => malformed(error),
         })?;
-        Ok(self.standing(peer.node(), peer.info().incarnation))
+        Ok(self.cluster_state(peer.node(), peer.info().incarnation))
     }
 }
 

@@ -3,43 +3,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{Outcome, Snapshots};
 use crate::replica::snapshot::{SnapshotError, SnapshotReason};
-use crate::runtime::Runtime;
 
-/// How long a node writes to its sources before the final snapshot.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a cluster keeps running this long after losing slots, it is assumed not to be in a node-by-node
 /// shutdown.
 const ROLLING_STOP_WINDOW: Duration = Duration::from_secs(600);
 
-impl Runtime {
+impl Snapshots {
     /// Returns whether a stop takes snapshots. If `wanted` is `None`, the settings decide.
     pub(in crate::runtime) fn saves_at_stop(&self, wanted: Option<bool>) -> bool {
         // A node that still dials its seeds may already have taken over the data.
         (self.replica.phase.is_serving() || self.replica.cluster.lock().is_established())
-            && self.snapshots().is_ok_and(|snapshots| wanted.unwrap_or(snapshots.archive.settings().at_stop))
+            && self.archive().is_ok_and(|archive| wanted.unwrap_or(archive.settings().at_stop))
     }
 
     /// Returns whether this node takes part in a snapshot.
     pub(in crate::runtime) fn is_saving(&self) -> bool {
-        self.snapshots().is_ok_and(|snapshots| snapshots.round.lock().is_some())
+        self.round.lock().is_some()
     }
 
     /// Takes a snapshot that has all writes from before `since`, unless another node does.
     pub(in crate::runtime) async fn snapshot_at_stop(self: &Arc<Self>, since: Instant) -> Outcome<()> {
         tracing::info!("taking a snapshot before the node stops");
-        let runtime = self.clone();
-        self.detached(async move { runtime.snapshot_after(since, SnapshotReason::Stop).await.map(drop) })
+        let snapshots = self.clone();
+        self.detached(async move { snapshots.snapshot_after(since, SnapshotReason::Stop).await.map(drop) })
             .await
-    }
-
-    /// Sends queued writes to their sources before the final snapshot, because a cold start replays those in the
-    /// snapshot even if the source has changed since. The rest is written later during the stop.
-    pub(in crate::runtime) async fn flush_before_snapshot(self: &Arc<Self>) {
-        let _ = timeout(FLUSH_TIMEOUT, self.write_all_dirty()).await;
     }
 
     /// Takes the snapshot with which all connected nodes stop. This node has refused writes since `closed`.
@@ -62,17 +53,15 @@ impl Runtime {
 
     /// Records that a member has stopped with the last copies of some slots.
     pub(in crate::runtime) fn record_lost_slots(&self) {
-        if let Ok(snapshots) = self.snapshots() {
-            *snapshots.slots_lost.lock() = Some(Instant::now());
-        }
+        *self.slots_lost.lock() = Some(Instant::now());
     }
 
     /// Refuses a snapshot at a stop if slots were recently lost. The remaining nodes take over lost slots
     /// empty, so their snapshots would soon replace all snapshots that still contain the keys.
-    pub(super) fn check_no_slots_lost(&self, snapshots: &Snapshots) -> Outcome<()> {
-        let lost = snapshots.slots_lost.lock().filter(|lost| lost.elapsed() < ROLLING_STOP_WINDOW);
-        let saved = snapshots.latest_round.lock().map(|(joined, _)| joined);
-        let latest = snapshots.status.lock().latest.as_ref().map(|latest| latest.number);
+    pub(super) fn check_no_slots_lost(&self) -> Outcome<()> {
+        let lost = self.slots_lost.lock().filter(|lost| lost.elapsed() < ROLLING_STOP_WINDOW);
+        let saved = self.latest_round.lock().map(|(joined, _)| joined);
+        let latest = self.status.lock().latest.as_ref().map(|latest| latest.number);
         match latest.filter(|_| lost > saved) {
             Some(number) => Err(SnapshotError::Unavailable(format!(
                 "all owners of some keys stopped before they had handed them over, so snapshot {number} stays the latest: raise --handover-timeout"

@@ -5,13 +5,13 @@ use futures_util::future::try_join_all;
 use rumour_crdt::{ActorId, Hlc};
 use tokio::time::sleep;
 
+use super::Snapshots;
 use super::{Outcome, POLL, Party, ask};
 use crate::replica::snapshot::SnapshotError;
 use crate::replica::snapshot::protocol::{LatestUnits, Reply, Request};
 use crate::replica::store::LogWait;
-use crate::runtime::Runtime;
 
-impl Runtime {
+impl Snapshots {
     /// Returns whether the cut that `wait` has just allowed may show a part of a unit.
     pub(super) async fn may_split_unit(&self, wait: &mut LogWait) -> Outcome<bool> {
         let mut may_split = false;

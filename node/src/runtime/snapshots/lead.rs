@@ -20,7 +20,6 @@ use crate::replica::snapshot::protocol::{Reply, Request, Step};
 use crate::replica::snapshot::{
     Manifest, NodeShare, SnapshotError, SnapshotId, SnapshotInfo, SnapshotReason, plan,
 };
-use crate::runtime::Runtime;
 
 /// How long to retry rounds that fail because members join or leave.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -32,10 +31,13 @@ const TICK: Duration = Duration::from_millis(250);
 /// Delay before retrying a failed scheduled snapshot, unless the schedule's interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);
 
-impl Runtime {
+impl Snapshots {
     pub(super) async fn schedule_loop(self: Arc<Self>) {
-        let (Ok(snapshots), Ok(())) = (self.snapshots(), self.ready().await) else { return };
-        let Some(every) = snapshots.archive.settings().every else { return };
+        let Some(every) = self.archive.as_ref().and_then(|archive| archive.settings().every) else { return };
+        let Ok(runtime) = self.runtime() else { return };
+        if runtime.ready().await.is_err() {
+            return;
+        }
         let mut pause = every;
         let mut has_failed = false;
         loop {
@@ -43,13 +45,13 @@ impl Runtime {
             tokio::select! {
                 biased;
                 () = sleep(pause) => {}
-                () = self.outgrown(snapshots), if !has_failed => since = Instant::now(),
+                () = self.outgrown(), if !has_failed => since = Instant::now(),
             }
             // A round that another node has led in the meantime counts too.
             let taken = self.snapshot_after(since, SnapshotReason::Regular).await;
             has_failed = taken.is_err();
             pause = match taken {
-                Ok(_) => snapshots
+                Ok(_) => self
                     .latest_regular_round
                     .lock()
                     .map_or(every, |(_, ended)| every.saturating_sub(ended.elapsed())),
@@ -60,11 +62,11 @@ impl Runtime {
 
     /// Waits until at least half of the members are absent from the latest snapshot. The members of that
     /// snapshot could then restart together and load it without ever looking for the others.
-    async fn outgrown(&self, snapshots: &Snapshots) {
+    async fn outgrown(&self) {
         loop {
             sleep(PATIENCE).await;
-            snapshots.round_ended().await;
-            let Some(latest) = snapshots.status.lock().latest.clone() else { continue };
+            self.round_ended().await;
+            let Some(latest) = self.status.lock().latest.clone() else { continue };
             let cluster = self.replica.cluster.lock();
             let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
             let newcomers = members.iter().filter(|member| !latest.members.contains(&member.node)).count();
@@ -80,17 +82,17 @@ impl Runtime {
         since: Instant,
         occasion: SnapshotReason,
     ) -> Outcome<SnapshotInfo> {
-        let snapshots = self.snapshots()?;
+        self.archive()?;
         let latest_round = match occasion {
-            SnapshotReason::Regular => &snapshots.latest_regular_round,
-            SnapshotReason::Stop => &snapshots.latest_round,
+            SnapshotReason::Regular => &self.latest_regular_round,
+            SnapshotReason::Stop => &self.latest_round,
         };
-        let _leading = snapshots.leading.lock().await;
+        let _leading = self.leading.lock().await;
         let asked = Instant::now();
         let mut attempts = Attempts::default();
         let error = loop {
             let is_there = latest_round.lock().is_some_and(|(joined, _)| joined > since);
-            if let Some(latest) = snapshots.status.lock().latest.clone().filter(|_| is_there) {
+            if let Some(latest) = self.status.lock().latest.clone().filter(|_| is_there) {
                 return Ok(latest);
             }
             let failed_before = attempts.failed.len();
@@ -106,8 +108,8 @@ impl Runtime {
             sleep(pause).await;
         };
         tracing::error!(%error, "no snapshot was taken");
-        self.emit(Event::SnapshotFailed { reason: error.to_string() });
-        let mut status = snapshots.status.lock();
+        self.replica.emit(Event::SnapshotFailed { reason: error.to_string() });
+        let mut status = self.status.lock();
         status.failed += 1;
         status.error = Some(error.to_string());
         Err(error)
@@ -118,15 +120,15 @@ impl Runtime {
         occasion: SnapshotReason,
         attempts: &mut Attempts,
     ) -> Outcome<SnapshotInfo> {
-        if self.snapshots()?.round.lock().is_some() {
+        if self.round.lock().is_some() {
             return Err(SnapshotError::Busy);
         }
         if occasion == SnapshotReason::Stop {
-            self.check_no_slots_lost(self.snapshots()?)?;
+            self.check_no_slots_lost()?;
         }
         let round = occasion.round(self.peers.rng.lock().random());
         let mut leader =
-            Leader { runtime: self, round, parties: self.parties(), highest_finished: 0, attempts };
+            Leader { snapshots: self, round, parties: self.parties(), highest_finished: 0, attempts };
         let (outcome, removes_from) = match leader.write().await {
             // The manifest may have been stored even if the commit reports an error.
             Ok(manifest) => (leader.commit(&manifest).await.map(|()| manifest.info()), None),
@@ -186,7 +188,7 @@ impl Attempts {
 }
 
 struct Leader<'a> {
-    runtime: &'a Arc<Runtime>,
+    snapshots: &'a Arc<Snapshots>,
     round: u64,
     parties: Vec<Party>,
     /// The highest snapshot number for which any party has a manifest.
@@ -196,7 +198,7 @@ struct Leader<'a> {
 
 impl Leader<'_> {
     async fn ask(&self, party: &Party, step: Step) -> Outcome<Reply> {
-        self.runtime.call_participant(party, Request::Round(self.round, step)).await
+        self.snapshots.call_participant(party, Request::Round(self.round, step)).await
     }
 
     /// Sends a step to all parties, and records whose location fails.
@@ -219,22 +221,22 @@ impl Leader<'_> {
     }
 
     fn record_own_failure<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
-        let outcome = self.runtime.snapshots()?.record_failure(outcome);
-        self.attempts.record_failure(self.runtime.me.incarnation, outcome)
+        let outcome = self.snapshots.record_failure(outcome);
+        self.attempts.record_failure(self.snapshots.peers.me.incarnation, outcome)
     }
 
     /// Instructs all parties to write their parts, and returns the manifest.
     async fn write(&mut self) -> Outcome<Manifest> {
-        let snapshots = self.runtime.snapshots()?;
-        let replica = &self.runtime.replica;
+        let snapshots = self.snapshots;
+        let replica = &self.snapshots.replica;
         let began = Instant::now();
         let began_ms = replica.clock.now_ms();
         let owners = replica.cluster.lock().owners().cloned();
         let owners = owners.ok_or_else(|| SnapshotError::unavailable(NotReady::NoCluster))?;
         let dead = replica.cluster.lock().dead_members();
         let id = self.join().await?;
-        let can_write = self.attempts.can_write(self.runtime.me.incarnation);
-        let marked = if can_write { snapshots.archive.mark(id).await } else { Ok(()) };
+        let can_write = self.attempts.can_write(self.snapshots.peers.me.incarnation);
+        let marked = if can_write { snapshots.archive()?.mark(id).await } else { Ok(()) };
         // Prepare even without a marker, because only prepared nodes clean up after a failure.
         let prepared = self.ask_all(|_| Step::Prepare(id.number)).await?;
         self.record_own_failure(marked)?;
@@ -254,7 +256,7 @@ impl Leader<'_> {
             clocks: clocks.clone(),
         };
         let portions = self.portions(step).await?;
-        if can_write && !self.record_own_failure(snapshots.archive.is_marked(id).await)? {
+        if can_write && !self.record_own_failure(snapshots.archive()?.is_marked(id).await)? {
             return Err(SnapshotError::unavailable("its folder was removed while it was being written"));
         }
 
@@ -278,7 +280,7 @@ impl Leader<'_> {
         Ok(Manifest {
             id,
             cluster: snapshots.cluster.clone(),
-            origin: self.runtime.origin(snapshots).await.unwrap_or(founder),
+            origin: self.snapshots.origin().await.unwrap_or(founder),
             began_ms,
             took_ms: began.elapsed().as_millis() as u64,
             members,
@@ -325,7 +327,7 @@ impl Leader<'_> {
     }
 
     fn addresses(&self, configuration: &Configuration) -> Vec<(NodeId, Option<SocketAddr>)> {
-        let known = self.runtime.peers.members();
+        let known = self.snapshots.peers.members();
         let addr = |node: &NodeId| known.iter().find(|member| member.node == *node).map(|member| member.addr);
         configuration.members().iter().map(|member| (member.node.clone(), addr(&member.node))).collect()
     }
@@ -333,7 +335,7 @@ impl Leader<'_> {
     /// Finishes the snapshot. One stored manifest is enough, because starting nodes exchange theirs.
     async fn commit(&mut self, manifest: &Manifest) -> Outcome<()> {
         if manifest.is_shared {
-            let stored = self.runtime.store_manifest(manifest).await;
+            let stored = self.snapshots.store_manifest(manifest).await;
             self.record_own_failure(stored)?;
         }
         let step = Step::Commit(Box::new(manifest.clone()));

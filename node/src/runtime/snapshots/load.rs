@@ -15,13 +15,11 @@ use crate::base::worker;
 use crate::cluster::placement::{Configuration, Lineage, Owners};
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::libraries::Catalog;
-use crate::replica::error::NodeError;
 use crate::replica::report::events::Event;
 use crate::replica::snapshot::plan::Reading;
 use crate::replica::snapshot::protocol::{Located, Reply, Request};
 use crate::replica::snapshot::{Activity, Manifest, Part, SnapshotError, SnapshotId, SnapshotInfo, plan};
 use crate::replica::source::journal;
-use crate::runtime::Runtime;
 
 /// Bytes of a file sent to a peer per request.
 pub(super) const PIECE_BYTES: u64 = 4 * 1024 * 1024;
@@ -41,11 +39,10 @@ pub(super) struct Loading {
     plans: VecDeque<(Configuration, Job)>,
 }
 
-impl Runtime {
+impl Snapshots {
     /// Instructs `parties` to load a snapshot, and founds the cluster with them. The other parties follow
     /// when they see that the cluster is running.
     pub(super) async fn lead_load(self: &Arc<Self>, located: Located, parties: Vec<Party>) -> Outcome<()> {
-        let snapshots = self.snapshots()?;
         let members = parties.iter().map(|party| (&party.node, party.incarnation));
         let configuration = self.replica.cluster.lock().plan_founding(members, self.replica.clock.wall_ms());
         let configuration = configuration.map_err(SnapshotError::unavailable)?;
@@ -59,12 +56,11 @@ impl Runtime {
             }
         }
         // Remove the marker first, or a node that cannot reach the new cluster would found another one.
-        let final_snapshot = snapshots.start.lock().barrier.final_snapshot;
+        let final_snapshot = self.start.lock().barrier.final_snapshot;
         if final_snapshot == Some(id) {
-            let _ = snapshots.record_failure(snapshots.archive.unmark_final(id).await);
+            let _ = self.record_failure(self.archive()?.unmark_final(id).await);
         }
-        self.finish_snapshot_start(snapshots, configuration.lineage());
-        Ok(())
+        self.finish_snapshot_start(configuration.lineage())
     }
 
     /// Locates a snapshot, and fails unless the parties have all its slots.
@@ -75,7 +71,7 @@ impl Runtime {
     ) -> Outcome<Located> {
         // A node that cannot load stops by itself, and the others may continue without it.
         let located = self.locate(manifest, parties).await.map_err(SnapshotError::unavailable)?;
-        plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+        plan::readings(&located, &SlotSet::all(), self.peers.me.incarnation)?;
         Ok(located)
     }
 
@@ -102,19 +98,19 @@ impl Runtime {
         located: Located,
         configuration: Configuration,
     ) -> Outcome<impl Future<Output = Outcome<Reply>> + use<>> {
-        let snapshots = self.snapshots()?;
+        self.archive()?;
         let id = located.manifest.id;
-        let refused = || SnapshotError::Unavailable(format!("{} already has other data", self.me.node));
-        let mut start = snapshots.start.lock();
-        if snapshots.decided.is_cancelled() || start.follows.is_some() {
+        let refused = || SnapshotError::Unavailable(format!("{} already has other data", self.peers.me.node));
+        let mut start = self.start.lock();
+        if self.decided.is_cancelled() || start.follows.is_some() {
             return Err(refused());
         }
         let awaited = &located.manifest.awaited() - &start.barrier.replaced;
         let has_other_data = start.merging.as_ref().is_some_and(|merging| merging.id != id);
         let loading = start.loading.get_or_insert_with(|| {
             tracing::info!(number = id.number, "loading a snapshot");
-            snapshots.origin.get_or_init(|| located.manifest.origin);
-            snapshots.loaded.get_or_init(|| located.manifest.until());
+            self.origin.get_or_init(|| located.manifest.origin);
+            self.loaded.get_or_init(|| located.manifest.until());
             Loading {
                 id,
                 snapshot: located.manifest.info(),
@@ -149,8 +145,8 @@ impl Runtime {
         // queued writes.
         let is_latest = self.is_latest_of_waiting(manifest).await;
         let mut loaded = loaded.lock().await;
-        let wanted = &Owners::of(&configuration).slots_of(self.me.incarnation) & &!&*loaded;
-        let readings = plan::readings(&located, &wanted, self.me.incarnation)?;
+        let wanted = &Owners::of(&configuration).slots_of(self.peers.me.incarnation) & &!&*loaded;
+        let readings = plan::readings(&located, &wanted, self.peers.me.incarnation)?;
         // All owners load the same entries, so none is owed a purge for those that do not fit here.
         self.replica.store.raise_floor(manifest.until());
         self.replica.filling.lock().record_filled(&wanted);
@@ -166,7 +162,6 @@ impl Runtime {
         readings: Vec<Reading>,
         is_latest: bool,
     ) -> Outcome<()> {
-        let snapshots = self.snapshots()?;
         self.replica.clock.resume_after(manifest.until());
         self.replica.store.flush(manifest.flushed());
         let total = readings.len();
@@ -179,10 +174,10 @@ impl Runtime {
             while let Some(outcome) = loads.next().await {
                 done += 1;
                 match outcome {
-                    Ok(()) => snapshots.show(Activity::Reading, done, total),
+                    Ok(()) => self.show(Activity::Reading, done, total),
                     Err(error @ SnapshotError::Unavailable(_)) => return Err(error),
                     Err(error) => {
-                        self.fail(&NodeError::Snapshot(error.clone()));
+                        self.fail(error.clone());
                         return Err(error);
                     }
                 }
@@ -223,7 +218,7 @@ impl Runtime {
         let _pinned = self.replica.load_for_merge(&part.entries).await;
         // Data read for an abandoned plan must not enter a cluster that is already running.
         if self.awaits_snapshot() {
-            let taken = self.snapshots()?.loaded.get().copied().unwrap_or_default();
+            let taken = self.loaded.get().copied().unwrap_or_default();
             worker::occupy(|| self.replica.load_part(part, &reading.slots, taken));
             self.services.libraries.start_with(libraries);
         }
@@ -232,7 +227,7 @@ impl Runtime {
 
     /// Reads a file from this node's storage, or from the peer that has it.
     pub(super) async fn read_part(&self, id: SnapshotId, reading: &Reading) -> Outcome<Part> {
-        let archive = &self.snapshots()?.archive;
+        let archive = self.archive()?;
         let Reading { writer, file, holder, .. } = reading;
         let Some(holder) = holder else {
             return archive.open_part(
@@ -265,31 +260,32 @@ impl Runtime {
 
     /// Completes the start of a node that has loaded snapshot data, once the cluster of `lineage` is running.
     /// Stops the node if it did not load for that cluster.
-    pub(super) fn finish_snapshot_start(self: &Arc<Self>, snapshots: &Snapshots, lineage: Lineage) {
-        let planned = snapshots.start.lock().loading.as_mut().and_then(|loading| {
+    pub(super) fn finish_snapshot_start(self: &Arc<Self>, lineage: Lineage) -> Outcome<()> {
+        let planned = self.start.lock().loading.as_mut().and_then(|loading| {
             let at = loading.plans.iter().position(|(planned, _)| planned.lineage() == lineage)?;
             let configuration = loading.plans[at].0.clone();
             loading.plans.retain(|(planned, _)| *planned == configuration);
             Some((configuration, loading.snapshot.clone(), loading.awaited.clone()))
         });
-        if snapshots.decided.is_cancelled() {
-            return;
+        if self.decided.is_cancelled() {
+            return Ok(());
         }
         let Some((configuration, snapshot, mut absent)) = planned else {
-            return self.start_again(
+            self.start_again(
                 "this node started loading a snapshot, but a cluster is already running without it",
             );
+            return Ok(());
         };
         absent.retain(|node| configuration.incarnation_of(node).is_none());
         if !absent.is_empty() {
-            snapshots.report_possible_loss(format!(
+            self.report_possible_loss(format!(
                 "snapshot {} was loaded without {}, which may have later data: start them with their snapshot \
                  locations, and see `rumour status` there",
                 snapshot.number,
                 plan::names(&absent)
             ));
         }
-        if let Some(folder) = snapshots.unfinished() {
+        if let Some(folder) = self.unfinished() {
             tracing::warn!(folder, "found a snapshot that was not finished");
         }
         tracing::info!(
@@ -297,16 +293,16 @@ impl Runtime {
             keys = snapshot.keys,
             "founding the cluster from a snapshot"
         );
-        self.emit(Event::SnapshotLoaded { number: snapshot.number, keys: snapshot.keys });
+        self.replica.emit(Event::SnapshotLoaded { number: snapshot.number, keys: snapshot.keys });
         {
-            let mut status = snapshots.status.lock();
+            let mut status = self.status.lock();
             status.latest = Some(snapshot);
             status.progress = None;
         }
         let outcome =
             self.replica.cluster.lock().found_with_config(&configuration, self.replica.clock.wall_ms());
-        self.handle_configuration(outcome);
-        self.decide(snapshots);
+        self.runtime()?.handle_configuration(outcome);
+        self.decide()
     }
 }
 

@@ -12,7 +12,6 @@ use crate::cluster::placement::Configuration;
 use crate::replica::error::NotReady;
 use crate::replica::snapshot::SnapshotError;
 use crate::replica::snapshot::protocol::{Reply, Request};
-use crate::runtime::Runtime;
 
 /// How long the probe of the location may delay the start. It continues in the background after that.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
@@ -33,14 +32,11 @@ impl Snapshots {
         tracing::warn!("{warning}");
         self.status.lock().possible_loss = Some(warning);
     }
-}
 
-impl Runtime {
     pub(super) async fn probe_location(self: &Arc<Self>) {
-        let runtime = self.clone();
+        let snapshots = self.clone();
         let probe = self.detached(async move {
-            let snapshots = runtime.snapshots()?;
-            snapshots.record_failure(snapshots.archive.probe(runtime.me.node.as_str()).await)
+            snapshots.record_failure(snapshots.archive()?.probe(snapshots.peers.me.node.as_str()).await)
         });
         let _ = timeout(PROBE_WAIT, probe).await;
     }
@@ -48,11 +44,10 @@ impl Runtime {
     /// Records beside the latest snapshot that all members have said goodbye, so that nodes with other names
     /// may load it.
     pub(super) async fn mark_final(&self) {
-        let Ok(snapshots) = self.snapshots() else { return };
-        let Some(latest) = snapshots.status.lock().latest.clone() else { return };
+        let Some(latest) = self.status.lock().latest.clone() else { return };
         let mark = async {
-            let manifest = snapshots.archive.find(Some(latest.number)).await?;
-            snapshots.archive.mark_final(manifest.id).await
+            let manifest = self.archive()?.find(Some(latest.number)).await?;
+            self.archive()?.mark_final(manifest.id).await
         };
         if let Err(error) = mark.await {
             tracing::warn!(%error, "the snapshot is not marked as final: nodes with new names may need `rumour snapshot restore`");
@@ -68,17 +63,16 @@ impl Runtime {
 
     /// Protects a snapshot whose data the cluster may lack. It must succeed before any snapshot is removed.
     pub(super) async fn review_once(&self) -> Outcome<()> {
-        let snapshots = self.snapshots()?;
-        snapshots.reviewed.get_or_try_init(|| self.review(snapshots)).await.copied()
+        self.reviewed.get_or_try_init(|| self.review()).await.copied()
     }
 
-    async fn review(&self, snapshots: &Snapshots) -> Outcome<()> {
+    async fn review(&self) -> Outcome<()> {
         let lineage = self.replica.cluster.lock().configuration().map(Configuration::lineage);
         let lineage = lineage.ok_or_else(|| SnapshotError::unavailable(NotReady::NoCluster))?;
         // A cluster that started empty has a new origin, and retention spares the snapshots of other origins.
-        let Some(loaded) = self.loaded(snapshots).await? else { return Ok(()) };
+        let Some(loaded) = self.loaded().await? else { return Ok(()) };
 
-        let archive = &snapshots.archive;
+        let archive = self.archive()?;
         let mut folders = archive.folders().await?;
         folders.retain(|_, folder| folder.has_manifest);
         for (id, folder) in folders.into_iter().rev().take(REVIEW_LIMIT) {
@@ -91,7 +85,7 @@ impl Runtime {
                 continue;
             }
             if !was_loaded && (folder.is_final || manifest.until() > loaded) {
-                snapshots.report_possible_loss(format!(
+                self.report_possible_loss(format!(
                     "the cluster started without snapshot {0}, which may have later data: run `rumour snapshot \
                      restore {0}` on this node, with --overwrite to replace existing keys, and then delete {1}",
                     id.number,
@@ -108,16 +102,16 @@ impl Runtime {
     }
 
     /// Returns the time of the snapshot that the cluster was founded from. Nodes that joined later fetch it.
-    async fn loaded(&self, snapshots: &Snapshots) -> Outcome<Option<Hlc>> {
-        if snapshots.loaded.get().is_none() {
+    async fn loaded(&self) -> Outcome<Option<Hlc>> {
+        if self.loaded.get().is_none() {
             let peers = self.peers.met_owners();
             let request = Request::Loaded;
             for reply in try_join_all(peers.iter().map(|peer| ask(peer, &request))).await? {
                 if let Reply::Loaded(Some(time)) = reply {
-                    snapshots.loaded.get_or_init(|| time);
+                    self.loaded.get_or_init(|| time);
                 }
             }
         }
-        Ok(snapshots.loaded.get().copied())
+        Ok(self.loaded.get().copied())
     }
 }

@@ -20,11 +20,10 @@ mod start;
 mod survivors;
 mod write;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rumour_crdt::Hlc;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
@@ -32,13 +31,17 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Runtime;
+use crate::base::lock_order::{Mutex, rank};
 use crate::base::timeouts::STALL_TIMEOUT;
-use crate::protocols::peers::{Rpc, Serve, VERSION_5};
-use crate::replica::error::CacheError;
+use crate::protocols::Services;
+use crate::protocols::peers::{Peers, Rpc, Serve, VERSION_5};
+use crate::replica::Replica;
+use crate::replica::config::Config;
+use crate::replica::error::{CacheError, NodeError};
 use crate::replica::snapshot::protocol::{Reply, Request};
 use crate::replica::snapshot::{
     Activity, Archive, Progress, RestoreOptions, Restored, STORAGE_TIMEOUT, SnapshotError, SnapshotInfo,
-    SnapshotReason, SnapshotSettings, SnapshotStatus,
+    SnapshotReason, SnapshotStatus,
 };
 
 /// Timeout for a node's answer. It is longer than the timeout of the node's storage.
@@ -48,10 +51,15 @@ const POLL: Duration = Duration::from_secs(1);
 
 type Outcome<T> = Result<T, SnapshotError>;
 
-/// The snapshot state of a node. The only lock taken while one of these mutexes is held is that of the
-/// watermarks.
+/// Takes, loads and restores the snapshots of a node.
 pub(super) struct Snapshots {
-    archive: Archive,
+    peers: Arc<Peers>,
+    replica: Arc<Replica>,
+    services: Services,
+    /// A start from a snapshot steers the node's join, and a failed one stops the node.
+    runtime: Weak<Runtime>,
+    /// `None` if the node has no location for snapshots.
+    archive: Option<Archive>,
     cluster: String,
     status: Mutex<SnapshotStatus>,
     /// When this node joined the latest successful round, and when that round ended.
@@ -60,7 +68,7 @@ pub(super) struct Snapshots {
     latest_regular_round: Mutex<Option<(Instant, Instant)>>,
     /// When a member was last stopped while some slot had no live owner.
     slots_lost: Mutex<Option<Instant>>,
-    round: Mutex<Option<round::SnapshotRound>>,
+    round: Mutex<Option<round::SnapshotRound>, rank::SnapshotRound>,
     /// Held while this node leads a round. Each caller that waits for one has a clone.
     leading: Arc<tokio::sync::Mutex<()>>,
     /// Held while an operator restores a snapshot.
@@ -72,22 +80,29 @@ pub(super) struct Snapshots {
     loaded: OnceLock<Hlc>,
     /// Set once the snapshots from before the cluster's founding have been reviewed. None is removed earlier.
     reviewed: OnceCell<()>,
-    /// See [`Runtime::record_completeness`].
+    /// See [`Self::record_completeness`].
     complete_until: Mutex<Hlc>,
-    start: Mutex<start::Start>,
+    start: Mutex<start::Start, rank::SnapshotStart>,
     /// Cancelled once it is known where the node's data comes from.
     decided: CancellationToken,
 }
 
 impl Snapshots {
-    pub(super) fn new(settings: SnapshotSettings, cluster: String) -> Self {
+    pub(super) fn new(runtime: Weak<Runtime>, services: &Services, config: &Config) -> Self {
+        let decided = CancellationToken::new();
+        let mut status = SnapshotStatus::default();
+        match &config.snapshots {
+            Some(settings) => status.location = settings.storage.to_string(),
+            None => decided.cancel(),
+        }
         Self {
-            status: Mutex::new(SnapshotStatus {
-                location: settings.storage.to_string(),
-                ..SnapshotStatus::default()
-            }),
-            archive: Archive::new(settings),
-            cluster,
+            peers: services.peers.clone(),
+            replica: services.peers.replica.clone(),
+            services: services.clone(),
+            runtime,
+            archive: config.snapshots.clone().map(Archive::new),
+            cluster: config.cluster.to_string(),
+            status: Mutex::new(status),
             latest_round: Mutex::default(),
             latest_regular_round: Mutex::default(),
             slots_lost: Mutex::default(),
@@ -99,18 +114,19 @@ impl Snapshots {
             reviewed: OnceCell::new(),
             complete_until: Mutex::default(),
             start: Mutex::default(),
-            decided: CancellationToken::new(),
+            decided,
         }
     }
 
-    pub(super) fn status(&self) -> SnapshotStatus {
+    pub(super) fn status(&self) -> Option<SnapshotStatus> {
+        self.archive.as_ref()?;
         // Check this first, so that a caller that sees no progress also sees the round's result.
         let is_taken = Arc::strong_count(&self.leading) > 1 || self.round.lock().is_some();
         let mut status = self.status.lock().clone();
         if is_taken {
             status.progress.get_or_insert(Progress::new(Activity::Writing, 0, 1));
         }
-        status
+        Some(status)
     }
 
     async fn round_ended(&self) {
@@ -130,9 +146,12 @@ struct Job {
 }
 
 impl Job {
-    fn begin(runtime: &Arc<Runtime>, work: impl Future<Output = Outcome<Reply>> + Send + 'static) -> Self {
+    fn begin(
+        snapshots: &Arc<Snapshots>,
+        work: impl Future<Output = Outcome<Reply>> + Send + 'static,
+    ) -> Self {
         let (done, outcome) = watch::channel(None);
-        runtime.peers.spawn(async move {
+        snapshots.peers.spawn(async move {
             tokio::select! {
                 biased;
                 () = done.closed() => {}
@@ -167,27 +186,23 @@ impl Party {
     }
 }
 
-impl Runtime {
+impl Snapshots {
     /// Starts the snapshot tasks if snapshots are configured.
-    pub(super) fn open_snapshots(self: &Arc<Self>) {
-        if self.snapshots.is_some() {
+    pub(super) fn open(self: &Arc<Self>) {
+        if self.archive.is_some() {
             self.peers.spawn(self.clone().start_task());
             self.peers.spawn(self.clone().review_task());
             self.peers.spawn(self.clone().schedule_loop());
         }
     }
 
-    pub(super) fn snapshot_archive(&self) -> Outcome<&Archive> {
-        Ok(&self.snapshots()?.archive)
-    }
-
     pub(super) fn start_snapshot(self: &Arc<Self>) -> BoxFuture<'static, Outcome<SnapshotInfo>> {
-        let runtime = self.clone();
+        let snapshots = self.clone();
         let asked = Instant::now();
-        let waiting = self.snapshots().map(|snapshots| snapshots.leading.clone());
+        let waiting = self.leading.clone();
         self.detached(async move {
             let _waiting = waiting;
-            runtime.snapshot_after(asked, SnapshotReason::Regular).await
+            snapshots.snapshot_after(asked, SnapshotReason::Regular).await
         })
     }
 
@@ -195,25 +210,38 @@ impl Runtime {
         self: &Arc<Self>,
         options: RestoreOptions,
     ) -> BoxFuture<'static, Outcome<Restored>> {
-        let runtime = self.clone();
+        let snapshots = self.clone();
         self.detached(async move {
-            let snapshots = runtime.snapshots()?;
+            snapshots.archive()?;
             let _restoring = snapshots.restoring.try_acquire().map_err(|_| SnapshotError::Busy)?;
             // A round ends by removing the oldest snapshot, which may be the one to restore. No new round can
             // begin now.
             snapshots.round_ended().await;
-            let restored = if runtime.awaits_snapshot() {
-                runtime.bootstrap_from(&options).await
+            let restored = if snapshots.awaits_snapshot() {
+                snapshots.bootstrap_from(&options).await
             } else {
-                runtime.rewrite(&options).await
+                snapshots.rewrite(&options).await
             };
             snapshots.status.lock().progress = None;
             restored
         })
     }
 
-    fn snapshots(&self) -> Outcome<&Snapshots> {
-        self.snapshots.as_ref().ok_or_else(|| SnapshotError::NotConfigured { node: self.me.node.to_string() })
+    pub(super) fn archive(&self) -> Outcome<&Archive> {
+        self.archive
+            .as_ref()
+            .ok_or_else(|| SnapshotError::NotConfigured { node: self.peers.me.node.to_string() })
+    }
+
+    fn runtime(&self) -> Outcome<Arc<Runtime>> {
+        self.runtime.upgrade().ok_or_else(closed)
+    }
+
+    /// Stops the node, unless it is gone already.
+    fn fail(&self, error: SnapshotError) {
+        if let Some(runtime) = self.runtime.upgrade() {
+            runtime.fail(&NodeError::Snapshot(error));
+        }
     }
 
     /// Runs `work` in its own task, which starts without waiting for the returned future to be polled.
@@ -240,38 +268,35 @@ impl Runtime {
     }
 
     fn own_party(&self) -> Party {
-        Party { node: self.me.node.clone(), incarnation: self.me.incarnation, peer: None }
+        Party { node: self.peers.me.node.clone(), incarnation: self.peers.me.incarnation, peer: None }
     }
 
     async fn call_participant(self: &Arc<Self>, party: &Party, request: Request) -> Outcome<Reply> {
         match &party.peer {
             Some(peer) => ask(peer, &request).await,
-            None => self.handle_snapshot_request(self.me.incarnation, request).await,
+            None => self.handle_snapshot_request(self.peers.me.incarnation, request).await,
         }
     }
 
     /// Answers a snapshot request from the incarnation `from`.
     async fn handle_snapshot_request(self: &Arc<Self>, from: u64, request: Request) -> Outcome<Reply> {
         match request {
-            Request::Round(round, step) => {
-                self.snapshots()?.record_failure(self.take_step(from, round, step).await)
-            }
+            Request::Round(round, step) => self.record_failure(self.take_step(from, round, step).await),
             Request::State => Ok(Reply::State(self.start_state())),
-            Request::Latest => Ok(Reply::Latest(
-                self.snapshots()?.status.lock().latest.as_ref().map(|latest| latest.began_ms),
-            )),
-            Request::Writers(id) => self.snapshots()?.archive.writers(id).await.map(Reply::Writers),
+            Request::Latest => {
+                self.archive()?;
+                Ok(Reply::Latest(self.status.lock().latest.as_ref().map(|latest| latest.began_ms)))
+            }
+            Request::Writers(id) => self.archive()?.writers(id).await.map(Reply::Writers),
             Request::Read { id, writer, number, offset } => {
                 let range = offset..offset.saturating_add(load::PIECE_BYTES);
-                self.snapshots()?.archive.read_part(id, &writer, number, Some(range)).await.map(Reply::Read)
+                self.archive()?.read_part(id, &writer, number, Some(range)).await.map(Reply::Read)
             }
             Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
-            Request::Predecessor => Ok(Reply::Predecessor(self.snapshots()?.start.lock().writer.clone())),
+            Request::Predecessor => Ok(Reply::Predecessor(self.start.lock().writer.clone())),
             Request::CompleteUntil => Ok(Reply::CompleteUntil(self.complete_until())),
             Request::LatestUnits => Ok(self.report_latest_units()),
-            Request::Loaded => Ok(Reply::Loaded(
-                self.snapshots.as_ref().and_then(|snapshots| snapshots.loaded.get().copied()),
-            )),
+            Request::Loaded => Ok(Reply::Loaded(self.loaded.get().copied())),
         }
     }
 }
@@ -295,7 +320,7 @@ impl Rpc for Request {
     type Reply = Outcome<Reply>;
 }
 
-impl Serve<Request> for Runtime {
+impl Serve<Request> for Snapshots {
     async fn serve(
         self: &Arc<Self>,
         from: &PeerInfo,

@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use rumour_transport::NodeId;
 use tokio::time::timeout;
 
+use super::Snapshots;
 use super::{Outcome, Party, ask};
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::protocols::routing::Reign;
 use crate::replica::snapshot::protocol::{Reply, Request, State};
 use crate::replica::snapshot::{Manifest, REIGN_PART, SnapshotError, plan};
-use crate::runtime::Runtime;
 
-impl Runtime {
+impl Snapshots {
     /// Returns the reign in which a snapshot was taken, as the location of `holder` records it. Snapshots of earlier
     /// releases, and of clusters without reigns, have none.
     pub(super) async fn reign_of(&self, holder: &Party, manifest: &Manifest) -> Outcome<Option<Reign>> {
-        let archive = &self.snapshots()?.archive;
+        let archive = self.archive()?;
         let id = manifest.id;
         let writers = manifest.portions.iter().filter(|portion| !portion.slots.is_empty());
         for writer in writers.map(|portion| &portion.writer) {
@@ -41,7 +41,7 @@ impl Runtime {
 
     /// Removes the snapshots from `states` that one of a later reign supersedes.
     pub(super) async fn hide_superseded(&self, parties: &[Party], states: &mut BTreeMap<NodeId, State>) {
-        if !self.needs_latest_data() || !plan::have_several_snapshots(states) {
+        if !self.replica.needs_latest_data() || !plan::have_several_snapshots(states) {
             return;
         }
         let mut reigns = BTreeMap::new();
@@ -55,9 +55,8 @@ impl Runtime {
         for (node, reign) in &reigns {
             if reigns.values().any(|other| other.succeeds(reign))
                 && let Some(State::Waits(Some(hidden))) = states.insert((*node).clone(), State::Waits(None))
-                && let Some(snapshots) = &self.snapshots
             {
-                snapshots.start.lock().barrier.handle_superseded(hidden.began_ms);
+                self.start.lock().barrier.handle_superseded(hidden.began_ms);
             }
         }
     }
@@ -67,7 +66,7 @@ impl Runtime {
     pub(super) async fn check_not_superseded(&self) -> Outcome<()> {
         let Some(own) = self.services.routing.reign() else { return Ok(()) };
         // A location that cannot be read fails the round at a later step, if this node must write to it.
-        let Ok(latest) = self.snapshots()?.archive.find(None).await else { return Ok(()) };
+        let Ok(latest) = self.archive()?.find(None).await else { return Ok(()) };
         let saved = self.reign_of(&self.own_party(), &latest).await.ok().flatten();
         if saved.is_some_and(|saved| saved.succeeds(&own)) {
             return Err(SnapshotError::Unavailable(format!(

@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::Outcome;
+use super::Snapshots;
 use super::load::take_libraries;
 use crate::base::database::{JOURNAL, database_of, name_of};
 use crate::base::worker;
@@ -23,21 +24,19 @@ use crate::replica::snapshot::{Activity, Manifest, RestoreOptions, Restored, Sna
 use crate::replica::source::{BATCH_LIMIT, journal};
 use crate::replica::store::apply_flush;
 use crate::replica::store::invalidations::{Hidden, Invalidations};
-use crate::runtime::Runtime;
 
 const KEYS_PER_BATCH: usize = 256;
 
-impl Runtime {
+impl Snapshots {
     pub(super) async fn rewrite(self: &Arc<Self>, options: &RestoreOptions) -> Outcome<Restored> {
-        let snapshots = self.snapshots()?;
-        let manifest = snapshots.archive.find(options.number).await?;
+        let manifest = self.archive()?.find(options.number).await?;
         let located = self.locate(&manifest, &self.parties()).await?;
-        let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
-        self.origin(snapshots).await;
+        let readings = plan::readings(&located, &SlotSet::all(), self.peers.me.incarnation)?;
+        self.origin().await;
         // The cluster that queued a write has delivered it or still holds it, unless all owners of the key were lost.
-        let may_be_undelivered = options.replays_writes || !self.shares_origin(snapshots, &manifest);
+        let may_be_undelivered = options.replays_writes || !self.shares_origin(&manifest);
         let mut rewriter = Rewriter {
-            engine: self.engine(),
+            engine: self.runtime()?.engine(),
             overwrites: options.overwrites,
             replays_writes: may_be_undelivered && self.is_latest(&manifest).await?,
             flushed: manifest.flushed(),
@@ -55,7 +54,7 @@ impl Runtime {
         let mut under_way: BTreeMap<Bytes, Entry> = BTreeMap::new();
         let mut libraries = Catalog::default();
         for (done, reading) in readings.iter().enumerate() {
-            snapshots.show(Activity::Reading, done, readings.len());
+            self.show(Activity::Reading, done, readings.len());
             let mut part = self.read_part(manifest.id, reading).await?;
             libraries.merge(take_libraries(&mut part)?);
             rewriter.invalidations.note(part.invalidations, Hlc::ZERO);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rumour_crdt::Hlc;
 use tokio::time::{Instant, sleep};
 
+use super::Snapshots;
 use super::write::PortionWriter;
 use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
 use crate::base::timeouts::STALL_TIMEOUT;
@@ -13,7 +14,6 @@ use crate::replica::progress::Transfer;
 use crate::replica::report::events::Event;
 use crate::replica::snapshot::protocol::{Reply, Request, Step};
 use crate::replica::snapshot::{Manifest, SnapshotError, SnapshotId};
-use crate::runtime::Runtime;
 
 /// A leader that sends nothing for this long is asked whether the round goes on.
 const QUIET_LIMIT: Duration = STALL_TIMEOUT;
@@ -37,9 +37,9 @@ pub(super) struct SnapshotRound {
     _tombstones: Transfer,
 }
 
-impl Runtime {
+impl Snapshots {
     pub(super) async fn take_step(self: &Arc<Self>, from: u64, round: u64, step: Step) -> Outcome<Reply> {
-        let archive = &self.snapshots()?.archive;
+        let archive = self.archive()?;
         // A node that is not in the round yet has no time to renew.
         let _ = self.in_round(round, |present| {
             if present.leader == from {
@@ -107,15 +107,17 @@ impl Runtime {
     }
 
     fn join_round(self: &Arc<Self>, leader: u64, round: u64) -> Outcome<()> {
-        let snapshots = self.snapshots()?;
-        let mut present = snapshots.round.lock();
+        let mut present = self.round.lock();
         let now = Instant::now();
         if present.as_ref().is_some_and(|present| present.leader != leader) {
             return Err(SnapshotError::Busy);
         }
         // Do not return `Busy`, because a stopping node would then wait for the whole restore.
-        if snapshots.restoring.available_permits() == 0 {
-            return Err(SnapshotError::Unavailable(format!("{} is restoring a snapshot", self.me.node)));
+        if self.restoring.available_permits() == 0 {
+            return Err(SnapshotError::Unavailable(format!(
+                "{} is restoring a snapshot",
+                self.peers.me.node
+            )));
         }
         *present = Some(SnapshotRound {
             id: SnapshotId { number: 0, round },
@@ -151,7 +153,7 @@ impl Runtime {
     }
 
     fn in_round<R>(&self, round: u64, step: impl FnOnce(&mut SnapshotRound) -> R) -> Outcome<R> {
-        let mut present = self.snapshots()?.round.lock();
+        let mut present = self.round.lock();
         let present =
             present.as_mut().filter(|present| present.id.round == round).ok_or_else(|| self.left_round())?;
         Ok(step(present))
@@ -159,27 +161,25 @@ impl Runtime {
 
     /// Fails if this node no longer takes part in the round.
     pub(super) fn check_round(&self, id: SnapshotId) -> Outcome<()> {
-        let is_in_it = self.snapshots()?.round.lock().as_ref().is_some_and(|present| present.id == id);
+        let is_in_it = self.round.lock().as_ref().is_some_and(|present| present.id == id);
         is_in_it.then_some(()).ok_or_else(|| self.left_round())
     }
 
     fn left_round(&self) -> SnapshotError {
         SnapshotError::Unavailable(format!(
             "{} lost contact with the node that leads the snapshot",
-            self.me.node
+            self.peers.me.node
         ))
     }
 
     fn leave_round(&self, round: u64) {
-        let Ok(snapshots) = self.snapshots() else { return };
-        let left = snapshots.round.lock().take_if(|present| present.id.round == round);
+        let left = self.round.lock().take_if(|present| present.id.round == round);
         if left.is_some() {
-            snapshots.status.lock().progress = None;
+            self.status.lock().progress = None;
         }
     }
 
     async fn commit_round(&self, round: u64, manifest: &Manifest) -> Outcome<()> {
-        let snapshots = self.snapshots()?;
         let joined = self.in_round(round, |present| present.joined)?;
         let has_written = self.in_round(round, |present| present.writing.is_some())?;
         let is_repeated =
@@ -188,9 +188,9 @@ impl Runtime {
         // In the other cases, the leader knows that some node has stored the manifest.
         if has_written && !is_repeated {
             stored?;
-            snapshots.status.lock().location_error = None;
+            self.status.lock().location_error = None;
         }
-        snapshots.start.lock().discard_survey();
+        self.start.lock().discard_survey();
 
         let snapshot = manifest.info();
         tracing::info!(
@@ -199,23 +199,23 @@ impl Runtime {
             bytes = snapshot.bytes,
             "a snapshot was taken"
         );
-        self.emit(Event::SnapshotTaken { number: snapshot.number, keys: snapshot.keys });
+        self.replica.emit(Event::SnapshotTaken { number: snapshot.number, keys: snapshot.keys });
         {
-            let mut status = snapshots.status.lock();
+            let mut status = self.status.lock();
             status.latest = Some(snapshot);
             status.error = None;
             status.taken += 1;
         }
         let times = Some((joined, Instant::now()));
-        *snapshots.latest_round.lock() = times;
+        *self.latest_round.lock() = times;
         if !manifest.id.is_at_stop() {
-            *snapshots.latest_regular_round.lock() = times;
+            *self.latest_regular_round.lock() = times;
         }
         Ok(())
     }
 
     pub(super) async fn store_manifest(&self, manifest: &Manifest) -> Outcome<()> {
-        let archive = &self.snapshots()?.archive;
+        let archive = self.archive()?;
         archive.commit(manifest).await?;
         let prune = async {
             self.review_once().await?;

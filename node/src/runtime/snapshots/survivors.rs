@@ -18,7 +18,6 @@ use crate::replica::progress::Transfer;
 use crate::replica::report::events::Event;
 use crate::replica::snapshot::protocol::{Reply, Request, State};
 use crate::replica::snapshot::{Manifest, SnapshotError, SnapshotId, plan};
-use crate::runtime::Runtime;
 
 /// A snapshot that this node brings into a running cluster.
 pub(super) struct Merging {
@@ -28,14 +27,16 @@ pub(super) struct Merging {
     _tombstones: Transfer,
 }
 
-impl Runtime {
+impl Snapshots {
     /// Records up to which time this node has the data of a majority, and thus every answered write. Call it
     /// periodically, because the progress with a member is dropped when that member restarts.
     pub(in crate::runtime) fn record_completeness(&self) {
-        let Some(snapshots) = self.snapshots.as_ref().filter(|_| self.needs_latest_data()) else { return };
+        if !self.records_completeness() {
+            return;
+        }
         let Some(owners) = self.replica.cluster.lock().owners().cloned() else { return };
         let mut pulled = self.replica.progress().pulled_until();
-        pulled.insert(ActorId::new(self.me.incarnation), self.replica.clock.send_time());
+        pulled.insert(ActorId::new(self.peers.me.incarnation), self.replica.clock.send_time());
 
         let mut times = Vec::new();
         for member in owners.configuration().members() {
@@ -43,30 +44,32 @@ impl Runtime {
         }
         times.sort_unstable();
         let of_majority = times.iter().rev().nth(times.len() / 2).copied().unwrap_or_default();
-        let mut complete_until = snapshots.complete_until.lock();
+        let mut complete_until = self.complete_until.lock();
         *complete_until = of_majority.max(*complete_until);
     }
 
     /// Returns the [recorded](Self::record_completeness) time, unless this node's settings keep no such record.
     pub(super) fn complete_until(&self) -> Option<Hlc> {
-        let snapshots = self.snapshots.as_ref().filter(|_| self.needs_latest_data())?;
-        Some(*snapshots.complete_until.lock())
+        self.records_completeness().then(|| *self.complete_until.lock())
+    }
+
+    fn records_completeness(&self) -> bool {
+        self.archive.is_some() && self.replica.needs_latest_data()
     }
 
     /// Loads the latest snapshot if the running cluster lacks its data. Returns whether this node may join now.
     pub(super) async fn prepare_to_follow(
         self: &Arc<Self>,
-        snapshots: &Snapshots,
         states: &mut BTreeMap<NodeId, State>,
     ) -> Outcome<bool> {
         // A broken location must not keep a node out of its cluster.
-        if snapshots.is_survey_due()
-            && let Err(error) = self.survey(snapshots).await
+        if self.is_survey_due()
+            && let Err(error) = self.survey().await
         {
             tracing::warn!(%error, "joining without knowing whether this node has a later snapshot");
         }
         self.update_own_state(&self.parties(), states).await;
-        let merging = snapshots.start.lock().merging.as_ref().map(|merging| (merging.id, merging.is_loaded));
+        let merging = self.start.lock().merging.as_ref().map(|merging| (merging.id, merging.is_loaded));
         let manifest = match (plan::latest(states), merging) {
             (_, Some((_, true))) | (None, None) => return Ok(true),
             (None, Some((id, false))) => {
@@ -82,9 +85,9 @@ impl Runtime {
             return Ok(true);
         }
 
-        snapshots.start.lock().members.clone_from(&manifest.members);
+        self.start.lock().members.clone_from(&manifest.members);
         // Check this first, so that every node that is not silent is among the parties.
-        let awaits_seeds = self.poll_seed_wait();
+        let awaits_seeds = self.runtime()?.poll_seed_wait();
         let mut parties = self.parties();
         let answers = join_all(parties.iter().map(|party| self.has_data_of(party, manifest))).await;
         if answers.contains(&Some(true)) {
@@ -95,7 +98,7 @@ impl Runtime {
         }
 
         parties.retain(|party| matches!(states.get(&party.node), Some(State::Waits(_) | State::Undecided)));
-        self.load_for_survivors(snapshots, manifest, &parties).await?;
+        self.load_for_survivors(manifest, &parties).await?;
         // The states are outdated after a long load.
         Ok(false)
     }
@@ -110,12 +113,7 @@ impl Runtime {
         }
     }
 
-    async fn load_for_survivors(
-        self: &Arc<Self>,
-        snapshots: &Snapshots,
-        manifest: &Manifest,
-        holders: &[Party],
-    ) -> Outcome<()> {
+    async fn load_for_survivors(self: &Arc<Self>, manifest: &Manifest, holders: &[Party]) -> Outcome<()> {
         let id = manifest.id;
         // Taking the snapshot's reign disconnects the other holders, so this node's own copy comes first.
         let located = match self.locate_whole(manifest, &[self.own_party()]).await {
@@ -128,10 +126,10 @@ impl Runtime {
         {
             reign = reign.or(self.reign_of(holder, manifest).await.map_err(SnapshotError::unavailable)?);
         }
-        let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+        let readings = plan::readings(&located, &SlotSet::all(), self.peers.me.incarnation)?;
         let tombstones = self.replica.progress().begin_transfer(Instant::now());
         {
-            let mut start = snapshots.start.lock();
+            let mut start = self.start.lock();
             if start.loading.is_some() {
                 return Err(SnapshotError::unavailable("another node has begun to load a snapshot"));
             }
@@ -150,13 +148,13 @@ impl Runtime {
             return Err(SnapshotError::unavailable(error));
         }
         let loaded = self.load_files(manifest, readings, true).await;
-        snapshots.status.lock().progress = None;
+        self.status.lock().progress = None;
         loaded?;
         routing.handle_loaded();
-        if let Some(merging) = &mut snapshots.start.lock().merging {
+        if let Some(merging) = &mut self.start.lock().merging {
             merging.is_loaded = true;
         }
-        self.emit(Event::SnapshotLoaded { number: id.number, keys: manifest.info().keys });
+        self.replica.emit(Event::SnapshotLoaded { number: id.number, keys: manifest.info().keys });
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Outcome;
+use super::Snapshots;
 use crate::base::database::{JOURNAL, database_of};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
@@ -22,7 +23,6 @@ use crate::replica::snapshot::protocol::Reply;
 use crate::replica::snapshot::{Activity, NodeShare, Part, PartFile, SnapshotError, SnapshotId};
 use crate::replica::store::invalidations::{Invalidation, Scope};
 use crate::replica::store::{Cut, Found, LogWait, RelayedWrites, VersionItem};
-use crate::runtime::Runtime;
 
 /// A part is closed once its entries take this much memory.
 const PART_BYTES: usize = 8 * 1024 * 1024;
@@ -56,9 +56,9 @@ pub(super) struct PortionWriter {
 impl PortionWriter {
     /// Starts the portion with this node's foreign copies. They may not have reached their owners, and no
     /// sync session transfers them.
-    pub(super) async fn begin(runtime: &Runtime, id: SnapshotId) -> Outcome<Self> {
-        let store = &runtime.replica.store;
-        let clock = &runtime.replica.clock;
+    pub(super) async fn begin(snapshots: &Snapshots, id: SnapshotId) -> Outcome<Self> {
+        let store = &snapshots.replica.store;
+        let clock = &snapshots.replica.clock;
         let invalidated = store.invalidations().last();
         let mut writer = Self {
             id,
@@ -72,7 +72,7 @@ impl PortionWriter {
             part_slots: None,
             keys: 0,
         };
-        runtime.replica.store_unstored();
+        snapshots.replica.store_unstored();
         let mut next = Some(0);
         while let Some(from) = next {
             let keys;
@@ -80,61 +80,60 @@ impl PortionWriter {
             for key in keys {
                 if let Some(entry) = store.copy(&key, clock.due_ms(), Bytes::copy_from_slice) {
                     writer.add(key, entry);
-                    writer.close_if_full(runtime).await?;
+                    writer.close_if_full(snapshots).await?;
                 }
             }
             worker::yield_between_steps().await;
         }
         if !writer.part.entries.is_empty() {
-            writer.close_part(runtime).await?;
+            writer.close_part(snapshots).await?;
         }
         if !writer.files.is_empty() {
-            runtime.deliver_units(id).await?;
+            snapshots.deliver_units(id).await?;
         }
         Ok(writer)
     }
 
     pub(super) async fn finish(
         mut self,
-        runtime: Arc<Runtime>,
+        snapshots: Arc<Snapshots>,
         slots: SlotSet,
         clocks: Vec<(u64, Hlc)>,
     ) -> Outcome<Reply> {
-        let snapshots = runtime.snapshots()?;
-        let store = &runtime.replica.store;
+        let store = &snapshots.replica.store;
         if !slots.is_empty() {
-            runtime.sync_until(&clocks).await?;
+            snapshots.sync_until(&clocks).await?;
         }
         // The cut may belong to a later reign, which has all answered writes of this one.
-        if let Some(reign) = runtime.services.routing.reign() {
-            snapshots.archive.write_reign(self.id, &runtime.me.node, &reign).await?;
+        if let Some(reign) = snapshots.services.routing.reign() {
+            snapshots.archive()?.write_reign(self.id, &snapshots.peers.me.node, &reign).await?;
         }
-        let mut cut = self.make_cut(&runtime, &slots).await?;
-        runtime.check_database_flushes(&clocks).await?;
+        let mut cut = self.make_cut(&snapshots, &slots).await?;
+        snapshots.check_database_flushes(&clocks).await?;
         let in_order = Vec::from_iter(slots.iter());
         let mut is_done = false;
         while !is_done {
-            runtime.check_round(self.id)?;
+            snapshots.check_round(self.id)?;
             let first = cut.finished_slots();
             snapshots.show(Activity::Writing, first, in_order.len());
             // Run off the runtime's threads, where even short steps delay clients.
             let evicted;
-            (evicted, is_done) = worker::occupy(|| self.copy_from_memory(&runtime.replica, &mut cut));
+            (evicted, is_done) = worker::occupy(|| self.copy_from_memory(&snapshots.replica, &mut cut));
             if cut.has_overflowed() {
                 let reason = "keys change faster than they are saved: use faster storage or more memory";
                 return Err(SnapshotError::unavailable(reason));
             }
-            self.copy_from_disk(&runtime, &evicted).await?;
+            self.copy_from_disk(&snapshots, &evicted).await?;
             let mut visited = in_order.iter().take(cut.finished_slots() + 1).skip(first);
-            if !visited.all(|slot| store.serves_slot(usize::from(*slot))) {
+            if !visited.all(|slot| store.slots.serves_slot(usize::from(*slot))) {
                 return Err(SnapshotError::unavailable("slots moved while the snapshot was being written"));
             }
-            self.close_if_full(&runtime).await?;
+            self.close_if_full(&snapshots).await?;
         }
         if !self.part.entries.is_empty() {
-            self.close_part(&runtime).await?;
+            self.close_part(&snapshots).await?;
         }
-        let libraries = runtime.services.libraries.entry().map_err(|error| {
+        let libraries = snapshots.services.libraries.entry().map_err(|error| {
             SnapshotError::Unavailable(format!("the function libraries cannot be saved: {error}"))
         })?;
         self.part.entries.extend(libraries);
@@ -143,20 +142,20 @@ impl PortionWriter {
         self.part.invalidations.retain(|one| matches!(one.scope, Scope::Tag(_)));
         self.part.invalidations.append(&mut self.invalidations);
         self.part.folded_tags = store.invalidations().folded_since(self.began);
-        self.close_part(&runtime).await?;
+        self.close_part(&snapshots).await?;
         Ok(Reply::Written(NodeShare {
-            writer: runtime.me.node.clone(),
+            writer: snapshots.peers.me.node.clone(),
             slots,
             keys: self.keys,
             flushed: cut.flushed,
-            until: runtime.replica.clock.latest(),
+            until: snapshots.replica.clock.latest(),
             files: self.files,
         }))
     }
 
     /// Makes the cut at a moment when the store shows no part of a unit.
-    async fn make_cut<'a>(&mut self, runtime: &'a Runtime, slots: &SlotSet) -> Outcome<Cut<'a>> {
-        let replica = &runtime.replica;
+    async fn make_cut<'a>(&mut self, snapshots: &'a Snapshots, slots: &SlotSet) -> Outcome<Cut<'a>> {
+        let replica = &snapshots.replica;
         let store = &replica.store;
         if slots.is_empty() {
             return Ok(self.cut_now(replica, slots));
@@ -170,23 +169,23 @@ impl PortionWriter {
         let mut wait = LogWait::default();
         let mut repair_at = Instant::now() + REPAIR_INTERVAL;
         loop {
-            runtime.check_round(self.id)?;
+            snapshots.check_round(self.id)?;
             let now = Instant::now();
-            if let Some(peer) = self.awaited_log(runtime, &mut wait) {
+            if let Some(peer) = self.awaited_log(snapshots, &mut wait) {
                 if wait.has_stalled(now) {
                     let reason = format!("replication from {peer} does not catch up: check its links");
                     return Err(SnapshotError::Unavailable(reason));
                 }
                 if now >= repair_at {
-                    runtime.services.sync.request_urgent_sync(&peer);
+                    snapshots.services.sync.request_urgent_sync(&peer);
                     repair_at = now + REPAIR_INTERVAL;
                 }
             } else {
                 // Reads and sync merge entries during the pause too, so only a check after the cut is certain.
-                let attempt = || (self.cut_now(replica, slots), self.awaited_log(runtime, &mut wait));
-                if let Some((cut, None)) = runtime.services.execution_lock.between_units(attempt) {
+                let attempt = || (self.cut_now(replica, slots), self.awaited_log(snapshots, &mut wait));
+                if let Some((cut, None)) = snapshots.services.execution_lock.between_units(attempt) {
                     tracing::debug!(pause_us = now.elapsed().as_micros() as u64, "made the snapshot's cut");
-                    if !runtime.may_split_unit(&mut wait).await? {
+                    if !snapshots.may_split_unit(&mut wait).await? {
                         return Ok(cut);
                     }
                     if wait.has_stalled(now) {
@@ -208,8 +207,8 @@ impl PortionWriter {
     }
 
     /// Returns a connected peer whose log may hold the rest of a unit that a read, a repair or a flush has shown here.
-    fn awaited_log(&self, runtime: &Runtime, wait: &mut LogWait) -> Option<NodeId> {
-        let replica = &runtime.replica;
+    fn awaited_log(&self, snapshots: &Snapshots, wait: &mut LogWait) -> Option<NodeId> {
+        let replica = &snapshots.replica;
         let mut times = self.relayed.lock().clone();
         let flushed = replica.store.flushed();
         let latest = times.entry(flushed.actor).or_default();
@@ -218,7 +217,7 @@ impl PortionWriter {
         let unknown = times.get(&ANY_WRITER).copied().unwrap_or_default();
         let pulled = replica.progress().pulled_until();
         let mut awaited = None;
-        for peer in runtime.peers.met_owners() {
+        for peer in snapshots.peers.met_owners() {
             let writer = ActorId::new(peer.info().incarnation);
             let relayed = times.get(&writer).copied().unwrap_or_default();
             let lacks = |time| {
@@ -229,7 +228,7 @@ impl PortionWriter {
             let received = replica.progress().received_until(writer);
             let synced = received.max(pulled.get(&writer).copied().unwrap_or_default());
             let delivered = [relayed, unknown].into_iter().filter(|time| !lacks(*time) && lacks(Hlc::MAX));
-            let merged = delivered.fold(synced.max(replica.log_merged_through(writer)), Hlc::max);
+            let merged = delivered.fold(synced.max(replica.remover().log_merged_through(writer)), Hlc::max);
             let is_awaited = wait.awaits(writer, relayed, merged, sends_units);
             if wait.awaits_unknown(writer, unknown, merged) || is_awaited {
                 awaited = Some(peer.node().clone());
@@ -258,15 +257,18 @@ impl PortionWriter {
         (on_disk, false)
     }
 
-    async fn copy_from_disk(&mut self, runtime: &Runtime, items: &[VersionItem]) -> Outcome<()> {
-        let Some(disk) = runtime.replica.store.disk() else { return Ok(()) };
+    async fn copy_from_disk(&mut self, snapshots: &Snapshots, items: &[VersionItem]) -> Outcome<()> {
+        let Some(disk) = snapshots.replica.store.disk() else { return Ok(()) };
         let read = try_join_all(items.iter().map(|item| disk.copy(item.at.hash, item.version))).await;
         let read = read.map_err(|error| {
-            SnapshotError::Unavailable(format!("the disk tier of {} failed: {error}", runtime.me.node))
+            SnapshotError::Unavailable(format!(
+                "the disk tier of {} failed: {error}",
+                snapshots.peers.me.node
+            ))
         })?;
         for (item, found) in items.iter().zip(read) {
             found.into_iter().for_each(|(key, entry)| {
-                self.add_owned(item.at.slot, key, entry, runtime.replica.clock.due_ms());
+                self.add_owned(item.at.slot, key, entry, snapshots.replica.clock.due_ms());
             });
         }
         Ok(())
@@ -284,15 +286,17 @@ impl PortionWriter {
         self.part.entries.push((key, entry));
     }
 
-    async fn close_if_full(&mut self, runtime: &Runtime) -> Outcome<()> {
-        if self.part_bytes >= PART_BYTES { self.close_part(runtime).await } else { Ok(()) }
+    async fn close_if_full(&mut self, snapshots: &Snapshots) -> Outcome<()> {
+        if self.part_bytes >= PART_BYTES { self.close_part(snapshots).await } else { Ok(()) }
     }
 
-    async fn close_part(&mut self, runtime: &Runtime) -> Outcome<()> {
-        let archive = &runtime.snapshots()?.archive;
+    async fn close_part(&mut self, snapshots: &Snapshots) -> Outcome<()> {
+        let archive = snapshots.archive()?;
         let number = self.files.len() as u32;
         self.files.push(
-            archive.write_part(self.id, &runtime.me.node, number, self.part_slots.take(), &self.part).await?,
+            archive
+                .write_part(self.id, &snapshots.peers.me.node, number, self.part_slots.take(), &self.part)
+                .await?,
         );
         worker::occupy(|| self.part.entries.clear());
         self.part_bytes = 0;
@@ -300,7 +304,7 @@ impl PortionWriter {
     }
 }
 
-impl Runtime {
+impl Snapshots {
     /// Waits until the peers have this node's units, so that their cuts complete those that foreign copies show in part.
     async fn deliver_units(&self, id: SnapshotId) -> Outcome<()> {
         let member = |node: &NodeId| self.replica.cluster.lock().configuration()?.incarnation_of(node);
@@ -323,7 +327,8 @@ impl Runtime {
         loop {
             let asked = self.replica.progress().pulled_until();
             let lacks = |(peer, clock): &&(u64, Hlc)| {
-                *peer != self.me.incarnation && asked.get(&ActorId::new(*peer)).unwrap_or(&Hlc::ZERO) < clock
+                *peer != self.peers.me.incarnation
+                    && asked.get(&ActorId::new(*peer)).unwrap_or(&Hlc::ZERO) < clock
             };
             let lacking: Vec<u64> = clocks.iter().filter(lacks).map(|(peer, _)| *peer).collect();
             if lacking.is_empty() {
@@ -334,7 +339,7 @@ impl Runtime {
             if peers.len() < lacking.len() || began.elapsed() > SYNC_LIMIT {
                 return Err(SnapshotError::Unavailable(format!(
                     "{} cannot sync with all other members: run `rumour members` on that node",
-                    self.me.node
+                    self.peers.me.node
                 )));
             }
             peers.iter().for_each(|peer| self.services.sync.request_urgent_sync(&peer.node));

@@ -11,7 +11,7 @@ fn founder(me: u64, peers: &[u64]) -> ClusterConfig {
     let settings = ClusterConfigSettings { founding: Founding::Together(3), ..settings() };
     let mut cluster = ClusterConfig::new(member(me, me), settings);
     for peer in peers {
-        cluster.met(founder(*peer, &[]).standing(&name(me), me), 1);
+        cluster.met(founder(*peer, &[]).cluster_state(&name(me), me), 1);
     }
     cluster
 }

@@ -19,7 +19,7 @@ pub(super) fn first_member_of(known: &Configuration) -> ClusterConfig {
     for share in &known.members()[1..] {
         let mut peer = ClusterConfig::new(share.clone(), settings.clone());
         peer.found_with_config(known, 1);
-        cluster.met(peer.standing(&name(0), 0), 1);
+        cluster.met(peer.cluster_state(&name(0), 0), 1);
     }
     cluster
 }
@@ -61,7 +61,7 @@ async fn unreachable_successor_of_a_dead_member_is_reported_as_the_blocker() {
     let two = configuration(2);
     let mut cluster = first_member_of(&two);
     cluster.lost(&name(1), 1);
-    cluster.met(ClusterConfig::new(member(1, 7), settings()).standing(&name(0), 0), 1);
+    cluster.met(ClusterConfig::new(member(1, 7), settings()).cluster_state(&name(0), 0), 1);
     cluster.lost(&name(1), 7);
     let now = Instant::now();
     cluster.record_absences(&BTreeSet::new(), now);
@@ -73,8 +73,8 @@ async fn unreachable_successor_of_a_dead_member_is_reported_as_the_blocker() {
 #[tokio::test(start_paused = true)]
 async fn restarted_node_reports_a_dead_member_that_the_survivor_may_await() {
     let mut restarted = ClusterConfig::new(member(1, 8), settings());
-    restarted.met(first_member_of(&configuration(3)).standing(&name(1), 8), 1);
-    restarted.met(ClusterConfig::new(member(2, 9), settings()).standing(&name(1), 8), 1);
+    restarted.met(first_member_of(&configuration(3)).cluster_state(&name(1), 8), 1);
+    restarted.met(ClusterConfig::new(member(2, 9), settings()).cluster_state(&name(1), 8), 1);
     restarted.lost(&name(2), 9);
     restarted.left(9, false);
     let now = Instant::now();
@@ -86,7 +86,7 @@ async fn restarted_node_reports_a_dead_member_that_the_survivor_may_await() {
 #[test]
 fn new_node_needs_lease_even_without_accept_loss_after() {
     let mut newcomer = ClusterConfig::new(member(9, 9), settings());
-    newcomer.met(first_member_of(&configuration(3)).standing(&name(9), 9), 1);
+    newcomer.met(first_member_of(&configuration(3)).cluster_state(&name(9), 9), 1);
     assert!(!newcomer.has_lease(0));
 }
 
@@ -170,7 +170,7 @@ async fn former_owner_that_has_moved_on_does_not_keep_a_quorum_possible() {
     assert!(cluster.may_answer(level, 0, 0));
     assert!(!cluster.may_acknowledge(level, 0, &[].into()));
     assert!(cluster.may_acknowledge(level, 0, &[(1, cluster.progress())].into()), "it answered in time");
-    cluster.progress.moved_on = Some(three.placed());
+    cluster.progress.released = Some(three.placed());
     assert!(!cluster.may_answer(level, 0, 0));
 }
 

@@ -411,7 +411,7 @@ async fn only_one_of_two_mutually_forgotten_nodes_continues() {
     world.forget(0, 1);
     world.forget(1, 0);
     world.pass(SOON);
-    let (of_first, of_second) = (world.standing(0, 1), world.standing(1, 0));
+    let (of_first, of_second) = (world.cluster_state(0, 1), world.cluster_state(1, 0));
     let forgotten = [world.cluster(1).met(of_first, 1), world.cluster(0).met(of_second, 1)];
     assert_eq!(
         forgotten.iter().filter(|outcome| **outcome == ConfigOutcome::Forgotten).count(),
@@ -455,14 +455,14 @@ fn peers_report_the_end_of_an_unseen_member() {
     for (is_notified, ended) in [(false, BTreeSet::new()), (true, BTreeSet::from([5]))] {
         let mut cluster = ClusterConfig::new(member(4, 4), settings());
         for peer in 1..=3 {
-            let standing = Standing {
+            let cluster_state = ClusterState {
                 share: member(peer, peer),
                 configuration: Some(without.clone()),
                 knows_you: true,
                 forgot_you: false,
                 campaign: None,
                 caught_up: (peer < 3).then_some(with.epoch()),
-                moved_on: None,
+                released: None,
                 departs: false,
                 ended: if peer == 1 { ended.clone() } else { BTreeSet::new() },
                 clock: Hlc::ZERO,
@@ -471,10 +471,10 @@ fn peers_report_the_end_of_an_unseen_member() {
                 declared: Declared::default(),
                 quiet: crate::cluster::placement::Quiet::default(),
             };
-            cluster.met(standing, 1);
+            cluster.met(cluster_state, 1);
         }
         assert_eq!(cluster.catch_up(|_| Hlc::MAX), is_notified);
-        assert_eq!(cluster.standing(&name(3), 3).ended, ended);
+        assert_eq!(cluster.cluster_state(&name(3), 3).ended, ended);
     }
 }
 
@@ -485,7 +485,7 @@ fn new_incarnation_marks_a_former_member_as_ended() {
         [member(2, 2), member(3, 9)].map(|share| ClusterConfig::new(share, settings()));
     cluster.handle_peer_config(&without, &member(1, 1), true, 1);
     assert!(!cluster.ended.contains(3));
-    cluster.met(later.standing(&name(2), 2), 1);
+    cluster.met(later.cluster_state(&name(2), 2), 1);
     assert!(cluster.ended.contains(3));
 }
 

@@ -10,7 +10,7 @@ fn after_join(replicas: Replicas) -> ClusterConfig {
     let three = founded(replicas, members(0..3));
     let (mut cluster, mut newcomer) = (first_member_of(&three), ClusterConfig::new(member(3, 3), settings()));
     newcomer.learn(&three.followed_by(members(0..4)).unwrap(), 1);
-    cluster.met(newcomer.standing(&name(0), 0), 1);
+    cluster.met(newcomer.cluster_state(&name(0), 0), 1);
     cluster
 }
 
@@ -21,10 +21,10 @@ fn given_slot(cluster: &ClusterConfig) -> u16 {
     owners.slots().find(|slot| are(owners.before(*slot), [0, 1]) && are(owners.now(*slot), [1, 3])).unwrap()
 }
 
-fn report_caught_up(cluster: &mut ClusterConfig, incarnation: u64, has_moved_on: bool, clock: u64) {
+fn report_caught_up(cluster: &mut ClusterConfig, incarnation: u64, has_released: bool, clock: u64) {
     let caught_up = cluster.configuration().map(Configuration::placed);
-    let moved_on = caught_up.filter(|_| has_moved_on);
-    let progress = ConfigProgress { caught_up, moved_on, ..cluster.progress() };
+    let released = caught_up.filter(|_| has_released);
+    let progress = ConfigProgress { caught_up, released, ..cluster.progress() };
     let are_news = [(); 2].map(|()| cluster.reported(incarnation, progress, Hlc::from_bits(clock)));
     assert_eq!(are_news, [true, false]);
 }
@@ -32,7 +32,7 @@ fn report_caught_up(cluster: &mut ClusterConfig, incarnation: u64, has_moved_on:
 /// Takes n0 through the steps of a move. Step 0 changes nothing.
 fn advance(cluster: &mut ClusterConfig, step: usize) {
     match step {
-        0 => assert_eq!(cluster.move_on(), MoveOn::NotNow),
+        0 => assert_eq!(cluster.release_slots(), SlotRelease::NotNow),
         1 => {
             (1..4).for_each(|peer| report_caught_up(cluster, peer, false, 10));
             let fetched = [10, 11].map(|time| cluster.has_fetched_from(1, |_| Hlc::from_bits(time)));
@@ -40,18 +40,18 @@ fn advance(cluster: &mut ClusterConfig, step: usize) {
             assert!(cluster.catch_up(|_| Hlc::MAX));
         }
         2 => {
-            assert_eq!(cluster.move_on(), MoveOn::ShowFirst(members(1..4)));
+            assert_eq!(cluster.release_slots(), SlotRelease::ShowFirst(members(1..4)));
             let epoch = cluster.configuration().unwrap().epoch();
             (1..4).for_each(|owner| cluster.showed(owner, epoch));
-            assert_eq!(cluster.move_on(), MoveOn::Done { keeps_copies: false });
-            assert_eq!(cluster.move_on(), MoveOn::NotNow);
+            assert_eq!(cluster.release_slots(), SlotRelease::Done { keeps_copies: false });
+            assert_eq!(cluster.release_slots(), SlotRelease::NotNow);
         }
         _ => report_caught_up(cluster, 1, true, 20),
     }
 }
 
 #[test]
-fn former_owner_serves_and_syncs_a_slot_until_it_has_moved_on() {
+fn former_owner_serves_and_syncs_a_slot_until_it_has_released_it() {
     let mut cluster = after_join(copies(2));
     let slot = given_slot(&cluster);
     for step in 0..4 {
@@ -77,7 +77,7 @@ fn progress_and_coverage_follow_the_move() {
         advance(&mut cluster, step);
         let at = if step == 0 { Hlc::MAX } else { Hlc::from_bits(10) };
         let expected =
-            OwnerProgress { was_complete: true, caught_up_at: at, has_moved_on: step == 3, informed_at: at };
+            OwnerProgress { was_complete: true, caught_up_at: at, has_released: step == 3, informed_at: at };
         assert_eq!(cluster.progress_of(1), expected);
         assert!(!cluster.progress_of(3).was_complete && cluster.progress_of(9).informed_at == Hlc::ZERO);
         assert_eq!(cluster.is_caught_up(1), step > 0);
@@ -126,7 +126,7 @@ fn owner_is_unknown_while_it_is_neither_connected_nor_down_nor_dead() {
     assert!(!cluster.has_unknown_holder(slot) && !cluster.has_lost_slots());
     assert!(cluster.has_ended(1) && !cluster.has_ended(3));
 
-    cluster.met(ClusterConfig::new(member(3, 7), settings()).standing(&name(0), 0), 1);
+    cluster.met(ClusterConfig::new(member(3, 7), settings()).cluster_state(&name(0), 0), 1);
     assert_eq!([2, 7, 8].map(|incarnation| cluster.place_of(incarnation)), [2, 3, 8]);
     assert_eq!(cluster.other_members(), [(1, true), (2, false), (3, true)]);
     assert!(cluster.has_lost_slots() && cluster.dead_members() == BTreeSet::from([1, 3]));

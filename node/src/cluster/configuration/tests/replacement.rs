@@ -143,7 +143,7 @@ async fn readmitted_member_does_not_serve_the_slots_that_it_has_handed_over() {
     let without = removed.configuration().unwrap().clone();
     assert!(!removed.is_member() && removed.fill(|_| Hlc::MAX, now));
     without.members().iter().for_each(|owner| removed.showed(owner.incarnation, without.epoch()));
-    assert!(matches!(removed.move_on(), MoveOn::Done { .. }));
+    assert!(matches!(removed.release_slots(), SlotRelease::Done { .. }));
     removed.learn(&without.followed_by(all).unwrap(), 1);
     let slots = removed.slot_state();
     assert!(slots.holds.is_all() && slots.serves.is_empty(), "{slots:?}");

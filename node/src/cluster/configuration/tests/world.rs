@@ -87,7 +87,7 @@ pub(super) struct World {
     pub(super) nodes: Vec<Node>,
     /// The `(from, to)` pairs between which all messages are dropped.
     pub(super) cut: BTreeSet<(usize, usize)>,
-    /// The nodes that never call `move_on`, and so keep using the former configuration.
+    /// The nodes that never call `release_slots`, and so keep using the former configuration.
     pub(super) lingering: BTreeSet<usize>,
     /// The loss rate: one message in `loss` is dropped. Zero disables loss.
     pub(super) loss: u32,
@@ -187,8 +187,8 @@ impl World {
     }
 
     /// Hands the slots that a node gives up over to their owners, and forwards its foreign copies.
-    fn move_on(&mut self, node: usize) {
-        if let MoveOn::ShowFirst(to_show) = self.cluster(node).move_on() {
+    fn release_slots(&mut self, node: usize) {
+        if let SlotRelease::ShowFirst(to_show) = self.cluster(node).release_slots() {
             for owner in to_show {
                 let Some(to) = self.running(owner.incarnation).filter(|to| self.are_linked(node, *to)) else {
                     continue;
@@ -307,27 +307,27 @@ impl World {
         }
     }
 
-    /// Sends the standing of `a` to `b`, and that of `b` back. Returns `false` if a message is lost or `b`
+    /// Sends the cluster state of `a` to `b`, and that of `b` back. Returns `false` if a message is lost or `b`
     /// belongs to another cluster.
     pub(super) fn exchange(&mut self, a: usize, b: usize) -> bool {
-        self.send_standing(a, b).is_some()
-            && self.send_standing(b, a).is_some_and(|outcome| outcome != ConfigOutcome::Foreign)
+        self.send_cluster_state(a, b).is_some()
+            && self.send_cluster_state(b, a).is_some_and(|outcome| outcome != ConfigOutcome::Foreign)
     }
 
-    /// Returns what `to` makes of the standing of `from`, or `None` if the message is lost.
-    fn send_standing(&mut self, from: usize, to: usize) -> Option<ConfigOutcome> {
+    /// Returns what `to` makes of the cluster state of `from`, or `None` if the message is lost.
+    fn send_cluster_state(&mut self, from: usize, to: usize) -> Option<ConfigOutcome> {
         if self.is_lost() {
             return None;
         }
-        let (standing, now_ms) = (self.standing(from, to), self.now_ms);
-        let outcome = self.cluster(to).met(standing, now_ms);
+        let (cluster_state, now_ms) = (self.cluster_state(from, to), self.now_ms);
+        let outcome = self.cluster(to).met(cluster_state, now_ms);
         self.handle_outcome(to, outcome);
         Some(outcome)
     }
 
-    pub(super) fn standing(&mut self, from: usize, to: usize) -> Standing {
+    pub(super) fn cluster_state(&mut self, from: usize, to: usize) -> ClusterState {
         let (incarnation, clock) = (self.incarnation(to).expect("it runs"), self.clock());
-        Standing { clock, ..self.cluster(from).standing(&name(to), incarnation) }
+        ClusterState { clock, ..self.cluster(from).cluster_state(&name(to), incarnation) }
     }
 
     pub(super) fn exchange_with_peers(&mut self, node: usize) {
@@ -380,7 +380,7 @@ impl World {
             self.campaign(node);
             self.catch_up(node);
             if !self.lingering.contains(&node) {
-                self.move_on(node);
+                self.release_slots(node);
             }
             // Occasionally repeat the exchange with one peer, in case an earlier message was lost.
             let peers: Vec<usize> = self.nodes[node].connected.keys().copied().collect();

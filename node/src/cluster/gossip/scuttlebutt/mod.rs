@@ -20,7 +20,6 @@ use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
     FailureDetectorConfig, NodeState, Serializable,
 };
-use parking_lot::Mutex;
 use rumour_transport::{NodeId, PeerInfo, Process};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -29,6 +28,7 @@ use self::stale::StaleIncarnations;
 use super::redis_addr::RedisAddr;
 use super::view::{Reported, Seen};
 use crate::base::counters::Counters;
+use crate::base::lock_order::Mutex;
 
 /// The failure detector's threshold: roughly the number of mean heartbeat intervals of silence after which a
 /// node counts as dead.

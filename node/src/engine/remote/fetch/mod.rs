@@ -39,7 +39,7 @@ impl Engine {
             store.disk().is_some()
                 && store.on_disk_at(store.position(key), self.inner.clock.due_ms()).is_some()
         };
-        !store.serves(key)
+        !store.slots.serves(key)
             || self.has_evicted_keys()
                 && match access {
                     Access::Read => is_on_disk(),
@@ -50,7 +50,8 @@ impl Engine {
     /// Returns whether an immediate write to the key can run without first fetching it from other owners.
     pub(crate) fn reserve(&self, key: &[u8]) -> bool {
         let store = &self.inner.store;
-        store.serves(key) && (!self.has_evicted_keys() || store.reserve(key) || !store.needs_recall(key))
+        store.slots.serves(key)
+            && (!self.has_evicted_keys() || store.reserve(key) || !store.needs_recall(key))
     }
 
     /// Returns whether the local state of a key may be incomplete even after a recall, which makes operations
@@ -100,7 +101,7 @@ impl Engine {
         let mut lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, search)).collect();
         if is_read {
             // For a plain read, an owned key that the disk did not return is a miss.
-            lacking.retain(|key| intent == Intent::ReadCollection || !self.inner.store.serves(key));
+            lacking.retain(|key| intent == Intent::ReadCollection || !self.inner.store.slots.serves(key));
             lacking.retain(|key| {
                 self.inner.read_near(key).map(|version| kept.copies.push((key.clone(), version))).is_none()
             });
@@ -150,7 +151,7 @@ impl Engine {
     pub(crate) async fn recall_existing(&self, mut keys: Vec<Bytes>) -> PinGuard {
         let kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
-        keys.retain(|key| self.inner.store.serves(key) && self.inner.store.may_be_evicted(key));
+        keys.retain(|key| self.inner.store.slots.serves(key) && self.inner.store.may_be_evicted(key));
         if !keys.is_empty() {
             let fetched = self.services().reads.fetch(keys.clone(), Wanted::Latest, Intent::Write).await;
             self.count_fetched(&keys, &fetched);
@@ -164,7 +165,7 @@ impl Engine {
             [&fetched.large, &fetched.absent, &fetched.stale].iter().any(|keys| keys.contains(key))
         };
         for key in keys.iter().filter(|key| !is_missing(key)) {
-            match (fetched.unsure.contains(key), self.inner.store.serves(key)) {
+            match (fetched.unsure.contains(key), self.inner.store.slots.serves(key)) {
                 (true, _) => counters.recalls_failed.add(1),
                 (false, true) => counters.recalled.add(1),
                 (false, false) => counters.fetched.add(1),
@@ -181,7 +182,7 @@ impl Engine {
         }
         let now_ms = self.inner.clock.due_ms();
         for key in fetched.absent.iter().chain(&fetched.stale) {
-            if intent == Intent::Write || !store.serves(key) {
+            if intent == Intent::Write || !store.slots.serves(key) {
                 store.note_absent(key, fetched.asked, now_ms);
             }
         }
@@ -249,7 +250,7 @@ impl PinGuard {
     /// # Errors
     /// [`CacheError::Unanswered`] if a reachable owner did not respond in time, or no owner is reachable.
     pub fn check(&self, key: &[u8]) -> Result<(), CacheError> {
-        let is_given_up = self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves(key));
+        let is_given_up = self.unpinned.as_ref().is_some_and(|replica| !replica.store.slots.serves(key));
         let is_cut_off = self.keys.as_ref().is_some_and(|(replica, _)| replica.is_cut_off_from(key));
         if is_given_up || is_cut_off || self.unsure.contains(key) {
             Err(CacheError::Unanswered)
@@ -270,7 +271,7 @@ impl PinGuard {
         });
         is_cut_off
             || !self.unsure.is_empty()
-            || self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves_all())
+            || self.unpinned.as_ref().is_some_and(|replica| !replica.store.slots.serves_all())
     }
 }
 

@@ -144,7 +144,7 @@ async fn key_lost_on_all_owners_starts_empty() {
 #[tokio::test(start_paused = true)]
 async fn dropping_one_guard_keeps_the_recall_result_for_another() {
     let (small, _) = pair();
-    small.store.hold(&SlotSet::none(), &SlotSet::none());
+    small.store.slots.hold(&SlotSet::none(), &SlotSet::none());
     let here = small.engine();
     let [reads, writes] = [Intent::Read, Intent::Write].map(|intent| {
         let key = Bytes::from("counted");
@@ -182,7 +182,7 @@ fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of
     let engine = owner.engine();
     engine.set_plain(b"key", "value");
     engine.delete(b"key").expect("it serves");
-    here.store.hold(&SlotSet::none(), &SlotSet::none());
+    here.store.slots.hold(&SlotSet::none(), &SlotSet::none());
     here.progress().handle_synced(ActorId::new(owner.incarnation), Hlc::MAX, &[]);
     here.progress().watermarks().collecting(Hlc::MAX);
     let _pinned = PinGuard::new(&here, vec!["key".into()]);
@@ -193,7 +193,7 @@ fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of
 #[tokio::test]
 async fn refused_update_of_a_foreign_key_does_not_blame_eviction() {
     let here = engine_at(1, 1_000_000);
-    here.store.hold(&SlotSet::none(), &SlotSet::none());
+    here.store.slots.hold(&SlotSet::none(), &SlotSet::none());
     let error = Engine::offline(here).write(b"counted", |key| key.add(1)).unwrap_err();
     assert!(!error.to_string().contains("evict"), "{error}");
 }

@@ -255,7 +255,9 @@ impl Engine {
     ) -> bool {
         let replica = &self.inner;
         let slot = slot_of(key);
-        if !replica.store.is_foreign_slot(slot) || value.len() > UNSTORED_BYTES_LIMIT || self.reads_back(key)
+        if !replica.store.slots.is_foreign_slot(slot)
+            || value.len() > UNSTORED_BYTES_LIMIT
+            || self.reads_back(key)
         {
             return false;
         }

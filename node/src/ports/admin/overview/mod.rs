@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::base::lock_order::Mutex;
 use crate::cluster::gossip::MemberState;
 use crate::engine::Engine;
 use crate::replica::report::status::{Coverage, LinkStatus, LockStatus, RoutingStatus, Status, Warning};

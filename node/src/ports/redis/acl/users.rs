@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use parking_lot::Mutex;
-
 use super::permissions::word;
 use super::users_file::parse;
 use super::{DEFAULT_USER, User};
+use crate::base::lock_order::{Mutex, rank};
 use crate::ports::redis::config::Password;
 
 pub(super) const USERS_LIMIT: usize = 10_000;
@@ -60,7 +59,7 @@ struct Shared {
     changes: AtomicU64,
     file: Option<Box<dyn UsersFile>>,
     /// The text of the file when it was last read or written. The lock is held during file access.
-    text: Mutex<String>,
+    text: Mutex<String, rank::AclText>,
 }
 
 impl std::fmt::Debug for Users {

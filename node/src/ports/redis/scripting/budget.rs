@@ -11,10 +11,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mlua::{Function, Lua, VmState};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::kill_switch::KillSwitch;
+use crate::base::lock_order::Mutex;
 use crate::ports::redis::config::ScriptLimits;
 
 /// The lowest memory limit, which leaves room for the globals of the sandbox.

@@ -6,12 +6,12 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join3};
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::port::Port;
+use crate::base::lock_order::Mutex;
 use crate::engine::Engine;
 use crate::ports::common::{self, Admission, ClientLimits, DoorTls};
 use crate::ports::redis::acl::Users;

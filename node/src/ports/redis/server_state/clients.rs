@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::base::lock_order::{Mutex, rank};
 use crate::ports::redis::acl::{DEFAULT_USER, User};
 use crate::ports::redis::protocol::Protocol;
 use crate::protocols::pubsub::BacklogGauge;
@@ -30,7 +30,7 @@ pub(crate) const IDLE_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     last_id: AtomicU64,
-    open: Mutex<BTreeMap<u64, Arc<Client>>>,
+    open: Mutex<BTreeMap<u64, Arc<Client>>, rank::RedisClients>,
 }
 
 impl Clients {
@@ -159,7 +159,7 @@ pub(crate) struct Client {
     /// How often the connection has waited since it was last idle, up to [`BUSY_WAITS`].
     waits: AtomicU8,
     unblocked: Notify,
-    details: Mutex<Details>,
+    details: Mutex<Details, rank::ClientDetails>,
 }
 
 /// How a blocked request ends without an element.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
-use parking_lot::Mutex;
-
 use super::stats::RedisStats;
+use crate::base::lock_order::Mutex;
 use crate::replica::report::status::{ExpiryStatus, MemoryStatus};
 
 /// The calls of one command.

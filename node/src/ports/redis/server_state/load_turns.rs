@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::base::lock_order::Mutex;
 use crate::engine::LoadTurn;
 
 /// The maximum number of concurrent client loads. Further clients get no token, and their results are not

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -38,6 +37,7 @@ pub(crate) use slow_log::{ENTRIES_LIMIT, SlowLog};
 pub use stats::RedisStats;
 
 use crate::base::execution_lock::ExecutionLock;
+use crate::base::lock_order::{Mutex, MutexGuard, rank};
 use crate::engine::Engine;
 use crate::ports::common::{Admission, ClientLimits};
 use crate::ports::redis::acl::{DenialLog, Users};
@@ -99,14 +99,14 @@ pub(crate) struct ServerState {
     pub(crate) load_turns: ClientLoadLeases,
     pub(crate) buffer_budget: Arc<BufferBudget>,
     /// The random generator for commands that choose at random.
-    pub(crate) rng: Mutex<SmallRng>,
+    pub(crate) rng: Mutex<SmallRng, rank::RedisRng>,
     /// The Lua interpreter, which is created for the first script.
     #[cfg(feature = "scripts")]
-    interpreter: Mutex<Option<Interpreter>>,
+    interpreter: Mutex<Option<Interpreter>, rank::Interpreter>,
     samples: Mutex<Samples>,
     slow_log: Mutex<SlowLog>,
     /// The counter values at the latest `CONFIG RESETSTAT`.
-    discounted: Mutex<Totals>,
+    discounted: Mutex<Totals, rank::RedisTotals>,
 }
 
 impl ServerState {
@@ -157,7 +157,7 @@ impl ServerState {
         &self,
         work: impl FnOnce(&mut Interpreter) -> Result<T, String>,
     ) -> Result<T, CommandError> {
-        let mut interpreter = crate::base::worker::lock(&self.interpreter);
+        let mut interpreter = self.interpreter.lock_blocking();
         let result = match &mut *interpreter {
             Some(interpreter) => work(interpreter),
             none => Interpreter::new(rand::RngExt::random(&mut *self.rng.lock()))

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Client;
 use super::slow_log::shortened;
+use crate::base::lock_order::Mutex;
 use crate::ports::redis::protocol::Args;
 use crate::protocols::pubsub::BacklogLimits;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 
+use crate::base::lock_order::{Mutex, rank};
 use crate::ports::redis::server_state::{Client, Redirect};
 use crate::replica::tracking::{Inbox, Notices, Reason, Recipient};
 
@@ -14,7 +14,7 @@ pub(super) struct Invalidations {
     own: Arc<Client>,
     pub(super) redirect: Option<Redirect>,
     /// The invalidations that wait for a [`Hold`] to end.
-    held: Mutex<Option<Inbox>>,
+    held: Mutex<Option<Inbox>, rank::HeldInvalidations>,
 }
 
 impl Invalidations {

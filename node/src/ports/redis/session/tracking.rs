@@ -208,6 +208,6 @@ pub(super) fn track_key(
     listening: &ListenerGuard,
 ) -> bool {
     listening.track(key);
-    engine.replica().store.serves(key)
+    engine.replica().store.slots.serves(key)
         || fetched_after.is_some_and(|notices| !engine.replica().tracked.has_notice_after(key, notices))
 }

@@ -49,7 +49,7 @@ impl SyncSession {
     /// Ends the session and records in the watermarks what this node has seen.
     pub(super) fn end(&mut self, replica: &Replica) -> Result<Step, &'static str> {
         let now = replica.cluster.lock().common(replica.incarnation, self.peer.get());
-        if (now.by, now.asker_moved_on) != (self.basis.common.by, self.basis.common.asker_moved_on) {
+        if (now.by, now.asker_has_released) != (self.basis.common.by, self.basis.common.asker_has_released) {
             return Err(MOVED);
         }
         let Exchange { began, mine, theirs, report, .. } = &mut self.exchange;

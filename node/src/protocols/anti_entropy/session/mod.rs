@@ -59,8 +59,8 @@ pub(crate) struct SyncSession {
 enum Phase {
     /// The next request proposes the terms, and carries this node's root digest.
     Opening {
-        /// The peer's own `answerer_moved_on`, if it has rejected the first terms.
-        peer_moved_on: Option<bool>,
+        /// The peer's own `answerer_has_released`, if it has rejected the first terms.
+        peer_has_released: Option<bool>,
     },
     /// The peer replies with its root, or with other terms.
     AwaitingRoot { comparison: Initiator, is_second_attempt: bool },
@@ -186,7 +186,7 @@ impl SyncSession {
             salt,
             scope: SyncScope::Full,
             settles: false,
-            phase: Phase::Opening { peer_moved_on: None },
+            phase: Phase::Opening { peer_has_released: None },
             basis,
             exchange: Exchange::new(node, peer, skip_young),
             asked: BTreeMap::new(),
@@ -272,7 +272,7 @@ impl SyncSession {
     fn advance(&mut self, replica: &Replica, now: Instant) -> Result<Step, &'static str> {
         debug_assert!(self.asked.is_empty() && self.exchange.waiting() == 0, "the exchange is not idle");
         match &mut self.phase {
-            &mut Phase::Opening { peer_moved_on } => Ok(self.open(replica, peer_moved_on, now)),
+            &mut Phase::Opening { peer_has_released } => Ok(self.open(replica, peer_has_released, now)),
             Phase::AwaitingRoot { .. } => Err(OUT_OF_ORDER),
             Phase::Comparing { comparison, found } => Ok(match comparison.step(&replica.store) {
                 reconcile::Step::Working => Step::Working,

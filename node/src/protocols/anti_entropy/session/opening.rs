@@ -16,25 +16,26 @@ use crate::replica::Replica;
 
 impl SyncSession {
     /// Sends the first request. It is sent a second time if the peer has different terms.
-    pub(super) fn open(&mut self, replica: &Replica, peer_moved_on: Option<bool>, now: Instant) -> Step {
+    pub(super) fn open(&mut self, replica: &Replica, peer_has_released: Option<bool>, now: Instant) -> Step {
         // Both sides collect tombstones before comparing, so that they agree on which are gone.
-        replica.collect(now);
+        replica.remover().collect(now);
         let clock = replica.clock.send_time();
-        self.basis.has_sent_table = peer_moved_on.is_some() || replica.should_send_progress(now);
+        self.basis.has_sent_table =
+            peer_has_released.is_some() || replica.remover().should_send_progress(now);
         let flushed = replica.store.flushed();
         let repeated = self
             .basis
             .has_sent_table
             .then(|| RepeatedState { flushed, owners: replica.progress().publish_table(now, clock) });
-        self.basis.given = replica.given(clock);
+        self.basis.given = replica.foreign_copies().given(clock);
         let held = replica.progress().seen_times();
         self.exchange.begin(replica, Side::new(clock, held));
         self.basis.slots = {
             let cluster = replica.cluster.lock();
             let peer = self.peer.get();
             let common = cluster.common(replica.incarnation, peer);
-            let answerer_moved_on = peer_moved_on.unwrap_or(common.answerer_moved_on);
-            self.basis.common = Common { answerer_moved_on, ..common };
+            let answerer_has_released = peer_has_released.unwrap_or(common.answerer_has_released);
+            self.basis.common = Common { answerer_has_released, ..common };
             cluster.slots_in_common(&self.basis.common, replica.incarnation, peer)
         };
         let common = self.basis.common;
@@ -50,7 +51,7 @@ impl SyncSession {
             Some(reconcile::Step::Ask(compared)) => compared.into(),
             _ => Bytes::new(),
         };
-        self.phase = Phase::AwaitingRoot { comparison, is_second_attempt: peer_moved_on.is_some() };
+        self.phase = Phase::AwaitingRoot { comparison, is_second_attempt: peer_has_released.is_some() };
         let clock = self.basis.given.min(replica.confirmed_for(self.peer));
         self.send(Request::Root, SyncRequest::Root { clock, terms, compared })
     }
@@ -62,7 +63,7 @@ impl SyncSession {
         now: Instant,
     ) -> Result<(), &'static str> {
         // Each valid reply sets the next phase, and an error ends the session.
-        let phase = std::mem::replace(&mut self.phase, Phase::Opening { peer_moved_on: None });
+        let phase = std::mem::replace(&mut self.phase, Phase::Opening { peer_has_released: None });
         let Phase::AwaitingRoot { mut comparison, is_second_attempt } = phase else {
             return Err(OUT_OF_ORDER);
         };
@@ -72,7 +73,7 @@ impl SyncSession {
                 if common.by != self.basis.common.by || is_second_attempt {
                     return Err(MOVED);
                 }
-                Phase::Opening { peer_moved_on: Some(common.answerer_moved_on) }
+                Phase::Opening { peer_has_released: Some(common.answerer_has_released) }
             }
             SyncReply::Root { clock, given, repeated, compared } => {
                 replica.follow(clock, repeated.as_ref().map_or(Stamp::ZERO, |repeated| repeated.flushed));
@@ -80,7 +81,7 @@ impl SyncSession {
                 let owners = repeated.map(|repeated| repeated.owners).unwrap_or_default();
                 if self.basis.has_received_table {
                     self.basis.ended = replica.progress().merge_table(&owners, replica.clock.send_time());
-                    replica.collect(now);
+                    replica.remover().collect(now);
                 }
                 self.exchange.theirs = Side::new(clock, owners.held);
                 self.exchange.theirs.until = given.unwrap_or(clock);

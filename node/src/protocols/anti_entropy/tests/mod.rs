@@ -318,7 +318,7 @@ fn pair_of_which_one_has_collected() -> (Arc<Replica>, Arc<Replica>) {
     let (a, b) = acquainted_pair();
     delete(&a, "k");
     run_to(&a, &b, false);
-    a.remove_dead_without_members();
+    a.remover().remove_dead_without_members();
     assert_eq!((a.store.tombstones(), b.store.tombstones()), (0, 1));
     (a, b)
 }
@@ -343,7 +343,7 @@ fn peers_write_is_fetched_whenever_the_older_tombstone_goes() {
         let mut session = SyncSession::new(b.node.clone(), actor(&b), 99, false);
         for step in 0.. {
             if step == steps {
-                a.remove_dead_without_members();
+                a.remover().remove_dead_without_members();
             }
             match session.poll(&a, Instant::now()).expect("goes on") {
                 Step::Send(number, request) => {
@@ -385,11 +385,11 @@ fn tombstones_are_collected_in_bounded_batches() {
         engine.set_plain(&key, "v");
         engine.delete(key.as_bytes()).expect("serves");
     }
-    node.collect(Instant::now());
+    node.remover().collect(Instant::now());
     assert_eq!(node.store.tombstones(), 12_000, "they are dated when they are first looked at");
     set(&node, "later", "v");
     for left in [7_000, 2_000, 0] {
-        node.collect(Instant::now());
+        node.remover().collect(Instant::now());
         assert_eq!(node.store.tombstones(), left);
     }
     assert_eq!((node.store.tombstones(), node.counters.collected.get()), (0, 12_000));
@@ -403,14 +403,14 @@ fn forced_out_delete_reaches_the_peer_and_spares_other_keys() {
         run_to(&a, &b, false);
         delete(&a, "k");
         set(&b, "fresh", "v");
-        assert_eq!((a.remove_dead_without_members(), a.store.tombstones()), (1, 0));
+        assert_eq!((a.remover().remove_dead_without_members(), a.store.tombstones()), (1, 0));
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
         let replica = b.engine();
         assert!(!replica.exists(b"k") && replica.exists(b"kept") && replica.exists(b"fresh"));
         assert_eq!(b.counters.removed_gone.get(), 1);
         assert!(a.engine().exists(b"fresh"));
-        b.remove_dead_without_members();
+        b.remover().remove_dead_without_members();
         assert_eq!(a.store.root_cell(), b.store.root_cell());
     }
 }
@@ -427,12 +427,12 @@ fn forced_out_delete_removes_an_oversized_entry() {
         run_to(&a, &b, false);
         delete(&a, "large");
         a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
-        assert_eq!(a.remove_dead_without_members(), 1);
+        assert_eq!(a.remover().remove_dead_without_members(), 1);
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
         carry(&b, &a);
         assert!(!b.engine().exists(b"large"), "begun by {}", from.node);
-        b.remove_dead_without_members();
+        b.remover().remove_dead_without_members();
         assert_eq!((b.counters.removed_gone.get(), a.store.root_cell()), (1, b.store.root_cell()));
     }
 }
@@ -444,7 +444,7 @@ fn removed_members_stay_removed_beside_the_absent_nodes_own() {
         a.engine().add_members("set", 0..3);
         run_to(&a, &b, false);
         delete(&a, "set");
-        a.remove_dead_without_members();
+        a.remover().remove_dead_without_members();
         b.engine().add_members("set", 3..5);
         a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
@@ -459,7 +459,7 @@ fn forced_out_delete_spares_a_rewritten_key() {
     let (a, b) = acquainted_pair();
     delete(&a, "k");
     set(&b, "k", "again");
-    assert_eq!(a.remove_dead_without_members(), 1);
+    assert_eq!(a.remover().remove_dead_without_members(), 1);
     run_to(&b, &a, false);
     assert_eq!(a.engine().get(b"k").as_deref(), Some(&b"again"[..]));
 }
@@ -488,12 +488,12 @@ fn removals_in_a_former_slot_get_new_tombstones_and_spare_the_owners_other_data(
     run_to(&former, &owner, false);
     delete(&former, "k");
     delete(&former, "set");
-    assert_eq!(former.remove_dead_without_members(), 2);
+    assert_eq!(former.remover().remove_dead_without_members(), 2);
     former.fanout.queue(&owner.node).outbox.lock().clear(|_| false);
     owner.engine().add_members("set", 3..4);
-    former.store.set_former(&SlotSet::all());
-    former.store.hold(&SlotSet::none(), &SlotSet::none());
-    former.release(b"kept", None);
+    former.store.slots.set_former(&SlotSet::all());
+    former.store.slots.hold(&SlotSet::none(), &SlotSet::none());
+    former.foreign_copies().release(b"kept", None);
     copy_all(&owner, &former);
     carry(&former, &owner);
     assert_eq!(entry(&owner, "set").members().map(rumour_crdt::Fields::len), Some(1));
@@ -592,7 +592,7 @@ fn handed_entry_counts_as_seen_only_after_the_next_session() {
         let (from, to) = if begun_by_holder { (&a, &b) } else { (&b, &a) };
         let report = run_to(from, to, false);
         assert_eq!(report.handed, 1);
-        assert!(report.shown, "a large key in use would keep a former owner from moving on");
+        assert!(report.shown, "a large key in use would keep a former owner from releasing its slots");
         assert!(!has_seen(&b, &large), "begun by {}", from.node);
         carry(&a, &b);
         // The entry was accepted, so the roots are equal.

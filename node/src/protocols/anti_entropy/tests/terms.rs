@@ -44,7 +44,7 @@ fn owner_tables_are_exchanged_while_a_tombstone_waits() {
     assert_eq!(tables(&a, &b), [true, true, false]);
     // Only b still has the tombstone. Node a learns that from the reply, and sends its table in the last
     // request.
-    a.remove_dead_without_members();
+    a.remover().remove_dead_without_members();
     assert_eq!(tables(&a, &b), [false, true, true]);
     assert_eq!(tables(&b, &a), [true, true, false]);
 }
@@ -76,12 +76,12 @@ fn session_aborts_if_configurations_differ() {
     assert!(session.handle_reply(&a, number, others, Instant::now()).is_err());
     // The peer may report that it has released its former slots, but only once per session.
     let (mut session, number) = begin();
-    let moved_on = terms(Common { answerer_moved_on: true, ..Common::default() });
-    assert_eq!(session.handle_reply(&a, number, moved_on.clone(), Instant::now()), Ok(()));
+    let released = terms(Common { answerer_has_released: true, ..Common::default() });
+    assert_eq!(session.handle_reply(&a, number, released.clone(), Instant::now()), Ok(()));
     let Ok((number, SyncRequest::Root { terms: Terms::Full { common, .. }, .. })) = next(&mut session, &a)
     else {
         panic!("it begins again")
     };
-    assert!(common.answerer_moved_on);
-    assert!(session.handle_reply(&a, number, moved_on, Instant::now()).is_err());
+    assert!(common.answerer_has_released);
+    assert!(session.handle_reply(&a, number, released, Instant::now()).is_err());
 }

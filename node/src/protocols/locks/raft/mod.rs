@@ -18,11 +18,11 @@ use openraft::type_config::alias::StoredMembershipOf;
 use openraft::{
     ChangeMembers, Config, EmptyNode, Precondition, Raft, RaftMetrics, ReadPolicy, Snapshot, SnapshotPolicy,
 };
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::base::lock_order::Mutex;
 use crate::cluster::lock_group::command::{Applied, Command};
 use crate::cluster::lock_group::recovery::Sealed;
 use crate::cluster::lock_group::{Image, Machine, STATE_BYTES_LIMIT, State};

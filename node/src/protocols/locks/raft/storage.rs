@@ -12,11 +12,11 @@ use openraft::type_config::alias::{
     EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
 };
 use openraft::{EntryPayload, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot};
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Types;
 use super::wire::position;
+use crate::base::lock_order::Mutex;
 use crate::cluster::lock_group::command::{Applied, FIELDS_BYTES};
 use crate::cluster::lock_group::recovery::Sealed;
 use crate::cluster::lock_group::{Image, Machine};

@@ -89,7 +89,7 @@ async fn answer(replica: &Replica, request: &ExportRequest) -> ExportReply {
     'slots: for &slot in &served {
         let now_ms = replica.clock.due_ms();
         let from = if slot == start.slot { start.hash } else { 0 };
-        let mut items = store.versions(slot, from, now_ms).peekable();
+        let mut items = store.slot_versions(slot, from, now_ms).peekable();
         if items.peek().is_some() && store.invalidations().is_unswept() {
             store.sweep_slot(usize::from(slot), now_ms);
         }
@@ -127,7 +127,7 @@ async fn answer(replica: &Replica, request: &ExportRequest) -> ExportReply {
 
 /// A joining node does not know yet what its peers have evicted, so it may mistake deltas for complete keys.
 fn serves(replica: &Replica, slot: u16) -> bool {
-    replica.store.serves_slot(usize::from(slot)) && replica.phase.state() != MemberState::Joining
+    replica.store.slots.serves_slot(usize::from(slot)) && replica.phase.state() != MemberState::Joining
 }
 
 pub(super) async fn entries_at(

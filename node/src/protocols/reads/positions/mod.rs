@@ -83,7 +83,7 @@ impl Positions {
         at: Position,
         is_connected: &dyn Fn(ActorId) -> bool,
     ) -> Option<(u64, Self)> {
-        if !replica.store.serves_slot(at.slot.into()) || replica.phase.state() == MemberState::Joining {
+        if !replica.store.slots.serves_slot(at.slot.into()) || replica.phase.state() == MemberState::Joining {
             return None;
         }
         let mut baseline = replica.store.compared.baseline(at.hash);
@@ -143,7 +143,7 @@ impl ReadService {
         let mut turn = None;
         loop {
             let compared = replica.store.compared.comparison(key.at.hash, owner);
-            if lag.is_over(compared, me, |writer| replica.merged_through(writer, key.at.slot)) {
+            if lag.is_over(compared, me, |writer| replica.remover().merged_through(writer, key.at.slot)) {
                 return Ok(());
             }
             if is_late.is_none()
@@ -168,7 +168,7 @@ impl ReadService {
         };
         let has_caught_up = self.replica.cluster.lock().has_caught_up();
         has_caught_up
-            && store.serves_slot(key.at.slot.into())
+            && store.slots.serves_slot(key.at.slot.into())
             && has_baseline()
             && self.await_positions(positions, key.at.slot, Instant::now() + REPLY_TIMEOUT).await
             && has_baseline()
@@ -202,7 +202,7 @@ impl ReadService {
     pub(crate) async fn await_positions(&self, positions: &Positions, slot: u16, deadline: Instant) -> bool {
         let replica = &self.replica;
         let began = Instant::now();
-        let merged_through = |writer| replica.merged_through(writer, slot);
+        let merged_through = |writer| replica.remover().merged_through(writer, slot);
         for (writer, time) in positions.lacking(ActorId::new(replica.incarnation), merged_through) {
             let may_deliver = |peer: &Peer| merged_through(writer) > Hlc::ZERO && !self.is_suspect(peer);
             let Some(peer) = self.peers.by_incarnation(writer.get()).filter(may_deliver) else {
@@ -210,9 +210,12 @@ impl ReadService {
             };
             let until = deadline.min(began + DELIVERY_TIMEOUT + 4 * peer.rtt());
             let mut pause = PROMPT_DELAY + peer.rtt() / 2;
-            while timeout_at(until.min(Instant::now() + pause), replica.await_merged(writer, slot, time))
-                .await
-                .is_err()
+            while timeout_at(
+                until.min(Instant::now() + pause),
+                replica.remover().await_merged(writer, slot, time),
+            )
+            .await
+            .is_err()
             {
                 if Instant::now() >= until {
                     return false;

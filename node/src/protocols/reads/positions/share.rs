@@ -76,7 +76,7 @@ impl Serve<PullRequest> for ReadService {
         let mut pinned = Pinned::new(store);
         pinned.add(&[at]);
         let check_held = || {
-            if store.serves_slot(at.slot.into()) && store.version_at(at).is_some() {
+            if store.slots.serves_slot(at.slot.into()) && store.version_at(at).is_some() {
                 Ok(())
             } else {
                 Err(unavailable("this node does not hold the key"))

@@ -181,7 +181,7 @@ impl ReadService {
             BTreeSet::from_iter(held.filter(|(_, held)| held.doubts.is_some()).map(|(key, _)| key.at));
         let is_doubtful = |key: &&ReadKey| {
             doubted.contains(&key.at)
-                || !store.serves_slot(key.at.slot.into())
+                || !store.slots.serves_slot(key.at.slot.into())
                 || store.version_at(key.at).is_none()
         };
         let mut doubtful = keys.iter().filter(is_doubtful).cloned().peekable();

@@ -79,7 +79,7 @@ impl DiskStall {
 impl ReadService {
     /// Lists the first keys of `selection` that this node stores.
     pub(super) async fn list_local(&self, selection: &KeySelection, tombstones: Tombstones) -> Listing {
-        if !self.replica.store.holds_all() {
+        if !self.replica.store.slots.holds_all() {
             self.replica.store_unstored();
         }
         let served_before = self.replica.slot_state.lock().serves.clone();
@@ -101,7 +101,7 @@ impl ReadService {
         let mut yield_at = RECORDS_PER_STEP;
         let mut now_ms = self.replica.clock.now_ms();
         while !listing.completes(&selection) {
-            store.list_step(&selection, &mut listing, now_ms);
+            store.scanner().list_step(&selection, &mut listing, now_ms);
             if listing.records >= yield_at {
                 worker::yield_between_steps().await;
                 now_ms = self.replica.clock.now_ms();

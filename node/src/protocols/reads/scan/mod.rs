@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_all};
-use parking_lot::Mutex;
 use rumour_crdt::ActorId;
 use rumour_transport::Peer;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{ListedPage, ReadService};
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::{LAG_LIMIT, REPLY_TIMEOUT, STALL_TIMEOUT};
 use crate::cluster::gossip::MemberState;
 use crate::protocols::peers::{Jobs, Rpc, actor_of};
@@ -98,7 +98,9 @@ impl ReadService {
             ScanScope::Node => true,
             // A node that owns every slot serves them even before it has caught up.
             ScanScope::Nearest => {
-                store.serves_all() && !store.has_evicted_keys() && self.replica.cluster.lock().has_caught_up()
+                store.slots.serves_all()
+                    && !store.has_evicted_keys()
+                    && self.replica.cluster.lock().has_caught_up()
             }
             ScanScope::Cluster => false,
         }

@@ -47,9 +47,9 @@ pub(super) fn acknowledge(
         tracing::warn!(refused, first = ?ack.refused.first(), "a peer refused writes whose timestamps are ahead of its clock: check both clocks");
         if queue.outbox.lock().overflowed() {
             // The log may have had no room for their retries, and sync does not deliver foreign keys.
-            retries.iter().for_each(|(key, _)| replica.keep_unsent(key));
+            retries.iter().for_each(|(key, _)| replica.foreign_copies().keep_unsent(key));
         }
-    } else if !replica.store.holds_all() {
+    } else if !replica.store.slots.holds_all() {
         release_copies(replica, peer, &frame.segments, wanted);
     }
     frame.waiters.into_iter().for_each(|waiter| waiter.notify(peer.get(), ack.progress));
@@ -60,7 +60,8 @@ pub(super) fn acknowledge(
 fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted: &BTreeSet<Bytes>) {
     let records = segments.iter().filter(|segment| segment.summary.may_release).flat_map(Segment::records);
     let keys = records.filter(|(_, record)| record.may_release()).map(|(_, record)| record.key);
-    let mut keys = Vec::from_iter(keys.filter(|key| replica.store.is_foreign(key) && !wanted.contains(*key)));
+    let mut keys =
+        Vec::from_iter(keys.filter(|key| replica.store.slots.is_foreign(key) && !wanted.contains(*key)));
     if keys.is_empty() {
         return;
     }
@@ -71,7 +72,7 @@ fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted
     }
     // Only the last of the owners' acknowledgements can release a copy.
     replica.fanout.retain_unawaited(&mut keys);
-    keys.into_iter().for_each(|key| replica.release(key, None));
+    keys.into_iter().for_each(|key| replica.foreign_copies().release(key, None));
 }
 
 /// Returns the keys of the oldest frame's refused writes, each with a time at which its stamp is no longer in the future.

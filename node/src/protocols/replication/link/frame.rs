@@ -353,7 +353,7 @@ impl<'a> Builder<'a> {
     /// Handles a logged key that has been evicted, flushed, or deleted and removed.
     fn note_absent(&self, key: &[u8]) {
         // A tombstone that was removed without the peer has never reached it, so its answer must not confirm the delete.
-        if self.may_be_lost(key) || self.replica.has_left_behind(self.peer) {
+        if self.may_be_lost(key) || self.replica.remover().has_left_behind(self.peer) {
             self.queue.outbox.lock().lost(self.link, key);
         }
     }
@@ -361,7 +361,9 @@ impl<'a> Builder<'a> {
     /// Marks a logged removal as lost if its tombstone was removed without the peer. The frame then carries the recreated
     /// key, which says nothing of the removal. `ended` returns the time of the change if it may be a removal.
     fn note_replaced(&self, key: &[u8], ended: impl FnOnce() -> Option<Hlc>) {
-        if self.replica.has_left_behind(self.peer) && ended().is_some_and(|time| time <= self.collected()) {
+        if self.replica.remover().has_left_behind(self.peer)
+            && ended().is_some_and(|time| time <= self.collected())
+        {
             self.queue.outbox.lock().lost(self.link, key);
         }
     }

@@ -51,7 +51,7 @@ impl SendLoop<'_> {
         // Sync neither keeps units together nor delivers foreign keys.
         let is_omitted = is_delivered
             && !batch.header.flags.has(Flags::UNITS)
-            && !self.answers.replica.store.is_foreign(&key)
+            && !self.answers.replica.store.slots.is_foreign(&key)
             && self.answers.queue.outbox.lock().omit_copy(self.answers.link);
         if is_omitted {
             // The frame keeps its size and so stays a batch. A log frame's header would claim that nothing is missing.

@@ -53,7 +53,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
     let queue = replica.fanout.queue(&peer.info().node);
     let mut channel = peer.open_channel().await?;
     let incarnation = peer.info().incarnation;
-    let mut link = replica.link_queue(&queue, incarnation);
+    let mut link = replica.foreign_copies().link_queue(&queue, incarnation);
     let mut large = None;
     let ended = loop {
         let (tx, rx) = channel;
@@ -95,7 +95,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
             Err(error) => break Err(error.into()),
         };
     };
-    replica.unlink_queue(&queue, link);
+    replica.remover().unlink_queue(&queue, link);
     queue.sample(Instant::now());
     // Wake any newer link, which may have found nothing to send while this link had the records in flight.
     queue.wake.notify_one();

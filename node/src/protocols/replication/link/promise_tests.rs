@@ -15,9 +15,9 @@ const KEY: &[u8] = b"key";
 fn reported<'a>(from: &'a Replica, to: &'a Replica) -> Wire<'a> {
     to.fanout.queue(&from.node);
     let (writer, wire) = (ActorId::new(from.incarnation), Wire::connect(from, to));
-    let (request, changes) = to.delivery_request(writer, true).expect("it waits");
-    let report = from.delivery_report(&to.node, ActorId::new(to.incarnation), request.clone());
-    to.handle_delivery_report(writer, request, changes, report, to.clock.send_time());
+    let (request, changes) = to.remover().delivery_request(writer, true).expect("it waits");
+    let report = from.remover().delivery_report(&to.node, ActorId::new(to.incarnation), request.clone());
+    to.remover().handle_delivery_report(writer, request, changes, report, to.clock.send_time());
     wire
 }
 
@@ -25,7 +25,7 @@ fn reported<'a>(from: &'a Replica, to: &'a Replica) -> Wire<'a> {
 fn time_does_not_pass_a_write_that_another_thread_has_buffered() {
     let [a, b] = engines();
     let (here, mut wire) = (a.engine(), reported(&a, &b));
-    let merged = || b.merged_through(ActorId::new(a.incarnation), slot_of(KEY));
+    let merged = || b.remover().merged_through(ActorId::new(a.incarnation), slot_of(KEY));
     let lock = here.execution_lock();
     let guard = lock.shared();
     here.set_plain(KEY, "buffered");
@@ -47,7 +47,7 @@ fn time_does_not_pass_a_write_that_another_thread_has_buffered() {
 fn time_does_not_pass_a_write_that_is_built_on_a_copy() {
     let [a, b] = engines();
     let (here, mut wire) = (a.engine(), reported(&a, &b));
-    let merged = || b.merged_through(ActorId::new(a.incarnation), slot_of(KEY));
+    let merged = || b.remover().merged_through(ActorId::new(a.incarnation), slot_of(KEY));
     let (_, built) = here.build(KEY, |key| key.add(1)).expect("it serves");
     let written = a.clock.latest();
     here.set_plain("later", "v");
@@ -80,7 +80,7 @@ async fn stale_records_are_delivered_without_a_repair() {
     let [a, b] = engines();
     let (here, there, mut wire) = (a.engine(), b.engine(), Wire::connect(&a, &b));
     a.clock.settle();
-    a.finish_repair(&b.node);
+    a.foreign_copies().finish_repair(&b.node);
     here.set_plain(KEY, "v");
     (0..3).for_each(|member| here.add_members("set", member..member + 1));
     tokio::time::advance(Duration::from_secs(3_600)).await;

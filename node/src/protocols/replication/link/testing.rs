@@ -30,7 +30,7 @@ pub(crate) struct Wire<'a> {
 
 impl<'a> Wire<'a> {
     pub(crate) fn connect(from: &'a Replica, to: &'a Replica) -> Self {
-        let link = from.link_queue(&from.fanout.queue(&to.node), to.incarnation);
+        let link = from.foreign_copies().link_queue(&from.fanout.queue(&to.node), to.incarnation);
         Self { from, to, link, progress: ChannelProgress::default(), pauses: 0 }
     }
 

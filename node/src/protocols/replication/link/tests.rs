@@ -30,7 +30,7 @@ fn delete_and_collect(writer: &Replica, remover: &Arc<Replica>) {
     assert_eq!(remover.engine().delete(KEY), Ok(true));
     remover.fanout.enqueue_for(&writer.node, &Bytes::from_static(KEY), None);
     carry(remover, writer);
-    assert_eq!((writer.remove_dead_without_members(), writer.store.tombstones()), (1, 0));
+    assert_eq!((writer.remover().remove_dead_without_members(), writer.store.tombstones()), (1, 0));
 }
 
 /// Returns a node and a disconnected peer for which it has queued a delta. A third node has deleted the key,
@@ -229,8 +229,8 @@ fn delete_whose_tombstone_was_removed_without_the_peer_is_not_acknowledged() {
         let queue = a.fanout.queue(&b.node);
         let link = queue.outbox.lock().connected(b.incarnation);
         queue.outbox.lock().disconnected(link);
-        a.stop_awaiting(ActorId::new(b.incarnation));
-        assert_eq!(a.remove_dead_without_members(), 1);
+        a.remover().stop_awaiting(ActorId::new(b.incarnation));
+        assert_eq!(a.remover().remove_dead_without_members(), 1);
         if new_members > 0 {
             a.engine().add_members(KEY, 2..3);
         }
@@ -458,10 +458,10 @@ fn batch_of_commands_is_logged_when_it_releases_the_lock() {
 fn frames_state_the_time_of_the_writes_that_they_complete() {
     let [a, b] = linked(engines());
     let (here, writer, mut wire) = (a.engine(), ActorId::new(a.incarnation), Wire::connect(&a, &b));
-    let (request, changes) = b.delivery_request(writer, true).expect("it waits");
-    let report = a.delivery_report(&b.node, ActorId::new(b.incarnation), request.clone());
-    b.handle_delivery_report(writer, request, changes, report, b.clock.send_time());
-    let merged = || b.merged_through(writer, slot_of(KEY));
+    let (request, changes) = b.remover().delivery_request(writer, true).expect("it waits");
+    let report = a.remover().delivery_report(&b.node, ActorId::new(b.incarnation), request.clone());
+    b.remover().handle_delivery_report(writer, request, changes, report, b.clock.send_time());
+    let merged = || b.remover().merged_through(writer, slot_of(KEY));
     here.set_plain(KEY, "v");
     let written = a.clock.latest();
     assert!(merged() < written);

@@ -116,7 +116,7 @@ fn unit_whose_delta_lacks_its_key_is_merged_only_with_the_whole_key() {
         let (received, here, there) = (attachments_at(&b), a.engine(), b.engine());
         here.add_members("set", 0..2);
         let mut wire = Wire::connect(&a, &b);
-        a.finish_repair(&b.node);
+        a.foreign_copies().finish_repair(&b.node);
         a.as_unit(|| {
             here.set_plain("value", vec![0; bytes]);
             here.add_members("set", 2..3);

@@ -117,9 +117,14 @@ impl Primaries {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tenure::{PAUSE_MS, Tenure};
+    use super::super::tenure::Tenure;
     use super::*;
     use crate::cluster::configuration::Voters;
+    use crate::replica::clock::SteadyTime;
+
+    fn at(now_ms: u64) -> SteadyTime {
+        SteadyTime { now_ms, ..SteadyTime::default() }
+    }
 
     /// Lets `from` grant a heartbeat at the time when it was sent, which is also its sequence number.
     fn grant(tenure: &mut Tenure, voters: &Voters, from: u64, sent_ms: u64) -> Option<u64> {
@@ -137,7 +142,7 @@ mod tests {
             [(1, 100), (9, 150), (2, 200), (3, 300)].map(|(from, at)| grant(&mut tenure, &voters, from, at));
         assert_eq!(ends, [None, None, Some(100 + LEASE_MS), Some(200 + LEASE_MS)]);
         let (mandate, end_ms) = (tenure.mandate(), 200 + LEASE_MS);
-        assert_eq!([end_ms - 1, end_ms].map(|now_ms| tenure.honours(mandate, now_ms)), [true, false]);
+        assert_eq!([end_ms - 1, end_ms].map(|now_ms| tenure.honours(mandate, at(now_ms))), [true, false]);
         assert_eq!(
             [end_ms - 1, end_ms, end_ms].map(|now_ms| tenure.detect_expiry(now_ms)),
             [false, true, false]
@@ -153,7 +158,7 @@ mod tests {
             grant(&mut tenure, &voters, 1, 100);
             let mandate = tenure.mandate();
             tenure.release(200, is_replicated);
-            assert_eq!(tenure.honours(mandate, 200), is_replicated);
+            assert_eq!(tenure.honours(mandate, at(200)), is_replicated);
             assert_eq!([200, 201].map(|at| grant(&mut tenure, &voters, 1, at)), [None, Some(201 + LEASE_MS)]);
         }
     }
@@ -177,10 +182,11 @@ mod tests {
     #[test]
     fn pause_ends_a_mandate_before_it_is_detected() {
         let mut tenure = Tenure::default();
-        assert!(!tenure.detect_pause(100));
-        let (mandate, paused_ms) = (tenure.mandate(), 100 + PAUSE_MS);
-        assert_eq!([paused_ms - 1, paused_ms].map(|now_ms| tenure.honours(mandate, now_ms)), [true, false]);
-        assert!(tenure.detect_pause(paused_ms) && !tenure.honours(mandate, paused_ms));
+        assert!(!tenure.handle_time(at(100)));
+        let mandate = tenure.mandate();
+        let resumed = SteadyTime { now_ms: 2_100, resumed_ms: 2_100, pause_ms: 2_000 };
+        assert_eq!([at(2_099), resumed].map(|time| tenure.honours(mandate, time)), [true, false]);
+        assert!(tenure.handle_time(resumed) && !tenure.honours(mandate, resumed));
         assert_eq!(tenure.interruptions(), 1);
     }
 }

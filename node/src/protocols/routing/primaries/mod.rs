@@ -34,6 +34,7 @@ use crate::base::partition::Partition;
 use crate::cluster::configuration::Voters;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot_set::SlotSet;
+use crate::replica::clock::SteadyTime;
 use crate::replica::report::status::routing::outgrown;
 use appointment::Appointment;
 pub(super) use candidacy::{CandidacyExtension, PrimaryCandidacy};
@@ -45,7 +46,6 @@ pub(crate) use moving::MoveError;
 use round_trips::RoundTrips;
 use syncing::CatchUp;
 pub(crate) use tenure::Mandate;
-pub(super) use tenure::PAUSE_MS;
 use tenure::Tenure;
 
 /// How long a primary may take to claim its own slots again before that counts as a handover.
@@ -209,9 +209,9 @@ impl Primaries {
     }
 
     /// Advances the steady time. Returns whether any primary may have changed.
-    pub(super) fn handle_time(&mut self, now_ms: u64) -> bool {
-        self.now_ms = self.now_ms.max(now_ms);
-        if self.tenure.detect_pause(self.now_ms) && self.is_needed {
+    pub(super) fn handle_time(&mut self, time: SteadyTime) -> bool {
+        self.now_ms = self.now_ms.max(time.now_ms);
+        if self.tenure.handle_time(time) && self.is_needed {
             tracing::warn!("this node was paused: it executes no routed command before it has synced");
             self.handle_pause();
         }
@@ -407,9 +407,9 @@ impl Primaries {
     }
 
     /// Returns whether a write may be answered, if it was executed under `mandate` and `holders` have acknowledged it.
-    pub(super) fn may_answer(&self, mandate: Mandate, holders: &[u64], now_ms: u64) -> bool {
+    pub(super) fn may_answer(&self, mandate: Mandate, holders: &[u64], time: SteadyTime) -> bool {
         let holds = |voter| voter == self.incarnation || holders.contains(&voter);
-        self.tenure.honours(mandate, now_ms) && (!self.needs_majority || self.voters.is_majority(holds))
+        self.tenure.honours(mandate, time) && (!self.needs_majority || self.voters.is_majority(holds))
     }
 
     pub(super) fn is_needed(&self) -> bool {

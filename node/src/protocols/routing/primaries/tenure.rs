@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use super::grants::{GRANT_MS, Heartbeat};
 use crate::cluster::configuration::Voters;
 use crate::cluster::placement::RingEpoch;
+use crate::replica::clock::SteadyTime;
 
-/// The gap between two readings of the clock after which the members may have replaced this node.
-pub(crate) const PAUSE_MS: u64 = 2_000;
 /// How long a primary executes commands after it has sent a heartbeat that a majority grants.
 pub(super) const LEASE_MS: u64 = 2_000;
 
@@ -22,8 +21,8 @@ pub(crate) struct Mandate(u64);
 /// All times are steady times, which also advance while the machine is suspended.
 #[derive(Debug, Default)]
 pub(crate) struct Tenure {
-    /// The latest time at which the process was running.
-    pulse_ms: Option<u64>,
+    /// The end of the latest pause that was handled.
+    resumed_ms: Option<u64>,
     interruptions: u64,
     /// The end of the lease. An expired lease stays until it is released, and cannot be renewed.
     lease_end_ms: Option<u64>,
@@ -38,10 +37,10 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// Records that the process is running. Returns whether it was paused before.
-    pub(super) fn detect_pause(&mut self, now_ms: u64) -> bool {
-        let was_paused = self.is_paused(now_ms);
-        self.pulse_ms = Some(now_ms);
+    /// Returns whether the clock reports a new pause.
+    pub(super) fn handle_time(&mut self, time: SteadyTime) -> bool {
+        let was_paused = self.is_paused(time);
+        self.resumed_ms = self.resumed_ms.max(Some(time.resumed_ms));
         self.interruptions += u64::from(was_paused);
         was_paused
     }
@@ -105,14 +104,14 @@ impl Tenure {
     }
 
     /// Returns whether nothing has interrupted this node since it issued `mandate`, even if no timer has fired yet.
-    pub(crate) fn honours(&self, mandate: Mandate, now_ms: u64) -> bool {
+    pub(crate) fn honours(&self, mandate: Mandate, time: SteadyTime) -> bool {
         mandate == self.mandate()
-            && !self.is_paused(now_ms)
-            && self.lease_end_ms.is_none_or(|end_ms| now_ms < end_ms)
+            && !self.is_paused(time)
+            && self.lease_end_ms.is_none_or(|end_ms| time.now_ms < end_ms)
     }
 
-    fn is_paused(&self, now_ms: u64) -> bool {
-        self.pulse_ms.is_some_and(|pulse_ms| now_ms >= pulse_ms + PAUSE_MS)
+    fn is_paused(&self, time: SteadyTime) -> bool {
+        self.resumed_ms.is_some_and(|handled_ms| time.resumed_ms > handled_ms)
     }
 
     /// Returns the latest time from which more than half of `voters` have granted a heartbeat.

@@ -3,9 +3,10 @@
 //! A job holds a *lane* until its outcome is known, and an owner keeps only the latest receipt of each lane. Owners
 //! therefore keep as many receipts as there were jobs in flight, however many connections have sent them.
 
-use parking_lot::Mutex;
 use rumour_crdt::Hlc;
 use serde::{Deserialize, Serialize};
+
+use crate::base::lock_order::Mutex;
 
 /// Identifies one attempt to have a job executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

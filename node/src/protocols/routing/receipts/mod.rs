@@ -8,7 +8,6 @@ mod table;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rumour_crdt::Hlc;
 use rumour_transport::{NodeId, PeerInfo, RequestRefused, codec};
 use serde::{Deserialize, Serialize};
@@ -19,6 +18,7 @@ pub(crate) use self::lanes::{JobId, LaneGuard};
 use self::table::{PassedReceipts, ReceiptTable, Takeover};
 pub(crate) use self::table::{Receipt, ReceiptQuery};
 use super::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutingService};
+use crate::base::lock_order::Mutex;
 use crate::base::timeouts::SILENCE_LIMIT;
 use crate::cluster::slot_set::SlotSet;
 use crate::protocols::anti_entropy::Thoroughness;

@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use rumour_crdt::Stamp;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{RoutingService, poll_until};
+use crate::base::lock_order::{Mutex, MutexGuard, rank};
 use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::timeouts::STALL_TIMEOUT;
@@ -55,8 +55,7 @@ pub(super) struct Reigns {
     lease: AtomicU64,
     /// The value of `lease` under which a majority has entered this node's reign, or zero.
     reigning_lease: AtomicU64,
-    /// Only the fences may be locked under this lock.
-    circle: Mutex<Circle>,
+    circle: Mutex<Circle, rank::Reign>,
     /// Held during a rollback, a succession of this node, and the decision about a peer.
     turn: tokio::sync::Mutex<()>,
     successions: Jobs<()>,
@@ -137,7 +136,7 @@ fn incarnations_of(peers: &[Peer]) -> Vec<u64> {
 
 impl RoutingService {
     /// Waits until this node may exchange data with a peer, and rolls back first if the peer is in a later reign.
-    /// Standings must wait for this, because they open a connection to all other requests.
+    /// Cluster states must wait for this, because they open a connection to all other requests.
     pub(crate) async fn admit(&self, peer: &Peer, others: &dyn ReignScoped) -> Result<(), PeerError> {
         if !self.reigns.is_enabled.load(SeqCst) {
             return Ok(());
@@ -255,7 +254,7 @@ impl RoutingService {
         let replica = &self.peers.replica;
         !replica.is_lite()
             && replica.phase.state() != MemberState::Joining
-            && replica.store.serves_all()
+            && replica.store.slots.serves_all()
             && replica.cluster.lock().configuration().is_some()
     }
 

@@ -24,7 +24,9 @@ use crate::cluster::slot_set::SlotSet;
 use crate::protocols::forwarding::{INLINE_BYTES_LIMIT, Payload};
 use crate::protocols::peers::{PeerError, Rpc, Serve, VERSION_5, unavailable};
 use crate::replica::Rollback;
-use crate::replica::store::{Copies, Found, Store, VersionItem, WriteOrigins as _};
+use crate::replica::store::{
+    Copies, Found, Store, VersionItem, WriteOrigins as _, compare_versions, version_page,
+};
 
 const VERSIONS_LIMIT: usize = 32_768;
 const POSITIONS_LIMIT: usize = 8_192;
@@ -86,13 +88,8 @@ fn digests_of(store: &Store) -> BTreeMap<u16, u64> {
     occupied.map(|(slot, cell)| (slot, cell.fingerprint(0))).collect()
 }
 
-/// Returns the versions in `slots` in order, starting at `from`.
-fn versions_from(store: &Store, slots: &SlotSet, from: Position) -> impl Iterator<Item = VersionItem> {
-    let listed = (from.slot..SLOTS as u16).filter(move |slot| slots.contains(*slot));
-    listed.flat_map(move |slot| store.versions(slot, if slot == from.slot { from.hash } else { 0 }, 0))
-}
-
 /// The positions of one page at which this node and its source differ, in order.
+#[derive(Default)]
 struct Differences {
     /// The source lacks this node's version.
     ours: VecDeque<Position>,
@@ -107,12 +104,15 @@ fn compare_page(
     theirs: &[VersionItem],
     next: Option<Position>,
 ) -> Differences {
-    let ours = versions_from(store, &request.slots, request.from);
-    let ours = Vec::from_iter(ours.take_while(|item| next.is_none_or(|next| item.at < next)));
-    let only_in = |own: &[VersionItem], other: &[VersionItem]| {
-        Vec::from_iter(own.iter().filter(|item| other.binary_search(item).is_err()).map(|item| item.at))
-    };
-    Differences { ours: only_in(&ours, theirs).into(), theirs: only_in(theirs, &ours) }
+    let listings: [&mut dyn Iterator<Item = _>; 2] =
+        [&mut store.versions(request.slots.iter(), request.from, 0), &mut theirs.iter().copied()];
+    let mut differences = Differences::default();
+    for (at, versions) in compare_versions(listings, next).filter(|(_, versions)| versions[0] != versions[1])
+    {
+        differences.ours.extend(versions[0].map(|_| at));
+        differences.theirs.extend(versions[1].map(|_| at));
+    }
+    differences
 }
 
 /// Encodes the entries at the first few positions. Also returns the number of those positions.
@@ -264,7 +264,7 @@ impl RoutingService {
             view: _,
             reigns: _,
             availability: _,
-            disruptions: _,
+            first_election: _,
             links: _,
             majority_round_trip_us: _,
             is_active: _,
@@ -323,9 +323,7 @@ impl Serve<ReignVersions> for RoutingService {
         request: ReignVersions,
     ) -> Result<(Vec<VersionItem>, Option<Position>), RequestRefused> {
         self.read_in_reign(request.reign, |store| {
-            let mut versions = versions_from(store, &request.slots, request.from);
-            let page = Vec::from_iter(versions.by_ref().take(VERSIONS_LIMIT));
-            (page, versions.next().map(|item| item.at))
+            version_page(store.versions(request.slots.iter(), request.from, 0), VERSIONS_LIMIT)
         })
     }
 }

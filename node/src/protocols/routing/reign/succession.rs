@@ -46,7 +46,7 @@ pub(crate) struct SealedData {
 impl Rpc for Seal {
     const KIND: u8 = 201;
     const SINCE: u16 = VERSION_5;
-    // The receiver checks that it has admitted the sender, whose standing may still be under way.
+    // The receiver checks that it has admitted the sender, whose cluster state may still be under way.
     const MEMBERS_ONLY: bool = false;
     type Reply = SealedData;
 }
@@ -115,7 +115,7 @@ impl RoutingService {
         let may_begin = self.reigns.begins_reigns
             && state.primaries.leads().is_all()
             && tenure.has_lease()
-            && tenure.honours(tenure.mandate(), self.peers.replica.clock.steady_ms());
+            && tenure.honours(tenure.mandate(), self.peers.replica.clock.steady_time());
         may_begin.then(|| self.reigns.lease.load(SeqCst))
     }
 

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
 use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
@@ -23,10 +22,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::ack_tracker::AckTracker;
 use super::peer::{Behind, LinkStep, Outbox, Priority, SendWindow};
 use super::routing::Routing;
+use crate::base::lock_order::{Mutex, RwLock, rank};
 pub(crate) use backlog::HolderReach;
 
 use crate::base::counters::Counters;
-use crate::base::lock_order::{self, Ranked, RankedMutex};
 use crate::cluster::configuration::Routes;
 use crate::cluster::slot::slot_of;
 
@@ -37,7 +36,7 @@ const REPLACED_KEYS: usize = 1024;
 
 /// Distributes each local write to the outbox of every other node that holds the key.
 pub(crate) struct Fanout {
-    queues: RwLock<PeerQueues>,
+    queues: RwLock<PeerQueues, rank::PeerQueues>,
     /// Copies of facts about `queues`, which every write needs.
     has_peers: AtomicBool,
     is_alone: AtomicBool,
@@ -48,7 +47,7 @@ pub(crate) struct Fanout {
     /// The bits of the time of the latest write that was logged without being stored, or zero.
     latest_unstored: AtomicU64,
     /// Held while such writes move from the logs into the store.
-    storing: Mutex<()>,
+    storing: Mutex<(), rank::Storing>,
     keys_limit: usize,
     whole_entry_bytes: usize,
     counters: Arc<Counters>,
@@ -70,7 +69,7 @@ struct PeerQueues {
 
 /// One peer's outbox with the signal for its link.
 pub(crate) struct PeerQueue {
-    pub(crate) outbox: RankedMutex<Outbox>,
+    pub(crate) outbox: Mutex<Outbox, rank::Outbox>,
     pub(crate) wake: Notify,
     /// Distinguishes the queue from the node's others.
     number: u32,
@@ -417,7 +416,7 @@ impl PeerQueues {
     fn add(&mut self, peer: &NodeId, keys_limit: usize) -> Arc<PeerQueue> {
         let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {
             self.created += 1;
-            let outbox = RankedMutex::new(Outbox::new(keys_limit));
+            let outbox = Mutex::new(Outbox::new(keys_limit));
             let delay_us = AtomicU32::new(u32::MAX);
             let transit_from = AtomicU64::new(0);
             Arc::new(PeerQueue {
@@ -463,10 +462,6 @@ impl PeerQueues {
             Some(routing) => routing.of(slot_of(key)).for_each(|(queue, is_owners)| visit(queue, is_owners)),
         }
     }
-}
-
-impl Ranked for Outbox {
-    const RANK: lock_order::Rank = lock_order::Rank::Outbox;
 }
 
 #[cfg(test)]

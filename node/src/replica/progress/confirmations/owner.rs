@@ -110,7 +110,7 @@ impl Owner {
     /// Whether it owns a slot or still hands it over.
     pub(super) fn holds(&self, slot: u16) -> bool {
         self.slots.as_ref().is_none_or(|slots| {
-            slots.owned.contains(slot) || !self.progress.has_moved_on && slots.former.contains(slot)
+            slots.owned.contains(slot) || !self.progress.has_released && slots.former.contains(slot)
         })
     }
 
@@ -213,15 +213,15 @@ mod tests {
         let slots = OwnerSlots { owned: SlotSet::from_iter([1, 2]), former: SlotSet::from_iter([1, 3]) };
         let mut owner = Owner { slots: Some(slots), ..Owner::new(at(100), at(50)) };
         let progress = &mut owner.progress;
-        (progress.was_complete, progress.caught_up_at, progress.has_moved_on) = (true, at(200), false);
+        (progress.was_complete, progress.caught_up_at, progress.has_released) = (true, at(200), false);
         owner
     }
 
     #[test]
-    fn owner_holds_a_lost_slot_until_it_has_moved_on() {
+    fn owner_holds_a_lost_slot_until_it_has_released_it() {
         let mut owner = moving();
         assert_eq!([1, 2, 3, 4].map(|slot| owner.holds(slot)), [true, true, true, false]);
-        owner.progress.has_moved_on = true;
+        owner.progress.has_released = true;
         assert_eq!([1, 2, 3, 4].map(|slot| owner.holds(slot)), [true, true, false, false]);
     }
 

@@ -8,7 +8,7 @@ use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
 use super::Watermarks;
-use crate::base::lock_order::RankedMutex;
+use crate::base::lock_order::{Mutex, rank};
 
 /// Minimum interval between two watermarks that wait to be published.
 const PUBLISH_STEP: Duration = Duration::from_secs(2);
@@ -16,14 +16,14 @@ const PUBLISH_STEP: Duration = Duration::from_secs(2);
 /// A guard that delays tombstone collection during a slow transfer or operation, because the data that it
 /// delivers may be deleted in the meantime.
 pub(crate) struct Transfer {
-    watermarks: Arc<RankedMutex<Watermarks>>,
+    watermarks: Arc<Mutex<Watermarks, rank::Watermarks>>,
     began: Instant,
     delivers: bool,
 }
 
 impl Transfer {
     pub(in crate::replica::progress) fn begin(
-        watermarks: &Arc<RankedMutex<Watermarks>>,
+        watermarks: &Arc<Mutex<Watermarks, rank::Watermarks>>,
         began: Instant,
     ) -> Self {
         let mut locked = watermarks.lock();
@@ -34,7 +34,7 @@ impl Transfer {
 
     /// Begins a sweep of invalidated values, which holds back the agreed time but not the removal of tombstones.
     pub(in crate::replica::progress) fn begin_sweep(
-        watermarks: &Arc<RankedMutex<Watermarks>>,
+        watermarks: &Arc<Mutex<Watermarks, rank::Watermarks>>,
         began: Instant,
     ) -> Self {
         watermarks.lock().transfer_began(began);

@@ -25,7 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::base::lite::is_lite;
-use crate::base::lock_order::{Rank, Ranked};
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
@@ -471,10 +470,6 @@ impl Watermarks {
 pub(crate) fn later(time: Hlc, by: Duration) -> Hlc {
     let by_ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
     Hlc::from_parts(time.millis().saturating_add(by_ms), time.counter())
-}
-
-impl Ranked for Watermarks {
-    const RANK: Rank = Rank::Watermarks;
 }
 
 #[cfg(test)]

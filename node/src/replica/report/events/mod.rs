@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt};
-use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use serde::{Serialize, Serializer};
 use tokio::sync::broadcast;
 use tokio_util::sync::ReusableBoxFuture;
 
+use crate::base::lock_order::Mutex;
 use crate::cluster::configuration::BlockReason;
 pub use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::gossip::MemberState;
@@ -247,17 +247,31 @@ impl Serialize for RememberedEvent {
     }
 }
 
-/// The most recent events, oldest first.
-#[derive(Debug, Default)]
-pub(crate) struct EventLog(Mutex<VecDeque<RememberedEvent>>);
+/// Sends events to their subscribers, and remembers the most recent ones.
+#[derive(Debug)]
+pub(crate) struct EventLog {
+    /// Oldest first.
+    recent: Mutex<VecDeque<RememberedEvent>>,
+    subscribers: broadcast::Sender<Event>,
+}
 
 impl EventLog {
+    pub(crate) fn new(subscribers: broadcast::Sender<Event>) -> Self {
+        Self { recent: Mutex::default(), subscribers }
+    }
+
+    pub(crate) fn emit(&self, at_ms: u64, event: Event) {
+        self.remember(at_ms, event.clone());
+        // There may be no subscribers.
+        let _ = self.subscribers.send(event);
+    }
+
     /// Records an event, unless it is a frequent progress report.
-    pub(crate) fn note(&self, at_ms: u64, event: Event) {
+    fn remember(&self, at_ms: u64, event: Event) {
         if matches!(event, Event::Rebalancing { .. }) {
             return;
         }
-        let mut log = self.0.lock();
+        let mut log = self.recent.lock();
         log.push_back(RememberedEvent { at_ms, event });
         if log.len() > REMEMBERED_LIMIT {
             log.pop_front();
@@ -265,7 +279,7 @@ impl EventLog {
     }
 
     pub(crate) fn read(&self) -> Vec<RememberedEvent> {
-        self.0.lock().iter().cloned().collect()
+        self.recent.lock().iter().cloned().collect()
     }
 }
 

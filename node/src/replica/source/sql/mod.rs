@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use sqlx::sqlite::SqliteConnectOptions;
 use tokio::time::{Instant, timeout};
 
@@ -17,6 +16,7 @@ use self::failure::Failure;
 use self::layout::{Layout, Names};
 use super::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
 use crate::base::counters::Counter;
+use crate::base::lock_order::Mutex;
 
 mod batches;
 mod database;

@@ -7,9 +7,9 @@
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
+use super::Remover;
 use super::State;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::Replica;
 use crate::replica::progress::Transfer;
 use crate::replica::progress::evidence::DirectAccess;
 
@@ -30,25 +30,28 @@ impl State {
     }
 }
 
-impl Replica {
+impl Remover<'_> {
     /// Handles slots that this node is about to give up. A store that evicts every key records debts instead.
     pub(in crate::replica::state) fn keep_former_slots(&self, given_up: &SlotSet) {
         let may_lack_removals = {
-            let watermarks = self.progress().watermarks();
+            let watermarks = self.replica.progress().watermarks();
             watermarks.forced() > watermarks.agreed()
         };
-        if may_lack_removals && !given_up.is_empty() && !self.store.evicts_any() {
+        if may_lack_removals && !given_up.is_empty() && !self.replica.store.evicts_any() {
             let former = &mut self.removals.state.lock().former;
             let slots = former.iter().fold(given_up.clone(), |slots, former| &slots | &former.slots);
-            self.store.set_former(&slots);
-            *former = Some(FormerSlots { slots, hold: Some(self.progress().begin_transfer(Instant::now())) });
+            self.replica.store.slots.set_former(&slots);
+            *former = Some(FormerSlots {
+                slots,
+                hold: Some(self.replica.progress().begin_transfer(Instant::now())),
+            });
         }
     }
 
     /// If there are former slots, returns a guard to hold while they are compared.
     pub(crate) fn hold_for_former_slots(&self) -> Option<Transfer> {
         let hold = self.removals.state.lock().former.as_mut()?.hold.take();
-        Some(hold.unwrap_or_else(|| self.progress().begin_transfer(Instant::now())))
+        Some(hold.unwrap_or_else(|| self.replica.progress().begin_transfer(Instant::now())))
     }
 
     /// Returns a connected owner, and some former slots for which it has every acknowledged write.
@@ -56,7 +59,7 @@ impl Replica {
         // The sessions that have filled a slot again have also compared it.
         self.release_former_slots(SlotSet::clone);
         let former = self.removals.state.lock().former.as_ref()?.slots.clone();
-        let cluster = self.cluster.lock();
+        let cluster = self.replica.cluster.lock();
         let mut owner = None;
         let is_its = |slot: &u16| {
             let (sources, counting) = cluster.sources(*slot);
@@ -73,7 +76,7 @@ impl Replica {
 
     /// Releases the keys of the former slots that `select` returns. Its argument is the slots that this node serves.
     pub(crate) fn release_former_slots(&self, select: impl FnOnce(&SlotSet) -> SlotSet) {
-        let slot_state = self.slot_state.lock();
+        let slot_state = self.replica.slot_state.lock();
         let released = {
             let state = &mut *self.removals.state.lock();
             let Some(former) = &mut state.former else { return };
@@ -82,11 +85,11 @@ impl Replica {
             former.slots.clone_from(&left);
             state.former.take_if(|_| left.is_empty());
             // A released key must not count as removed, so its merged writes go first.
-            self.progress().merged().retain(&state.covered_slots());
-            self.store.set_former(&left);
+            self.replica.progress().merged().retain(&state.covered_slots());
+            self.replica.store.slots.set_former(&left);
             released
         };
-        self.counters.former_slots_compared.add(released.len() as u64);
-        self.departing.lock().note_shown(&(&released & &!&slot_state.holds));
+        self.replica.counters.former_slots_compared.add(released.len() as u64);
+        self.replica.departing.lock().note_shown(&(&released & &!&slot_state.holds));
     }
 }

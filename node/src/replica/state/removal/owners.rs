@@ -110,7 +110,7 @@ impl Replica {
 
         let has_outage = self.has_outage();
         let has_joined = !self.cluster.lock().is_joining();
-        let is_joining = !has_joined || self.awaits_purges.load(SeqCst);
+        let is_joining = !has_joined || self.phase.awaits_purges.load(SeqCst);
         if is_joining {
             self.fanout.confirm_from_start(|| self.clock.is_pristine());
         }
@@ -179,14 +179,14 @@ impl Replica {
         let is_moving = is_any_alive && (filling.is_active || is_joining) || confirmations.is_any_moving();
         // In an outage, the debts would only come later, and purge a node that has already become ready.
         if has_outage && is_joining {
-            self.store.cancel_move_grace();
+            self.store.move_protection().cancel_move_grace();
         }
-        self.store.follow_move(is_moving && !has_outage, &filling.gained, clock);
+        self.store.move_protection().follow_move(is_moving && !has_outage, &filling.gained, clock);
 
         let shares_keys =
             |owner: &&OwnerView| owner.is_connected && !is_lite(owner.actor.get()) && !self.is_lite();
         let compared = Vec::from_iter(owners.iter().filter(shares_keys).map(|owner| owner.actor));
-        self.store.track_compared_owners(&compared, is_moving, Instant::now());
+        self.store.comparisons().track_compared_owners(&compared, is_moving, Instant::now());
     }
 
     /// Returns whether a member is down without a graceful stop. A node that started after such a stop knows of

@@ -7,10 +7,10 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
+use super::Remover;
 use super::State;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::Replica;
 use crate::replica::progress::evidence::DirectAccess;
 use crate::replica::progress::{DeliveryReport, DeliveryRequest, Mark, later};
 
@@ -43,16 +43,18 @@ impl WriterReport {
     }
 }
 
-impl Replica {
+impl Remover<'_> {
     /// Advances this node's own mark and offers it to the peers' queues.
     pub(super) fn settle_mark(&self, state: &mut State) -> Mark {
         // In this order, a transfer that has minted a stamp before the mark has also begun before it.
-        let clock = self.clock.send_time();
-        let minted = self.clock.minted();
+        let clock = self.replica.clock.send_time();
+        let minted = self.replica.clock.minted();
         let now = Instant::now();
-        let oldest_transfer = || self.progress().watermarks().oldest_transfer();
-        let mark = state.marks.settle(now, clock, minted, self.store.open_writes(), oldest_transfer);
-        self.fanout.advance_marks(mark, || (self.clock.minted(), self.clock.latest()));
+        let oldest_transfer = || self.replica.progress().watermarks().oldest_transfer();
+        let mark = state.marks.settle(now, clock, minted, self.replica.store.open_writes(), oldest_transfer);
+        self.replica
+            .fanout
+            .advance_marks(mark, || (self.replica.clock.minted(), self.replica.clock.latest()));
         mark
     }
 
@@ -67,10 +69,10 @@ impl Replica {
         let left_behind = state.unawaited.clone();
         let changes = state.coverage.changes;
         let report = state.reports.get(&writer);
-        let received = self.progress().owners().confirmations.received_at(writer);
+        let received = self.replica.progress().owners().confirmations.received_at(writer);
         let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
-        let assigned = self.progress().owners().confirmations.assigned_at();
-        let latest = self.clock.latest();
+        let assigned = self.replica.progress().owners().confirmations.assigned_at();
+        let latest = self.replica.clock.latest();
         let has_followed_up = |report: &WriterReport, changed: Hlc| {
             let follow_up = later(changed, FOLLOW_UP_AFTER);
             latest < follow_up || follow_up <= report.arrived
@@ -79,14 +81,15 @@ impl Replica {
             report.knows == left_behind
                 && report.changes == changes
                 && has_followed_up(report, state.coverage.changed)
-                && (self.store.holds_all() || has_followed_up(report, assigned))
+                && (self.replica.store.slots.holds_all() || has_followed_up(report, assigned))
                 && received <= report.delivered.at
                 && framed <= report.runs.0
         };
         let runs_version = report.map_or(0, |report| report.runs.0);
-        let clock = self.clock.send_time();
+        let clock = self.replica.clock.send_time();
         let is_pressed = state.is_pressed;
-        let holds_any = |slots: &SlotSet| slots.iter().any(|slot| !self.store.is_foreign_slot(slot));
+        let holds_any =
+            |slots: &SlotSet| slots.iter().any(|slot| !self.replica.store.slots.is_foreign_slot(slot));
         let is_overfull = state.overfull.is_some()
             && report.and_then(|report| report.copied.as_ref()).is_some_and(holds_any);
         (is_waiting || !report.is_some_and(is_current)).then_some((
@@ -110,31 +113,33 @@ impl Replica {
         }
         if request.is_pressed && state.peer_pressed.replace(Instant::now()).is_none() {
             self.removals.is_peer_pressed.store(true, Relaxed);
-            self.drop_copies_kept_for_absent();
+            self.replica.foreign_copies().drop_copies_kept_for_absent();
         }
         if request.is_overfull {
-            self.drop_copies_owned_by(asker.get());
+            self.replica.foreign_copies().drop_copies_owned_by(asker.get());
         }
         let settled = self.settle_mark(state);
         let [by_connected, by_all] =
-            [false, true].map(|counts_absent| self.fanout.released_until(counts_absent));
-        let keeps_copies =
-            by_all < by_connected && !self.is_removing_without_absent() && self.count_foreign_copies() > 0;
+            [false, true].map(|counts_absent| self.replica.fanout.released_until(counts_absent));
+        let keeps_copies = by_all < by_connected
+            && !self.is_removing_without_absent()
+            && self.replica.count_foreign_copies() > 0;
         let released = if keeps_copies { by_all } else { by_connected };
         let copied = self.copied_slots(state.own_copied.as_ref(), released > by_all);
         state.own_copied.clone_from(&copied);
         if released > by_all {
             // A change of the links lets copies go without an acknowledgement, and this report counts them as gone.
-            let links = self.fanout.link_states();
+            let links = self.replica.fanout.link_states();
             if std::mem::replace(&mut state.links, links) != state.links {
-                self.drop_copies_kept_for_absent();
+                self.replica.foreign_copies().drop_copies_kept_for_absent();
             }
         }
-        let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
-        let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
-        let confirmed = self.progress().own_report();
-        let minted = self.clock.minted();
-        let clock = self.clock.send_time();
+        let (delivered, runs) = self.replica.fanout.delivered(node, asker.get(), request.runs_version);
+        let overflows =
+            if self.replica.store.slots.holds_all() { Vec::new() } else { self.replica.fanout.overflows() };
+        let confirmed = self.replica.progress().own_report();
+        let minted = self.replica.clock.minted();
+        let clock = self.replica.clock.send_time();
         debug_assert!(delivered <= settled, "a peer can acknowledge only marks that have settled");
         debug_assert!(settled.seq <= minted, "a mark covers only writes that were made");
         DeliveryReport { clock, minted, settled, delivered, released, copied, runs, confirmed, overflows }
@@ -143,17 +148,17 @@ impl Replica {
     /// Returns the slots with live foreign copies that outlast a report. `skips_absent` says whether its time of release
     /// disregards disconnected owners.
     fn copied_slots(&self, reported: Option<&SlotSet>, skips_absent: bool) -> Option<SlotSet> {
-        let may_add = skips_absent && self.fanout.may_lack_majority();
+        let may_add = skips_absent && self.replica.fanout.may_lack_majority();
         if reported.is_none() && !may_add {
             return None;
         }
-        self.store_unstored();
+        self.replica.store_unstored();
         // A slot stays listed until its copies are gone, because new owners' queues do not show how old these are.
         let is_listed = |slot: &u16| {
             reported.is_some_and(|reported| reported.contains(*slot))
-                || may_add && !self.fanout.reaches_majority(*slot)
+                || may_add && !self.replica.fanout.reaches_majority(*slot)
         };
-        let copied: SlotSet = self.store.live_foreign_slots().into_iter().filter(is_listed).collect();
+        let copied: SlotSet = self.replica.store.live_foreign_slots().into_iter().filter(is_listed).collect();
         (!copied.is_empty()).then_some(copied)
     }
 
@@ -168,7 +173,7 @@ impl Replica {
     ) {
         let State { coverage, reports, overflows, .. } = &mut *self.removals.state.lock();
         {
-            let confirmations = &mut self.progress().owners().confirmations;
+            let confirmations = &mut self.replica.progress().owners().confirmations;
             for (owner, at) in answer.overflows.into_iter().take(MEMBERS_LIMIT) {
                 let known = overflows.entry(owner).or_default();
                 if std::mem::replace(known, at.max(*known)) < at {
@@ -193,7 +198,7 @@ impl Replica {
             coverage.note_minted(writer, answer.minted);
         }
         for layer in coverage.delivered(writer, &report.runs.1, report.delivered.seq) {
-            self.progress().merged().add(layer, clock);
+            self.replica.progress().merged().add(layer, clock);
         }
         self.removals.merged_more.notify_waiters();
     }

@@ -7,13 +7,13 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
+use super::Remover;
 use super::State;
 use super::floor::Reached;
 use crate::base::consistency::Consistency;
 use crate::base::fault_points::Limit;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::Replica;
 use crate::replica::progress::evidence::DirectAccess;
 use crate::replica::progress::later;
 use crate::replica::store::{Collected, CollectionRule, Pressure};
@@ -94,7 +94,7 @@ impl State {
     }
 }
 
-impl Replica {
+impl Remover<'_> {
     /// Starts a round, and retires the invalidations that may go. The confirmations must be up to date.
     pub(crate) fn begin_round(
         &self,
@@ -105,7 +105,7 @@ impl Replica {
         let state = &mut *self.removals.state.lock();
         let (owners, accept_loss_after) = self.track_absences(state, members);
         let agreed = self.cover(state, &owners, now);
-        let clock = self.clock.send_time();
+        let clock = self.replica.clock.send_time();
         let urgency = self.assess_urgency(state, tombstones_limit, now);
 
         let has_waited = state.absences.have_lasted(accept_loss_after, clock);
@@ -121,14 +121,14 @@ impl Replica {
         let ripe = if owners.is_empty() {
             Reached { floor, known_at: Hlc::ZERO }
         } else {
-            let latest = Reached { floor, known_at: later(clock, self.clock.max_skew()) };
-            state.floor.advance(latest, settled, now, self.clock.max_skew())
+            let latest = Reached { floor, known_at: later(clock, self.replica.clock.max_skew()) };
+            state.floor.advance(latest, settled, now, self.replica.clock.max_skew())
         };
         let drained = if awaited.is_empty() {
             floor
         } else {
             // The clock has passed those in all the acknowledgements and reports behind the floor.
-            state.drained_floor.advance(Reached { floor, known_at: self.clock.send_time() })
+            state.drained_floor.advance(Reached { floor, known_at: self.replica.clock.send_time() })
         };
         debug_assert!(ripe.floor <= floor, "a floor that falls takes the ripe one with it");
         state.complete = if lacks_members { agreed } else { agreed.max(ripe.floor) };
@@ -161,8 +161,8 @@ impl Replica {
     /// Records whether this node or a peer needs the room of its dead records.
     fn assess_urgency(&self, state: &mut State, tombstones_limit: usize, now: Instant) -> Urgency {
         let urgency = Urgency {
-            tombstones: self.store.pressure(tombstones_limit),
-            invalidations_lack_room: self.store.invalidations().is_full(),
+            tombstones: self.replica.store.collector().pressure(tombstones_limit),
+            invalidations_lack_room: self.replica.store.invalidations().is_full(),
         };
         state.is_pressed = urgency.overall() >= Pressure::High;
         state.overfull = (urgency.tombstones == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
@@ -173,7 +173,7 @@ impl Replica {
     }
 
     fn track_data_holders(&self, state: &mut State, members: &Members, owners: Vec<ActorId>, clock: Hlc) {
-        if members.has_seeds && owners.is_empty() && self.cluster.lock().configuration().is_none() {
+        if members.has_seeds && owners.is_empty() && self.replica.cluster.lock().configuration().is_none() {
             state.unjoined_at = clock;
             state.members = None;
         } else {
@@ -189,7 +189,7 @@ impl Replica {
         lacks_room: bool,
         clock: Hlc,
     ) {
-        let invalidations = self.store.invalidations();
+        let invalidations = self.replica.store.invalidations();
         invalidations.retire(state.shared_until(reach.agreed, lacks_room), u64::MAX, false, clock);
 
         // An invalidation that is not acknowledged may be missing on a member, unless all have agreed.
@@ -204,21 +204,21 @@ impl Replica {
         let is_due = state.reviewed.is_none_or(|at| now - at >= REVIEW_INTERVAL);
         if is_due {
             state.reviewed = Some(now);
-            self.store.review_replaced();
+            self.replica.store.review_replaced();
         }
         // Without room, the records that foreign copies no longer hold back cannot wait for the next review.
         if forces || is_due || state.overfull.is_some_and(|since| since == now || have_copies_changed) {
-            self.store.review_kept(Hlc::MAX);
+            self.replica.store.collector().review_kept(Hlc::MAX);
         } else if state.copied.is_none() {
-            self.store.review_kept(state.complete);
+            self.replica.store.collector().review_kept(state.complete);
         }
     }
 
     /// Returns whether anything on this node waits for the writers' reports.
     fn needs_reports(&self, state: &State, members: &Members) -> bool {
         let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
-        self.store.tombstones() > 0
-            || self.store.invalidations().has_any()
+        self.replica.store.tombstones() > 0
+            || self.replica.store.invalidations().has_any()
             || has_returned
             || state.is_sweeping
     }
@@ -227,17 +227,18 @@ impl Replica {
     fn track_absences(&self, state: &mut State, members: &Members) -> (Vec<ActorId>, Option<Duration>) {
         let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
         let (configured, accept_loss_after) = {
-            let cluster = self.cluster.lock();
+            let cluster = self.replica.cluster.lock();
             // A rollback restores the keys that this node lacks, so a minority must keep its tombstones.
-            let is_reached = |voter| voter == self.incarnation || is_connected(&ActorId::new(voter));
-            let may_roll_back = self.clock.origins.is_enabled() && !cluster.voters().is_majority(is_reached);
+            let is_reached = |voter| voter == self.replica.incarnation || is_connected(&ActorId::new(voter));
+            let may_roll_back =
+                self.replica.clock.origins.is_enabled() && !cluster.voters().is_majority(is_reached);
             (cluster.other_members(), cluster.accept_loss_after().filter(|_| !may_roll_back))
         };
 
         let alive =
             configured.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
         let (owners, absent) = {
-            let watermarks = self.progress().watermarks();
+            let watermarks = self.replica.progress().watermarks();
             let owners = watermarks.owners_with(alive);
             let absent =
                 owners.iter().filter(|owner| !is_connected(owner) || !watermarks.is_owner_reachable(**owner));
@@ -245,18 +246,18 @@ impl Replica {
             (owners, absent)
         };
 
-        let clock = self.clock.send_time();
+        let clock = self.replica.clock.send_time();
         let is_owner = |actor: &ActorId| owners.contains(actor);
         let were_left_behind = state.absences.left_behind();
         if absent.iter().any(|(member, _)| !state.absences.is_absent(*member)) {
-            self.progress().merged().begin_absence(absent.iter().map(|(member, _)| *member));
+            self.replica.progress().merged().begin_absence(absent.iter().map(|(member, _)| *member));
         } else if absent.is_empty() && were_left_behind.is_empty() {
-            self.progress().merged().end_absences();
+            self.replica.progress().merged().end_absences();
         }
 
         state.absences.track(&absent, is_owner, clock);
         state.absences.readmit(clock, |member| {
-            let confirmations = &self.progress().owners().confirmations;
+            let confirmations = &self.replica.progress().owners().confirmations;
             (!confirmations.needs_repair(member)).then(|| confirmations.own_until(member))
         });
 
@@ -266,14 +267,14 @@ impl Replica {
         self.set_unawaited(state, ended.collect());
 
         if !were_left_behind.is_empty() && state.absences.left_behind().is_empty() {
-            self.store.invalidations().take_owed();
+            self.replica.store.invalidations().take_owed();
         }
         (owners, accept_loss_after)
     }
 
     /// Drops the state about other nodes that are not among `owners`.
     fn forget_former_owners(&self, state: &mut State, owners: &[ActorId]) {
-        let me = ActorId::new(self.incarnation);
+        let me = ActorId::new(self.replica.incarnation);
         let is_owner = |actor: &ActorId| owners.contains(actor);
         state.reports.retain(|writer, _| is_owner(writer));
         state.logged.retain(|writer, _| is_owner(writer));
@@ -289,7 +290,7 @@ impl Replica {
         let copied = reported.reduce(|all, slots| &all | &slots);
         let has_changed = copied != state.copied;
         if has_changed {
-            self.store.set_copied(copied.as_ref().unwrap_or(&SlotSet::none()));
+            self.replica.store.slots.set_copied(copied.as_ref().unwrap_or(&SlotSet::none()));
             state.copied = copied;
         }
         has_changed
@@ -301,7 +302,7 @@ impl Replica {
         members.sort_unstable();
         members.dedup();
         state.unawaited.clone_from(&members);
-        self.note_apart(ActorId::new(self.incarnation), members);
+        self.note_apart(ActorId::new(self.replica.incarnation), members);
     }
 
     fn leave_behind(&self, state: &mut State, clock: Hlc) {
@@ -309,15 +310,15 @@ impl Replica {
         self.set_unawaited(state, state.unawaited.clone());
         for member in state.absences.absent() {
             // Its queue will lack the keys whose tombstones are removed.
-            self.fanout.give_up_on(member.get());
-            self.progress().owners().confirmations.request_repair(member, clock);
+            self.replica.fanout.give_up_on(member.get());
+            self.replica.progress().owners().confirmations.request_repair(member, clock);
         }
     }
 
     /// Requests a repair with the members that keep up with this node but not with another writer, because the link
     /// between those two may be broken for good. Lag counts only from `since`, because idle writers were not asked before.
     fn repair_around_broken_links(&self, awaited: &[ActorId], since: Hlc, lag_ms: u64, clock: Hlc) {
-        let confirmations = &mut self.progress().owners().confirmations;
+        let confirmations = &mut self.replica.progress().owners().confirmations;
         for member in awaited.iter().copied() {
             let all = confirmations.delivered_until(member).max(since);
             let own = confirmations.own_until(member);
@@ -329,16 +330,16 @@ impl Replica {
 
     /// Counts this node's own writes as merged, and those that all members agree on. Returns the agreed time.
     fn cover(&self, state: &mut State, owners: &[ActorId], now: Instant) -> Hlc {
-        let me = ActorId::new(self.incarnation);
+        let me = ActorId::new(self.replica.incarnation);
         let settled = self.settle_mark(state);
         let mut stored = SlotRuns::default();
         let agreed = self.advance_watermarks(now);
-        let clock = self.clock.send_time();
+        let clock = self.replica.clock.send_time();
         stored.start(&SlotSet::all(), 0);
-        state.coverage.note_minted(me, self.clock.minted());
+        state.coverage.note_minted(me, self.replica.clock.minted());
         let mut layers = state.coverage.delivered(me, &stored, settled.seq);
         {
-            let watermarks = self.progress().watermarks();
+            let watermarks = self.replica.progress().watermarks();
             // A member that is known only from the configuration has taken part in no agreement.
             if watermarks.owners_with([]).len() == owners.len() {
                 layers.push(
@@ -346,7 +347,7 @@ impl Replica {
                 );
             }
         }
-        layers.into_iter().for_each(|layer| self.progress().merged().add(layer, clock));
+        layers.into_iter().for_each(|layer| self.replica.progress().merged().add(layer, clock));
         agreed
     }
 
@@ -354,7 +355,7 @@ impl Replica {
     /// writes. Also returns the time before which none of them has a running transfer.
     fn floor_of(&self, state: &mut State, awaited: &[ActorId], clock: Hlc) -> (Hlc, Hlc) {
         let own = state.marks.settled().at;
-        let confirmations = &self.progress().owners().confirmations;
+        let confirmations = &self.replica.progress().owners().confirmations;
         let of_member = |member: &ActorId| {
             let knows = |report: &&super::WriterReport| {
                 state.unawaited.iter().all(|left| report.knows.contains(left))
@@ -368,7 +369,7 @@ impl Replica {
         let is_slow = |until: Hlc| until == floor && until.millis() + SLOW_MS < clock.millis();
         let slow =
             awaited.iter().zip(&all).filter(|(_, (until, _))| is_slow(*until)).map(|(member, _)| *member);
-        state.slowest = slow.chain(is_slow(own).then_some(ActorId::new(self.incarnation))).collect();
+        state.slowest = slow.chain(is_slow(own).then_some(ActorId::new(self.replica.incarnation))).collect();
         (floor, settled)
     }
 
@@ -376,14 +377,14 @@ impl Replica {
     /// for it, or no report was sent for a while.
     pub(crate) fn should_send_progress(&self, now: Instant) -> bool {
         let is_sweeping = self.removals.state.lock().is_sweeping;
-        is_sweeping || self.store.tombstones() > 0 || self.progress().watermarks().is_due(now)
+        is_sweeping || self.replica.store.tombstones() > 0 || self.replica.progress().watermarks().is_due(now)
     }
 
     fn advance_watermarks(&self, now: Instant) -> Hlc {
-        let clock = self.clock.send_time();
-        let mut watermarks = self.progress().watermarks();
+        let clock = self.replica.clock.send_time();
+        let mut watermarks = self.replica.progress().watermarks();
         // Checked here because both sides of a session collect before they report what they have seen.
-        if self.store.has_evicted_keys() {
+        if self.replica.store.has_evicted_keys() {
             watermarks.stop_sharing_progress();
         }
         watermarks.advance(now, clock)
@@ -395,7 +396,7 @@ impl Replica {
             if round.pressure == Pressure::Overfull { Consistency::One } else { Consistency::Quorum };
         let collected = self.collect_by(round.rule, round.known_at, enough);
         if collected.forced > 0 {
-            self.progress().watermarks().record_forced_collection(round.rule.until);
+            self.replica.progress().watermarks().record_forced_collection(round.rule.until);
         }
         collected
     }
@@ -413,22 +414,27 @@ impl Replica {
     /// A dead foreign copy that an absent owner lacks goes only if `enough` owners have it.
     fn collect_by(&self, rule: CollectionRule, known_at: Hlc, enough: Consistency) -> Collected {
         debug_assert!(rule.complete <= rule.until, "records that every member has may always go");
-        self.progress().watermarks().collecting(rule.until);
-        let limit = self.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
+        self.replica.progress().watermarks().collecting(rule.until);
+        let limit = self.replica.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
         let refuse_older = || _ = self.removals.stale_before_ms.fetch_max(known_at.millis(), Relaxed);
-        let may_release = |key: &[u8]| self.is_delivered(key, enough);
-        let collected =
-            self.store.collect(rule, limit, || self.clock.send_time(), &refuse_older, &may_release);
-        self.counters.collected.add(collected.collected);
-        self.counters.collected_forced.add(collected.forced);
+        let may_release = |key: &[u8]| self.replica.foreign_copies().is_delivered(key, enough);
+        let collected = self.replica.store.collector().collect(
+            rule,
+            limit,
+            || self.replica.clock.send_time(),
+            &refuse_older,
+            &may_release,
+        );
+        self.replica.counters.collected.add(collected.collected);
+        self.replica.counters.collected_forced.add(collected.forced);
         collected
     }
 
     /// Returns the time up to which every member has this node's dead records, and the members that delay removal.
     pub(crate) fn removal_status(&self) -> (Hlc, Vec<NodeId>) {
         let state = self.removals.state.lock();
-        let is_waiting = self.store.tombstones() > 0 || self.store.invalidations().has_any();
-        let watermarks = self.progress().watermarks();
+        let is_waiting = self.replica.store.tombstones() > 0 || self.replica.store.invalidations().has_any();
+        let watermarks = self.replica.progress().watermarks();
         let mut delaying = Vec::from_iter(state.absences.absent());
         if delaying.is_empty() && is_waiting {
             delaying.clone_from(&state.slowest);
@@ -438,7 +444,7 @@ impl Replica {
 }
 
 #[cfg(test)]
-impl Replica {
+impl Remover<'_> {
     pub(crate) fn stop_awaiting(&self, member: ActorId) {
         self.set_unawaited(&mut self.removals.state.lock(), vec![member]);
     }

@@ -7,8 +7,8 @@
 
 use rumour_crdt::{ActorId, Hlc};
 
+use super::Remover;
 use super::State;
-use crate::replica::Replica;
 use crate::replica::progress::evidence::DirectAccess;
 
 /// The progress of one sweep.
@@ -51,7 +51,7 @@ impl State {
     }
 }
 
-impl Replica {
+impl Remover<'_> {
     /// Returns the other incarnations that may hold data, or `None` until this node has reached its cluster.
     pub(crate) fn data_holders(&self) -> Option<Vec<ActorId>> {
         self.removals.state.lock().members.clone()
@@ -59,10 +59,10 @@ impl Replica {
 
     pub(crate) fn begin_share_sweep(&self) -> ShareSweep {
         let state = self.removals.state.lock();
-        let watermarks = self.progress().watermarks();
+        let watermarks = self.replica.progress().watermarks();
         let have_all_agreed = state.members == Some(watermarks.owners_with([]));
         ShareSweep {
-            present: state.present_members().chain([self.store.actor()]).collect(),
+            present: state.present_members().chain([self.replica.store.actor()]).collect(),
             agreed: Some(watermarks.agreed()).filter(|at| have_all_agreed && *at > state.coverage.changed),
             slot_changes: state.coverage.changes,
             stage: Stage::Listing,
@@ -72,16 +72,18 @@ impl Replica {
     /// Returns whether a sweep covers the shares of this writer.
     pub(crate) fn sweeps_shares_of(&self, sweep: &ShareSweep, writer: ActorId) -> bool {
         sweep.present.contains(&writer)
-            || sweep.agreed.is_some_and(|agreed| self.progress().watermarks().had_ended(writer, agreed))
+            || sweep
+                .agreed
+                .is_some_and(|agreed| self.replica.progress().watermarks().had_ended(writer, agreed))
     }
 
     /// Call this once the shares are listed, and after each round until it returns `true`. The listed shares that the
     /// sweep still [covers](Self::sweeps_shares_of) may then be dropped.
     pub(crate) fn advance_share_sweep(&self, sweep: &mut ShareSweep) -> bool {
         let mut state = self.removals.state.lock();
-        let present = Vec::from_iter(state.present_members().chain([self.store.actor()]));
+        let present = Vec::from_iter(state.present_members().chain([self.replica.store.actor()]));
         sweep.present.retain(|writer| present.contains(writer));
-        sweep.stage = sweep.stage.next(state.removable, self.clock.send_time());
+        sweep.stage = sweep.stage.next(state.removable, self.replica.clock.send_time());
         if sweep.slot_changes != state.coverage.changes {
             // Increments may have gone to other owners.
             sweep.present.clear();

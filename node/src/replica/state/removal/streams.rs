@@ -8,7 +8,7 @@ use std::pin::pin;
 use rumour_crdt::{ActorId, Hlc};
 use serde::{Deserialize, Serialize};
 
-use crate::replica::Replica;
+use super::Remover;
 use crate::replica::progress::evidence::DirectAccess;
 
 /// A time through which a writer has logged every write of some runs.
@@ -18,7 +18,7 @@ pub(crate) struct LoggedTime {
     pub(crate) until: Hlc,
 }
 
-impl Replica {
+impl Remover<'_> {
     /// Records that this node has merged all that `writer` had logged at some time.
     pub(crate) fn note_merged(&self, writer: ActorId, logged: LoggedTime) {
         self.removals.state.lock().logged.insert(writer, logged);
@@ -32,7 +32,7 @@ impl Replica {
         let known = state.logged.get(&writer).filter(|logged| {
             let runs = state.reports.get(&writer).and_then(|report| report.runs_at(logged.runs_version));
             let start = runs.and_then(|runs| state.coverage.run_start(writer, runs, slot));
-            start.is_some_and(|start| self.progress().merged().contains_first(slot, writer, start))
+            start.is_some_and(|start| self.replica.progress().merged().contains_first(slot, writer, start))
         });
         known.map_or(Hlc::ZERO, |logged| logged.until)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::base::consistency::Consistency;
-use crate::cluster::configuration::Standing;
+use crate::cluster::configuration::ClusterState;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members};
 use crate::cluster::slot::slot_of;
@@ -21,8 +21,11 @@ fn written() -> ([Arc<Replica>; 3], Bytes) {
     let is_theirs = |key: &Bytes| !owners.now(slot_of(key)).contains(&3);
     let key = (0..).map(|number| Bytes::from(format!("{number}"))).find(is_theirs).expect("one of many");
     let [writer, first, _] = &nodes;
-    let standing = first.cluster.lock().standing(&writer.node, writer.incarnation);
-    writer.cluster.lock().met(Standing { configuration: Some(configuration), ..standing }, 1_000_000);
+    let cluster_state = first.cluster.lock().cluster_state(&writer.node, writer.incarnation);
+    writer
+        .cluster
+        .lock()
+        .met(ClusterState { configuration: Some(configuration), ..cluster_state }, 1_000_000);
     writer.apply_configuration(false);
     writer.engine().set_plain(key.clone(), "v");
     carry(writer, first);
@@ -47,14 +50,14 @@ fn without(members: &[u64]) -> DeliveryRequest {
 
 /// Returns the slots that the writer reports as copied.
 fn ask(writer: &Replica, owner: &Replica, request: DeliveryRequest) -> Option<SlotSet> {
-    writer.delivery_report(&owner.node, ActorId::new(owner.incarnation), request).copied
+    writer.remover().delivery_report(&owner.node, ActorId::new(owner.incarnation), request).copied
 }
 
 #[test]
 fn copy_stays_and_is_reported_until_a_majority_of_its_owners_has_it() {
     let ([writer, first, second], key) = written();
     assert_eq!(ask(&writer, &first, pressed()), Some(SlotSet::from_iter([slot_of(&key)])));
-    writer.clear_foreign();
+    writer.foreign_copies().clear_foreign();
     assert!(writer.store.version(&key).is_some(), "one owner may stop without a reported loss");
     carry(&writer, &second);
     assert!(second.store.version(&key).is_some());
@@ -66,11 +69,11 @@ fn copy_goes_before_the_next_report_if_a_link_breaks_after_a_majority_has_it() {
     let ([writer, first, second], key) = written();
     let third = engine_at(4, 1_000_000);
     let queue = writer.fanout.queue(&third.node);
-    let link = writer.link_queue(&queue, third.incarnation);
+    let link = writer.foreign_copies().link_queue(&queue, third.incarnation);
     carry(&writer, &second);
     ask(&writer, &first, pressed());
     assert!(writer.store.version(&key).is_some(), "a connected owner lacks it");
-    writer.unlink_queue(&queue, link);
+    writer.remover().unlink_queue(&queue, link);
     assert_eq!((ask(&writer, &first, pressed()), writer.store.version(&key)), (None, None));
 }
 
@@ -80,7 +83,8 @@ fn copy_stays_for_an_unconnected_owner_until_that_owner_is_left_behind() {
     ask(&writer, &first, without(&[5]));
     carry(&writer, &second);
     assert!(writer.store.version(&key).is_some(), "node 4 owns the key, and is still awaited");
-    let report = writer.delivery_report(&first.node, ActorId::new(first.incarnation), without(&[5]));
+    let report =
+        writer.remover().delivery_report(&first.node, ActorId::new(first.incarnation), without(&[5]));
     assert_eq!(report.released, Hlc::ZERO, "the owners must keep a tombstone of the key");
 
     ask(&writer, &first, without(&[4, 5]));
@@ -92,12 +96,12 @@ fn copy_stays_for_an_owner_whose_link_ends_while_another_member_is_left_behind()
     let ([writer, first, second], key) = written();
     let third = engine_at(4, 1_000_000);
     let queue = writer.fanout.queue(&third.node);
-    let link = writer.link_queue(&queue, third.incarnation);
-    writer.link_queue(&writer.fanout.queue(&second.node), second.incarnation);
+    let link = writer.foreign_copies().link_queue(&queue, third.incarnation);
+    writer.foreign_copies().link_queue(&writer.fanout.queue(&second.node), second.incarnation);
     ask(&writer, &first, without(&[5]));
-    assert!(writer.is_removing_without_absent());
+    assert!(writer.remover().is_removing_without_absent());
 
-    writer.unlink_queue(&queue, link);
+    writer.remover().unlink_queue(&queue, link);
     carry(&writer, &second);
     assert!(writer.store.version(&key).is_some(), "node 4 may reconnect and answer a read of the key");
 
@@ -123,7 +127,10 @@ fn dead_copy_stays_without_holding_back_the_tombstones_of_owners() {
     assert!(deleted.is_ok());
     carry(&writer, &first);
     assert_eq!((ask(&writer, &first, pressed()), writer.store.tombstones()), (None, 1));
-    assert!(writer.is_delivered(&key, Consistency::One) && !writer.is_delivered(&key, Consistency::Quorum));
+    assert!(
+        writer.foreign_copies().is_delivered(&key, Consistency::One)
+            && !writer.foreign_copies().is_delivered(&key, Consistency::Quorum)
+    );
 }
 
 #[test]
@@ -132,7 +139,7 @@ fn copy_is_sent_again_to_an_owner_that_has_left_its_writer_behind() {
     let left_behind = vec![ActorId::new(writer.incarnation)];
     let resent = [(); 2].map(|()| {
         ask(&writer, &first, DeliveryRequest { left_behind: left_behind.clone(), ..pressed() });
-        writer.clear_foreign();
+        writer.foreign_copies().clear_foreign();
         let queued = writer.fanout.queued_for(&first.node);
         carry(&writer, &first);
         queued
@@ -145,11 +152,13 @@ fn idle_writer_is_asked_once_more_after_the_owners_have_changed() {
     let ([node, writer, _], _) = written();
     let (actor, at) = (ActorId::new(writer.incarnation), |ms| Hlc::from_parts(ms, 0));
     let ask_at = |ms| {
-        let (request, changes) = node.delivery_request(actor, true).expect("a waiting node always asks");
-        let report = writer.delivery_report(&node.node, ActorId::new(node.incarnation), request.clone());
-        node.handle_delivery_report(actor, request, changes, report, at(ms));
+        let (request, changes) =
+            node.remover().delivery_request(actor, true).expect("a waiting node always asks");
+        let report =
+            writer.remover().delivery_report(&node.node, ActorId::new(node.incarnation), request.clone());
+        node.remover().handle_delivery_report(actor, request, changes, report, at(ms));
     };
-    let is_due = || node.delivery_request(actor, false).is_some();
+    let is_due = || node.remover().delivery_request(actor, false).is_some();
     ask_at(998_999);
     assert!(!is_due());
     node.progress().owners().confirmations.assign(|_| None, at(997_000));
@@ -164,7 +173,7 @@ fn invalidations_of_a_node_that_has_not_reached_its_seeds_wait_for_a_later_agree
         let node = engine_at(1, 1_000_000);
         node.engine().set_plain("key", "value");
         let made = node.clock.latest();
-        node.begin_round(&Members { connected: Vec::new(), has_seeds }, 100, Instant::now());
+        node.remover().begin_round(&Members { connected: Vec::new(), has_seeds }, 100, Instant::now());
         let (later, state) = (Hlc::from_parts(1_000_001, 0), node.removals.state.lock());
         assert_eq!(state.shared_until(made, false), if has_seeds { Hlc::ZERO } else { made });
         assert_eq!([state.shared_until(made, true), state.shared_until(later, false)], [made, later]);

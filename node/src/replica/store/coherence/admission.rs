@@ -21,7 +21,7 @@ impl Store {
         let shard = self.shard(slot);
         let epoch = delta.stamp();
         let is_flushed = !delta.outlives(shard.flushed()) && database_of(key) == 0;
-        if is_flushed || !self.held.contains(slot) || database_of(key) == JOURNAL {
+        if is_flushed || !self.slots.held.contains(slot) || database_of(key) == JOURNAL {
             return false;
         }
         match shard.slot(slot % SLOTS_PER_SHARD).find(hash, key) {
@@ -39,7 +39,7 @@ impl Store {
     pub(crate) fn may_lack_life_of(&self, key: &[u8], epoch: Stamp, now_ms: u64) -> bool {
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
-        self.served.contains(slot)
+        self.slots.served.contains(slot)
             && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none_or(|record| {
                 record.stamp(shard.actors()) < epoch || record.has_expiry() && !record.is_shown(now_ms)
             })
@@ -98,7 +98,7 @@ impl Store {
             Delivery::AsHeld => return false,
             Delivery::BySync(sender) | Delivery::ByReplication(sender) => {
                 // Former owners count only while this node is being filled from them.
-                let is_holder = if self.served.contains(slot) {
+                let is_holder = if self.slots.served.contains(slot) {
                     self.progress.covers_owned_copy(sender.actor, slot as u16, sender.read)
                 } else {
                     self.progress.covers_copy(sender.actor, slot as u16, sender.read)
@@ -134,12 +134,12 @@ impl Store {
             let time = entry.newest().time;
             let writer = if time == stamp.time { stamp.writer() } else { brought.writer_of(&entry) };
             let version = if entry.is_delta() { 0 } else { entry.version() };
-            let is_foreign = !self.held.contains(slot);
+            let is_foreign = !self.slots.held.contains(slot);
             if !is_foreign {
                 shard.recent.raise_horizon(slot, time);
             }
             self.recall_filter.note_lost(hash);
-            let is_parked = self.park(Located { slot, hash, key }, &entry, writer, now_ms);
+            let is_parked = self.move_protection().park(Located { slot, hash, key }, &entry, writer, now_ms);
             if time > self.floor_time() {
                 let write = EvictedWrite { time, version };
                 let loss = Loss { is_delta: entry.is_delta(), is_parked, is_foreign, newest: time };
@@ -155,14 +155,14 @@ impl Store {
             }
             drop(open);
             // While the key keeps changing, every copy that sync brings is outdated on arrival.
-            if entry.contents().is_some() && self.held.contains(slot) && self.is_far_from_full() {
+            if entry.contents().is_some() && self.slots.held.contains(slot) && self.is_far_from_full() {
                 self.hints.note_missed(key);
             }
             if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
                 self.memory.misses_unevictable.store(true, Relaxed);
                 // A tombstone, or a state whose successor was evicted, has nothing that must be fetched again.
                 if !entry.is_dead(now_ms) && !shard.recent.has_evicted_after(hash, time) {
-                    self.complete.remove(slot);
+                    self.slots.complete.remove(slot);
                 }
             }
             self.memory.discarded.fetch_add(1, Relaxed);

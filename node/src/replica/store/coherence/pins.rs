@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Entry, Hlc};
 
 use super::unproven::Unproven;
+use crate::base::lock_order::Mutex;
 use crate::replica::store::Store;
 
 /// The capacity that the table keeps after a request with many keys.

@@ -94,7 +94,7 @@ impl Store {
             if shard.recent.is_empty() {
                 continue;
             }
-            shard.recent.adopt_foreign(|slot| self.held.contains(slot));
+            shard.recent.adopt_foreign(|slot| self.slots.held.contains(slot));
             owed += self.progress.review_evictions(&mut shard.recent, clock, due, &mut writers);
             if !shard.recent.is_empty() {
                 self.memory.note_recent();
@@ -175,7 +175,7 @@ impl Store {
         let is_suspect = |record: &Record| match contents {
             SlotContents::Unchecked => record.look(shard.actors(), |held| {
                 held.newest().time <= horizon
-                    || !self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held)
+                    || !self.evictor().may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held)
             }),
             SlotContents::PartlyCopied => record.may_be_fragment(shard.actors()),
             SlotContents::Served => false,
@@ -193,8 +193,8 @@ impl Store {
 
     /// Prepares for slots that this node is about to hold. `clock` is this node's clock.
     pub(crate) fn gain_slots(&self, slots: &SlotSet, clock: Hlc) {
-        self.is_gaining.store(true, SeqCst);
-        self.distrust_recall_filter();
+        self.slots.is_gaining.store(true, SeqCst);
+        self.comparisons().distrust_recall_filter();
         let mut oldest = Hlc::MAX;
         for slot in slots.iter().map(usize::from) {
             self.forget_evictions(slot);

@@ -7,12 +7,12 @@ mod log_wait;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
-use super::digest::VersionListing;
 use super::layout::originals::{Originals, ShardCut};
+use super::versions::SlotListing;
 use super::{Copies, Delivery, Found, SHARDS, SLOTS_PER_SHARD, Store, VersionItem, is_written_only_by};
+use crate::base::lock_order::Mutex;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::ANY_WRITER;
 
@@ -35,7 +35,7 @@ pub(crate) struct Cut<'a> {
     /// The number of finished slots.
     finished: usize,
     /// The remaining items of the next slot, once it is listed.
-    items: Option<VersionListing<'a>>,
+    items: Option<SlotListing<'a>>,
     copies: Copies,
 }
 
@@ -82,7 +82,7 @@ impl Store {
             Delivery::BySync(_) | Delivery::AsHeld => (true, incoming.contents().is_some()),
             Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_) => return,
         };
-        if !(is_relayed || hides_writers) || !self.held.contains(slot) || newest.is_derived() {
+        if !(is_relayed || hides_writers) || !self.slots.held.contains(slot) || newest.is_derived() {
             return;
         }
         let Some(relayed) = self.relayed.lock().upgrade() else { return };
@@ -106,7 +106,7 @@ impl Cut<'_> {
             }
             let slot = *self.slots.get(self.finished)?;
             let index = usize::from(slot) % SLOTS_PER_SHARD;
-            let item = self.items.get_or_insert_with(|| self.store.versions(slot, 0, now_ms)).next();
+            let item = self.items.get_or_insert_with(|| self.store.slot_versions(slot, 0, now_ms)).next();
 
             let mut shard = self.store.shard(usize::from(slot));
             let own = shard.cut.as_deref_mut().filter(|cut| self.owns(cut));

@@ -62,7 +62,7 @@ fn cut_of_a_slot_with_several_parts_loses_no_key() {
     let slot = replica.store.position(b"{tag}").slot;
     (100..KEYS).for_each(|number| engine.set_plain(tagged(number), "old"));
     // The snapshot reuses the sorted hashes that this unfinished listing has built.
-    assert!(replica.store.versions(slot, 0, 0).next().is_some());
+    assert!(replica.store.slot_versions(slot, 0, 0).next().is_some());
     (0..50).for_each(|number| engine.set_plain(tagged(number), "old"));
     (50..100).for_each(|number| engine.add_members(tagged(number), 0..2));
     let expected = stored(&replica.store);
@@ -70,7 +70,7 @@ fn cut_of_a_slot_with_several_parts_loses_no_key() {
     let mut cut = replica.store.cut(&SlotSet::all());
     let read = read_beside(&mut cut, |step| match step % 8 {
         // A listing that reaches the end drops the order.
-        _ if step == KEYS / 2 => assert!(replica.store.versions(slot, 0, 0).count() > PART_RECORDS_MAX),
+        _ if step == KEYS / 2 => assert!(replica.store.slot_versions(slot, 0, 0).count() > PART_RECORDS_MAX),
         0 => engine.set_plain(tagged(step), "new"),
         1 => _ = engine.delete(tagged(step).as_bytes()).unwrap(),
         _ => engine.set_plain(tagged(KEYS + step), "created"),

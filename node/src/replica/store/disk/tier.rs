@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
 use rumour_crdt::Entry;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -17,6 +16,7 @@ use super::invalidated::Invalidated;
 use super::record::DiskRecord;
 use super::write_queue::WriteQueue;
 use crate::base::counters::Counter;
+use crate::base::lock_order::{Mutex, RwLock, rank};
 use crate::replica::store::invalidations::{Hidden, Invalidation, Invalidations};
 
 /// The timeout of a read, after which the key counts as evicted.
@@ -57,14 +57,13 @@ pub(crate) struct DiskEntry {
     pub(crate) hidden: Option<Hidden>,
 }
 
-/// The disk tier. Its methods are called under a shard's lock. The only lock taken under its own locks is
-/// that of the invalidation table.
+/// The disk tier. Its methods are called under a shard's lock.
 pub(crate) struct DiskTier {
     storage: Arc<dyn DiskStorage>,
     max_bytes: u64,
     queue: Mutex<WriteQueue>,
     queued: Notify,
-    invalidated: RwLock<Invalidated>,
+    invalidated: RwLock<Invalidated, rank::DiskInvalidations>,
     counts: Counts,
 }
 

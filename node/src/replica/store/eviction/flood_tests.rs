@@ -89,14 +89,14 @@ fn tombstone_that_was_derived_from_a_peers_value_is_spared_while_it_is_queued() 
     let value = Entry::value(Bytes::from_static(b"v"), None, stamp, None);
     let derived = value.without_removed(None, 1000, |_| true).expect("the value counts as removed");
     store.apply(b"k", derived, 1000, Delivery::AsHeld, |_, _| false);
-    assert_eq!((store.evict_dead(), store.tombstones()), (false, 1));
+    assert_eq!((store.collector().evict_dead(), store.tombstones()), (false, 1));
 }
 
 #[test]
 fn no_key_is_evicted_once_another_thread_has_made_room() {
     let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, LIMIT);
     (0..10).for_each(|number| fill(&store, &mut minter, number));
-    assert_eq!((store.free_some(), store.len()), (None, 10));
+    assert_eq!((store.evictor().free_some(), store.len()), (None, 10));
 }
 
 #[test]

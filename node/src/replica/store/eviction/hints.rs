@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use serde::{Deserialize, Serialize};
 
 use super::repeated_writes::RepeatedWrites;
+use crate::base::lock_order::{Mutex, rank};
 use crate::cluster::slot::SLOTS;
 use crate::replica::store::{PREFETCH_LIMIT, SHARDS, SLOTS_PER_SHARD, Store};
 
@@ -39,8 +39,7 @@ pub(in crate::replica::store) struct Hints {
     pub(in crate::replica::store) are_waiting: AtomicBool,
     /// Keys that another owner holds, and that clients have missed here or keep writing, or that this node has room for.
     missed: Mutex<BTreeSet<Bytes>>,
-    /// Locked before `missed`.
-    pub(super) repeated_writes: Mutex<RepeatedWrites>,
+    pub(super) repeated_writes: Mutex<RepeatedWrites, rank::RepeatedWrites>,
 }
 
 impl Hints {
@@ -60,6 +59,18 @@ impl Hints {
 }
 
 impl Store {
+    pub(crate) fn access_hints(&self) -> AccessHints<'_> {
+        AccessHints { store: self, hints: &self.hints }
+    }
+}
+
+/// Collects the hints of a store, and applies those of other owners.
+pub(crate) struct AccessHints<'a> {
+    store: &'a Store,
+    hints: &'a Hints,
+}
+
+impl AccessHints<'_> {
     pub(crate) fn collect_hints(&self, are_wanted: bool) {
         self.hints.are_wanted.store(are_wanted, Relaxed);
     }
@@ -69,7 +80,7 @@ impl Store {
         let mut hints = Vec::new();
         if self.hints.are_waiting.swap(false, Relaxed) {
             (0..SHARDS).for_each(|index| {
-                self.lock_shard_for_read(index).drain_hints(index * SLOTS_PER_SHARD, &mut hints);
+                self.store.lock_shard_for_read(index).drain_hints(index * SLOTS_PER_SHARD, &mut hints);
             });
         }
         hints
@@ -78,12 +89,12 @@ impl Store {
     /// Counts a use that no client has made. It sends no hint, or a full owner would fetch the key and evict one
     /// that is in use.
     pub(crate) fn count_local_use(&self, key: &[u8], now_ms: u64) {
-        self.apply_hints(vec![Hint { at: self.position(key), uses: 0 }], now_ms);
+        self.apply_hints(vec![Hint { at: self.store.position(key), uses: 0 }], now_ms);
     }
 
     /// Gives a key that has arrived without its use count that of a key in use.
     pub(crate) fn mark_in_use(&self, key: &[u8], now_ms: u64) {
-        let (slot, hash) = self.locate(key);
+        let (slot, hash) = self.store.locate(key);
         self.apply_hints(vec![Hint { at: Position { slot: slot as u16, hash }, uses: USES_IN_USE }], now_ms);
     }
 
@@ -91,32 +102,33 @@ impl Store {
     pub(crate) fn apply_hints(&self, mut hints: Vec<Hint>, now_ms: u64) -> Vec<Position> {
         hints.truncate(SHARDS * HINTS_PER_SHARD);
         hints.retain(|hint| {
-            usize::from(hint.at.slot) < SLOTS && self.held.contains(usize::from(hint.at.slot))
+            usize::from(hint.at.slot) < SLOTS && self.store.slots.held.contains(usize::from(hint.at.slot))
         });
         let mut absent = Vec::new();
         for hints in hints.chunks(PREFETCH_LIMIT) {
-            self.prefetch_at(&hints.iter().map(|hint| hint.at).collect::<Vec<_>>());
+            self.store.prefetch_at(&hints.iter().map(|hint| hint.at).collect::<Vec<_>>());
             for hint @ Hint { at, uses } in hints {
                 let slot = usize::from(at.slot);
-                let mut shard = self.shard(usize::from(at.slot));
+                let mut shard = self.store.shard(usize::from(at.slot));
                 let bytes = shard.counts().bytes;
-                let is_held = shard.apply_hint(&self.digest_key, slot % SLOTS_PER_SHARD, *hint, now_ms);
-                self.memory.grew(bytes, shard.counts().bytes);
+                let is_held = shard.apply_hint(&self.store.digest_key, slot % SLOTS_PER_SHARD, *hint, now_ms);
+                self.store.memory.grew(bytes, shard.counts().bytes);
                 if !is_held {
-                    self.recall_filter.note_lost(at.hash);
+                    self.store.recall_filter.note_lost(at.hash);
                     absent.extend((*uses >= USES_TO_FETCH).then_some(*at));
                 }
             }
         }
-        self.keep_within_limit();
+        self.store.keep_within_limit();
         absent
     }
 
     /// The key of a small value that a peer has asked for after a hint.
     pub(crate) fn hinted_key(&self, at: Position) -> Option<Bytes> {
-        let slot = Some(usize::from(at.slot)).filter(|slot| *slot < SLOTS && self.served.contains(*slot))?;
-        let shard = self.shard(slot);
-        let record = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next()?;
+        let slot = Some(usize::from(at.slot))
+            .filter(|slot| *slot < SLOTS && self.store.slots.served.contains(*slot))?;
+        let shard = self.store.shard(slot);
+        let record = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.store.digest_key, at.hash).next()?;
         (record.is_live() && record.heap_bytes() <= FETCHED_BYTES_LIMIT)
             .then(|| Bytes::copy_from_slice(record.key()))
     }

@@ -1,10 +1,11 @@
 //! The exhaustive search for a key to evict when sampling has found none.
 
+use super::Evictor;
 use super::{DEAD_SHARE, Room};
 use crate::base::database::{JOURNAL, database_of};
 use crate::replica::store::eviction::shares::weight;
 use crate::replica::store::layout::shard::Candidate;
-use crate::replica::store::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::replica::store::{SHARDS, SLOTS_PER_SHARD};
 
 /// The result of a search through all shards.
 pub(super) enum Search {
@@ -14,7 +15,7 @@ pub(super) enum Search {
     Exhausted(Room),
 }
 
-impl Store {
+impl Evictor<'_> {
     /// Searches every shard, starting at `first`. Sampling skips pinned keys, journal entries and new keys
     /// on probation, so it can miss the few other keys. It also misses shards when other threads move the
     /// shared cursor past them.
@@ -29,7 +30,7 @@ impl Store {
         let mut pinned_bytes = 0;
         let mut dead_bytes = 0;
         for index in (0..SHARDS).map(|step| (first + step) % SHARDS) {
-            let shard = self.lock_shard_for_read(index);
+            let shard = self.store.lock_shard_for_read(index);
             bytes += shard.counts().bytes;
             dead_bytes += shard.counts().dead_bytes;
             if !shard.counts().has_evictable_keys(policy) {
@@ -40,7 +41,7 @@ impl Store {
                 let live = records.records().filter(|record| record.is_live());
                 for record in live.filter(|record| policy.evicts_any() || record.ends_at_ms().is_some()) {
                     let key = record.key();
-                    let hash = self.digest_key.key_hash(record.key());
+                    let hash = self.store.digest_key.key_hash(record.key());
                     if !self.is_unevictable(key, hash) {
                         let candidate = Candidate { rank: 0, slot: index * SLOTS_PER_SHARD + slot, hash };
                         let is_spared = self.is_spared(candidate.slot, record, shard.actors());

@@ -19,7 +19,7 @@ mod victims;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 
-use self::budget::Hooks;
+use self::budget::{Hooks, Memory};
 use self::memory::EvictionPolicy;
 use super::coherence::horizon::LossCause;
 use super::disk_index::OnDisk;
@@ -108,7 +108,7 @@ impl Store {
 
     /// Returns whether the store never drops an entry: it evicts nothing and holds every slot.
     fn keeps_all(&self) -> bool {
-        !self.is_eviction_enabled() && self.held.is_all()
+        !self.is_eviction_enabled() && self.slots.held.is_all()
     }
 
     pub(crate) fn is_eviction_enabled(&self) -> bool {
@@ -196,23 +196,35 @@ impl Store {
     #[inline]
     fn make_room(&self) -> Room {
         if self.memory.has_shares.load(Relaxed) {
-            self.trim_overgrown_shares();
+            self.namespace_limits().trim_overgrown_shares();
         }
         while self.memory.exceeded() {
-            if let Some(room) = self.free_some() {
+            if let Some(room) = self.evictor().free_some() {
                 return room;
             }
         }
         Room::Free
     }
 
+    pub(super) fn evictor(&self) -> Evictor<'_> {
+        Evictor { store: self, memory: &self.memory }
+    }
+}
+
+/// Frees memory in a store that exceeds a limit.
+pub(super) struct Evictor<'a> {
+    store: &'a Store,
+    memory: &'a Memory,
+}
+
+impl Evictor<'_> {
     /// Frees some memory, or returns the state of a store in which nothing more can be freed.
     // Inlined, it would make every write save registers that only eviction needs.
     #[inline(never)]
     fn free_some(&self) -> Option<Room> {
         let limit = self.memory.bytes_limit();
-        let has_excess_dead = self.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
-        if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() {
+        let has_excess_dead = self.store.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
+        if self.drop_versions_beyond(limit) || has_excess_dead && self.store.collector().evict_dead() {
             return None;
         }
         // Another thread may have removed the dead records while this one was looking for them.
@@ -221,7 +233,10 @@ impl Store {
         }
         // A search would lock every shard for each write, and could only shrink the tombstone queues.
         let has_many_dead = self.memory.dead_cost() > limit / 8;
-        if self.memory.limit.policy == EvictionPolicy::NoEviction && has_many_dead && self.awaits_removal() {
+        if self.memory.limit.policy == EvictionPolicy::NoEviction
+            && has_many_dead
+            && self.store.collector().awaits_removal()
+        {
             return Some(Room::Soon);
         }
         match self.search_evictable(self.memory.hand.load(Relaxed) % SHARDS) {
@@ -230,12 +245,12 @@ impl Store {
                 None
             }
             Search::Exhausted(Room::Free) => Some(Room::Free),
-            Search::Exhausted(_) if self.shrink_tombstone_queues() => None,
-            Search::Exhausted(_) if self.awaits_removal() => Some(Room::Soon),
+            Search::Exhausted(_) if self.store.collector().shrink_tombstone_queues() => None,
+            Search::Exhausted(_) if self.store.collector().awaits_removal() => Some(Room::Soon),
             Search::Exhausted(room) => {
                 // A key on disk is lost without its index entry, which is too high a price for a temporary
                 // excess.
-                let has_freed = self.evicts_any() && self.evict_dead()
+                let has_freed = self.store.evicts_any() && self.store.collector().evict_dead()
                     || room == Room::Full && self.drop_versions(|_| true);
                 (!has_freed).then_some(room)
             }
@@ -246,7 +261,7 @@ impl Store {
     pub(super) fn drop_versions_beyond(&self, bytes_limit: usize) -> bool {
         let bytes = self.memory.version_bytes.load(Relaxed);
         let share = bytes_limit / INDEX_SHARE;
-        match self.disk() {
+        match self.store.disk() {
             _ if bytes <= share => false,
             Some(disk) if bytes <= share * (INDEX_SHARE - 1) => {
                 bytes > share + disk.records() * INDEX_ENTRY_BYTES
@@ -261,13 +276,13 @@ impl Store {
     fn drop_versions(&self, which: impl FnMut(&OnDisk) -> bool) -> bool {
         let first = self.memory.version_hand.load(Relaxed);
         for index in (0..SHARDS).map(|step| (first + step) % SHARDS) {
-            let mut shard = self.lock(index);
+            let mut shard = self.store.lock(index);
             if shard.counts().on_disk == 0 {
                 continue;
             }
             let Some(slot) = shard.next_slot_with_versions() else { continue };
             self.memory.version_hand.store(index + 1, Relaxed);
-            let dropped = self.unlist_lost(&mut shard.slot_mut(&self.digest_key, slot), which);
+            let dropped = self.store.unlist_lost(&mut shard.slot_mut(&self.store.digest_key, slot), which);
             self.memory.note_unlisted(dropped);
             return dropped > 0;
         }
@@ -275,13 +290,13 @@ impl Store {
     }
 
     pub(super) fn is_unevictable(&self, key: &[u8], hash: u64) -> bool {
-        database_of(key) == JOURNAL || self.pins.contains(hash)
+        database_of(key) == JOURNAL || self.store.pins.contains(hash)
     }
 
     /// Returns whether the latest change of a key in this shard may still be in flight from this node to a
     /// connected peer.
     pub(super) fn may_be_unacknowledged(&self, shard: usize, key: &[u8], held: Held<'_>) -> bool {
-        let is_relayed = matches!(held, Held::Register(register) if register.stamp.actor != self.actor);
+        let is_relayed = matches!(held, Held::Register(register) if register.stamp.actor != self.store.actor);
         !is_relayed
             && (self.memory.is_changing(shard)
                 || self
@@ -292,7 +307,7 @@ impl Store {
     }
 
     pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) {
-        self.evict_from(&mut self.lock(candidate.slot / SLOTS_PER_SHARD), candidate, unacknowledged);
+        self.evict_from(&mut self.store.lock(candidate.slot / SLOTS_PER_SHARD), candidate, unacknowledged);
     }
 
     /// Returns whether the candidate was evicted.
@@ -306,7 +321,7 @@ impl Store {
         };
         // Each attempt uses up a reservation, so a leaked reservation does not protect its key forever.
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none()
-            && self.remove_record_if(shard, slot, hash, LossCause::Memory(unacknowledged), may_go)
+            && self.store.remove_record_if(shard, slot, hash, LossCause::Memory(unacknowledged), may_go)
     }
 }
 

@@ -94,14 +94,14 @@ fn release_only_one_off_keys_do_not_evict_frequently_used_keys() {
 fn keys_read_at_another_owner_are_not_evicted() {
     for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
         let [reader, replica] = [(); 2].map(|()| limited(policy, 400_000).0);
-        reader.collect_hints(true);
+        reader.access_hints().collect_hints(true);
         let mut minter = Minter::new(ActorId::new(1));
         let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
         for key in hot().chain((0..5_000 * effort()).map(|n| format!("cold{n}").into_bytes())) {
             [&reader, &replica].into_iter().for_each(|store| put(store, &mut minter, &key));
             if key.ends_with(b"0") {
                 hot().for_each(|key| _ = get(&reader, &key, 1000));
-                replica.apply_hints(reader.take_hints(), 1000);
+                replica.access_hints().apply_hints(reader.access_hints().take_hints(), 1000);
             }
         }
         let kept = hot().filter(|key| get(&replica, key, 1000).is_some()).count();
@@ -113,15 +113,15 @@ fn keys_read_at_another_owner_are_not_evicted() {
 fn local_uses_protect_keys_and_send_no_hints() {
     for policy in first_or_all([EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysLru]) {
         let (store, mut minter) = limited(policy, 400_000);
-        store.collect_hints(true);
+        store.access_hints().collect_hints(true);
         let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
         for key in hot().chain((0..5_000).map(|n| format!("cold{n}").into_bytes())) {
             put(&store, &mut minter, &key);
             if key.ends_with(b"0") {
-                hot().for_each(|key| store.count_local_use(&key, 1000));
+                hot().for_each(|key| store.access_hints().count_local_use(&key, 1000));
             }
         }
-        assert!(store.take_hints().is_empty(), "{policy}");
+        assert!(store.access_hints().take_hints().is_empty(), "{policy}");
         let kept = hot().filter(|key| get(&store, key, 1000).is_some()).count();
         assert!(kept >= 95, "{policy}: {kept} of 100");
     }
@@ -384,12 +384,12 @@ async fn disk_index_is_trimmed_to_its_share_and_keeps_readable_entries_that_fit(
         let allowed = (3 * quarter).min(quarter + readable_bytes);
         while index_bytes(&store) > allowed {
             let (bytes, entries) = (index_bytes(&store), readable(&store));
-            assert!(store.drop_versions_beyond(limit), "{bytes} of {limit} bytes");
+            assert!(store.evictor().drop_versions_beyond(limit), "{bytes} of {limit} bytes");
             assert!(index_bytes(&store) < bytes, "{bytes} of {limit} bytes");
             assert_eq!(readable(&store) < entries, bytes > 3 * quarter, "{bytes} of {limit} bytes");
         }
         let bytes = index_bytes(&store);
-        assert!(!store.drop_versions_beyond(limit), "{bytes} of {limit} bytes");
+        assert!(!store.evictor().drop_versions_beyond(limit), "{bytes} of {limit} bytes");
         assert_eq!(index_bytes(&store), bytes, "limit {limit}");
         let MemoryStatus { stubs, stubs_dropped, .. } = store.memory_use();
         assert_eq!(stubs + stubs_dropped, 4 * DISK_RECORDS as u64, "limit {limit}");

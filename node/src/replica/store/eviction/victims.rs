@@ -12,12 +12,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
+use super::Evictor;
 use super::memory::EvictionPolicy;
 use crate::replica::store::layout::actors::Actors;
 use crate::replica::store::layout::prefetch::prefetch_ghost;
 use crate::replica::store::layout::record::Record;
 use crate::replica::store::layout::shard::{Candidate, SeeRecord, Shard};
-use crate::replica::store::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::replica::store::{SHARDS, SLOTS_PER_SHARD};
 
 /// Maximum number of victims in a batch.
 pub(super) const BATCH_VICTIMS: usize = 16;
@@ -92,7 +93,7 @@ impl Quota {
     }
 }
 
-impl Store {
+impl Evictor<'_> {
     /// Evicts one key or a batch. Returns `false` if it found no candidate.
     pub(super) fn evict_some(&self) -> bool {
         if self.memory.limit.policy == EvictionPolicy::NoEviction {
@@ -160,14 +161,16 @@ impl Store {
         (0..SHARDS).map(next).any(|index| {
             // A change in progress spares all of a shard's keys, so a whole batch would leave probation.
             let is_busy = quota.victims_limit > 1 && self.memory.is_changing(index);
-            if is_busy || !self.lock_shard_for_read(index).usage().newcomers().has_newer_than_oldest(later) {
+            if is_busy
+                || !self.store.lock_shard_for_read(index).usage().newcomers().has_newer_than_oldest(later)
+            {
                 return false;
             }
-            let mut shard = self.lock(index);
+            let mut shard = self.store.lock(index);
             let oldest = shard.usage().newcomers().older_than(later).take(quota.victims_limit);
-            self.prefetch_victims(index, &shard, oldest);
+            self.store.prefetch_victims(index, &shard, oldest);
             while quota.is_open()
-                && let Some(candidate) = shard.settle_newcomer(&self.digest_key, later)
+                && let Some(candidate) = shard.settle_newcomer(&self.store.digest_key, later)
             {
                 let slot = index * SLOTS_PER_SHARD + candidate.slot;
                 self.evict_within(&mut shard, Candidate { slot, ..candidate }, false, quota);
@@ -184,7 +187,7 @@ impl Store {
         let mut spared = Batch::default();
         let looked = self.visit_sample(BATCH, BATCH_VICTIMS, &mut |rank, slot, record, actors| {
             if unspared.has_room_for(rank) {
-                let candidate = Candidate { rank, slot, hash: self.digest_key.key_hash(record.key()) };
+                let candidate = Candidate { rank, slot, hash: self.store.digest_key.key_hash(record.key()) };
                 let batch = if self.is_spared(slot, record, actors) { &mut spared } else { &mut unspared };
                 if batch.has_room_for(rank) && !self.is_unevictable(record.key(), candidate.hash) {
                     batch.push(candidate);
@@ -203,7 +206,7 @@ impl Store {
         for candidates in
             batch.candidates.chunk_by(|one, next| one.slot / SLOTS_PER_SHARD == next.slot / SLOTS_PER_SHARD)
         {
-            let mut shard = self.lock(candidates[0].slot / SLOTS_PER_SHARD);
+            let mut shard = self.store.lock(candidates[0].slot / SLOTS_PER_SHARD);
             candidates.iter().for_each(|candidate| prefetch_ghost(&shard, candidate.hash));
             for candidate in candidates {
                 if quota.is_open() && self.evict_within(&mut shard, *candidate, is_forced, quota) {
@@ -234,7 +237,7 @@ impl Store {
     /// Returns whether a record is evicted last, because that would probably cause a debt.
     pub(super) fn is_spared(&self, slot: usize, record: &Record, actors: &Actors) -> bool {
         record.look(actors, |held| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held))
-            || self.is_protected(record, actors)
+            || self.store.move_protection().is_protected(record, actors)
     }
 
     fn sample(&self, unused_wanted: usize) -> Sample {
@@ -246,7 +249,7 @@ impl Store {
                 return ControlFlow::Continue(());
             }
             let key = record.key();
-            let candidate = Candidate { rank, slot, hash: self.digest_key.key_hash(key) };
+            let candidate = Candidate { rank, slot, hash: self.store.digest_key.key_hash(key) };
             if self.is_unevictable(key, candidate.hash) {
                 return ControlFlow::Continue(());
             }
@@ -257,14 +260,14 @@ impl Store {
             if beats(sample.spared) {
                 sample.spared = Some(candidate);
             }
-            if !self.is_protected(record, actors) {
+            if !self.store.move_protection().is_protected(record, actors) {
                 in_transit.push(candidate);
             }
             ControlFlow::Continue(())
         });
         // A burst of writes can fill a store of few keys. The keys in use are then the only ones that all peers have.
         in_transit.retain(|candidate| sample.best.is_some_and(|best| candidate.rank < best.rank));
-        if in_transit.len() >= SINGLE.records / 2 && self.evicts_any() {
+        if in_transit.len() >= SINGLE.records / 2 && self.store.evicts_any() {
             return Sample { best: None, spared: in_transit.into_iter().min() };
         }
         sample
@@ -275,7 +278,7 @@ impl Store {
         let mut looked = 0;
         for _ in 0..SHARDS {
             let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
-            let mut shard = self.lock_shard_for_read(index);
+            let mut shard = self.store.lock_shard_for_read(index);
             let evictable = shard.counts().evictable(self.memory.limit.policy);
             if evictable == 0 {
                 continue;

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use hashbrown::HashTable;
-use parking_lot::Mutex;
 use rumour_crdt::Data;
 use tokio::sync::Notify;
 
 use super::Store;
 use super::eviction::budget::Memory;
 use super::layout::record::Record;
+use crate::base::lock_order::Mutex;
 use crate::base::worker;
 
 /// Less garbage than this is freed sooner than another thread would wake up.
@@ -39,7 +39,6 @@ pub(super) struct Garbage {
 /// The garbage that waits to be freed.
 #[derive(Default)]
 pub(crate) struct GarbageQueue {
-    /// No other lock is taken under this one.
     waiting: Mutex<VecDeque<Garbage>>,
     /// Includes the garbage that is being freed.
     bytes: AtomicUsize,

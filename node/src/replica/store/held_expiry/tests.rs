@@ -54,7 +54,7 @@ fn later_reads_drop_nothing() {
     let shown = shown_after(|Replica { store, .. }| {
         assert_eq!(store.look(b"value", || END_MS, |_, _| ()), None);
         assert_eq!(store.peek(b"value", END_MS, |entry| entry.kind(END_MS)), Some(None));
-        assert_eq!(store.keys_in_slot(crate::cluster::slot::slot_of(b"value"), 1, END_MS), [""; 0]);
+        assert_eq!(store.scanner().keys_in_slot(crate::cluster::slot::slot_of(b"value"), 1, END_MS), [""; 0]);
     });
     assert!(shown[1]);
 }

@@ -17,10 +17,10 @@ mod throttle;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
 use rumour_crdt::{Hlc, Parent, Stamp, Tags};
 
 use crate::base::database::RESERVED;
+use crate::base::lock_order::{RwLock, rank};
 use by_key::Noted;
 pub(crate) use key_filter::ScopeFilter;
 pub(crate) use pace::{SweepPace, SweepWork};
@@ -51,7 +51,7 @@ pub(crate) struct Full;
 /// All invalidations known to one node.
 #[derive(Default)]
 pub(crate) struct Invalidations {
-    table: RwLock<Table>,
+    table: RwLock<Table, rank::Invalidations>,
     /// Lock-free flags: whether any invalidations by key, invalidations by tag or floors exist.
     by_key: AtomicBool,
     by_tag: AtomicBool,

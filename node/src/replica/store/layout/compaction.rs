@@ -169,17 +169,28 @@ impl CompactionRound {
 }
 
 impl Store {
+    pub(crate) fn compactor(&self) -> Compactor<'_> {
+        Compactor { store: self }
+    }
+}
+
+/// Moves the records of a store, so that the allocator can release memory.
+pub(crate) struct Compactor<'a> {
+    store: &'a Store,
+}
+
+impl Compactor<'_> {
     /// Runs one round of compaction, and returns the number of allocations that it moved. Blocks while it reads
     /// all tables twice, but locks only one slot, or part of a large one, at a time.
     pub(crate) fn compact(&self) -> usize {
-        let budget = (self.memory_use().used_bytes as usize / ROUNDS_PER_STORE).max(REGION_BYTES);
+        let budget = (self.store.memory_use().used_bytes as usize / ROUNDS_PER_STORE).max(REGION_BYTES);
         let regions = self.regions().emptiest(budget);
         let mut round = CompactionRound { regions, records: Vec::new(), tables: Vec::new() };
         for (slot, first_bucket) in self.compaction_steps() {
-            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+            let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
             let index = slot % SLOTS_PER_SHARD;
             if round.has_work(shard.slot(index), first_bucket) {
-                round.empty(&mut shard.slot_mut(&self.digest_key, index), first_bucket);
+                round.empty(&mut shard.slot_mut(&self.store.digest_key, index), first_bucket);
             }
         }
         round.records.len() + round.tables.len()
@@ -188,7 +199,7 @@ impl Store {
     /// Returns the slot and the first bucket of each step. No shard may be locked while the iterator advances.
     fn compaction_steps(&self) -> impl Iterator<Item = (usize, usize)> {
         (0..SHARDS).flat_map(move |shard| self.slots_with_records(shard)).flat_map(move |slot| {
-            let buckets = self.shard(slot).slot(slot % SLOTS_PER_SHARD).records.num_buckets();
+            let buckets = self.store.shard(slot).slot(slot % SLOTS_PER_SHARD).records.num_buckets();
             (0..buckets).step_by(BUCKETS_PER_STEP).map(move |first_bucket| (slot, first_bucket))
         })
     }
@@ -196,7 +207,7 @@ impl Store {
     /// Returns a shard's slots that have records. Most slots of a small store have none.
     fn slots_with_records(&self, shard: usize) -> impl Iterator<Item = usize> + use<> {
         let first = shard * SLOTS_PER_SHARD;
-        let shard = self.shard(first);
+        let shard = self.store.shard(first);
         let is_empty: [bool; SLOTS_PER_SHARD] =
             std::array::from_fn(|index| shard.slot(index).records.is_empty());
         (first..first + SLOTS_PER_SHARD).filter(move |slot| !is_empty[slot - first])
@@ -205,7 +216,7 @@ impl Store {
     fn regions(&self) -> Regions {
         let mut regions = Regions::default();
         for (slot, first_bucket) in self.compaction_steps() {
-            let shard = self.shard(slot);
+            let shard = self.store.shard(slot);
             let slot = shard.slot(slot % SLOTS_PER_SHARD);
             slot.records_of_step(first_bucket).for_each(|record| regions.add(record));
             if first_bucket == 0
@@ -243,7 +254,7 @@ mod tests {
     fn large_value_fills_its_own_regions_and_not_that_of_its_record() {
         let replica = engine_at(1, 1_000_000);
         replica.engine().set_plain("key", vec![1; 200_000]);
-        let regions = replica.store.regions();
+        let regions = replica.store.compactor().regions();
         assert!(regions.0.iter().all(|region| region.movable < 2000 && region.fixed <= REGION_BYTES));
         assert_eq!(regions.0.iter().map(|region| region.fixed).sum::<usize>(), 200_000);
     }
@@ -261,7 +272,7 @@ mod tests {
         }
         let entries = || BTreeMap::from_iter(replica.export());
         let before = entries();
-        assert!((0..ROUNDS_PER_STORE).map(|_| store.compact()).sum::<usize>() > 0);
+        assert!((0..ROUNDS_PER_STORE).map(|_| store.compactor().compact()).sum::<usize>() > 0);
         assert_eq!(entries(), before);
         assert!(before.keys().all(|key| engine.exists(key)));
         for shard in (0..SHARDS).map(|index| store.lock_shard_for_read(index)) {

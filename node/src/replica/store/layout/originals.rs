@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::{DigestKey, Entry};
 
 use super::actors::Actors;
 use super::slots::Slot;
+use crate::base::lock_order::Mutex;
 use crate::cluster::slot_set::SlotSet;
 
 /// The memory of one hash in a set.
@@ -19,7 +19,7 @@ const HASH_BYTES: usize = 16;
 /// The most that a collection counts towards the limit, because its original shares the unchanged chunks.
 const COLLECTION_BYTES_MAX: usize = 1024 * 1024;
 
-/// The originals of all shards that wait for the reader. No other lock is taken under its lock.
+/// The originals of all shards that wait for the reader.
 pub(in crate::replica::store) struct Originals {
     slots: SlotSet,
     waiting: Mutex<Vec<Original>>,

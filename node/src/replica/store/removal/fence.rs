@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 
-use parking_lot::Mutex;
 use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::base::env::Removal;
+use crate::base::lock_order::{Mutex, rank};
 use crate::replica::store::apply::Located;
 use crate::replica::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 use crate::replica::tracking::Cause;
@@ -21,15 +21,16 @@ const REMOVED_LIMIT: usize = 65_536;
 const OTHER_KEYS: u64 = 0;
 
 /// By slot and key hash, the writes that their entry's version vector may no longer show, and that do not count as
-/// merged yet. Only the merged writes may be locked under it.
-pub(in crate::replica::store) type PrunedDots = Mutex<BTreeMap<(usize, u64), VersionVector>>;
+/// merged yet.
+pub(in crate::replica::store) type PrunedDots =
+    Mutex<BTreeMap<(usize, u64), VersionVector>, rank::PrunedDots>;
 
 /// The dots of an entry before a change that may prune its version vector. See [`Store::note_replaced`].
 pub(crate) type ReplacedDots = SmallVec<[Dot; 8]>;
 
 /// The dead records that were removed in this period and the one before, although their writes did not count as
 /// merged. The other owners remove theirs a moment later, and would otherwise send them back in turn. Each is the sum
-/// of a key's hash and version. No lock is taken under this one.
+/// of a key's hash and version.
 pub(in crate::replica::store) type RemovedRecords = Mutex<[BTreeSet<u64>; 2]>;
 
 /// The keys that a node's settings let it evict.
@@ -71,7 +72,7 @@ impl Store {
         // A purge spares a copy without an expiry, so only this rule can keep it from reviving a deleted key. If the
         // copy has missed an expiry with which the key was evicted here, its removal is like an eviction.
         let has_had_expiry = || entry.expiry().at_ms.is_some() || entry.expiry().stamp != entry.stamp();
-        !self.may_evict(key, has_had_expiry) && self.complete.contains(slot)
+        !self.may_evict(key, has_had_expiry) && self.slots.complete.contains(slot)
     }
 
     /// Returns an entry from a peer without the parts that were removed here, or `None` if it has none.
@@ -162,7 +163,7 @@ impl Store {
         *removed = [BTreeSet::new(), std::mem::take(&mut removed[0])];
         drop(removed);
         self.pruned.lock().retain(|(slot, _), dots| {
-            (self.is_gaining.load(SeqCst) || self.held.contains(*slot))
+            (self.slots.is_gaining.load(SeqCst) || self.slots.held.contains(*slot))
                 && !self.progress.has_merged_all(*slot, dots.iter())
         });
     }

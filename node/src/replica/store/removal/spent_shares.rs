@@ -25,7 +25,7 @@ impl Store {
             let slots = self.lock_shard_for_read(index).due.slots_with_spent_shares();
             slots.map(move |slot| index * SLOTS_PER_SHARD + slot)
         };
-        (0..SHARDS).flat_map(of_shard).filter(|slot| self.served.contains(*slot)).collect()
+        (0..SHARDS).flat_map(of_shard).filter(|slot| self.slots.served.contains(*slot)).collect()
     }
 
     /// Returns copies of a slot's live keys that have spent shares. A dead key goes as a whole.
@@ -56,7 +56,8 @@ impl Store {
         let is_needed =
             has_any && record.is_some_and(|record| record.has_spent_shares() && record.is_shown(now_ms));
         // A foreign copy that its writer has kept may continue a share.
-        let is_safe = self.may_drop_shares() && self.served.contains(slot) && !self.copied.contains(slot);
+        let is_safe =
+            self.may_drop_shares() && self.slots.served.contains(slot) && !self.slots.copied.contains(slot);
         if !is_needed || !is_safe {
             return;
         }

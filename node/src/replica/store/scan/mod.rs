@@ -108,6 +108,17 @@ impl KeySelection {
 }
 
 impl Store {
+    pub(crate) fn scanner(&self) -> Scanner<'_> {
+        Scanner { store: self }
+    }
+}
+
+/// Lists and samples the keys of a store.
+pub(crate) struct Scanner<'a> {
+    store: &'a Store,
+}
+
+impl Scanner<'_> {
     /// Returns up to about `count` live keys of a database that are in memory, starting at `cursor`, and the
     /// next cursor. A scan starts and ends with cursor 0.
     ///
@@ -132,7 +143,7 @@ impl Store {
         selection: &KeySelection,
         now_ms: u64,
     ) -> (u64, Vec<(Bytes, ValueType)>) {
-        let evicted = self.memory_use().evicted;
+        let evicted = self.store.memory_use().evicted;
         let mut listing = StoreListing::new(selection, Tombstones::Skipped);
         let mut keys = Vec::new();
         while !listing.completes(selection) {
@@ -143,10 +154,10 @@ impl Store {
             }));
         }
 
-        self.keep_within_limit();
-        if self.memory_use().evicted != evicted {
+        self.store.keep_within_limit();
+        if self.store.memory_use().evicted != evicted {
             keys.retain(|(key, _)| {
-                self.peek(key, now_ms, |entry| entry.kind(now_ms).is_some()) == Some(true)
+                self.store.peek(key, now_ms, |entry| entry.kind(now_ms).is_some()) == Some(true)
             });
         }
         (listing.next, keys)
@@ -168,7 +179,7 @@ impl Store {
             (lists_dead || record.is_live()) && database_of(record.key()) == selection.database
         };
 
-        let mut shard = self.shard(first);
+        let mut shard = self.store.shard(first);
         let counts = shard.counts();
         let dead = if lists_dead { counts.dead } else { 0 };
         if counts.live_in(selection.database) + dead + counts.on_disk == 0 {
@@ -193,7 +204,7 @@ impl Store {
 
             let wanted = selection.count.saturating_sub(listing.examined);
             let count = wanted.clamp(PART_RECORDS_MIN, PART_RECORDS_MAX);
-            let mut part = shard.part(&self.digest_key, index, hashes_of(&cursors), count);
+            let mut part = shard.part(&self.store.digest_key, index, hashes_of(&cursors), count);
             part.records.retain(|&(_, record)| is_wanted(record));
             let due_here = part.records.iter().filter(|(_, record)| record.is_due(now_ms));
             due.extend(due_here.map(|(_, record)| listing.copies.copy(record.key())));
@@ -203,7 +214,7 @@ impl Store {
 
         // A read applies the expiry, so that a skipped key cannot reappear if the clock jumps back.
         for key in due {
-            self.peek_at(&key, now_ms, |_, _| ());
+            self.store.peek_at(&key, now_ms, |_, _| ());
         }
     }
 
@@ -248,7 +259,7 @@ impl Store {
 
     /// Returns the type of a record's value, or `None` if clients see no value.
     fn shown_type(&self, record: &Record, actors: &Actors, now_ms: u64) -> Option<ValueType> {
-        if !record.is_shown(now_ms) || self.is_hidden(record, actors) {
+        if !record.is_shown(now_ms) || self.store.is_hidden(record, actors) {
             return None;
         }
         if record.is_live_register() {

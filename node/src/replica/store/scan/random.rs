@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
+use super::Scanner;
 use super::{CURSORS_END, KeySelection};
 use crate::base::database::database_of;
+use crate::replica::store::SHARDS;
 use crate::replica::store::layout::record::Record;
 use crate::replica::store::layout::shard::Shard;
-use crate::replica::store::{SHARDS, Store};
 
 /// A key is drawn from consecutive shards that hold this many keys. Always taking the first shard with a key would
 /// favour those that follow empty ones.
@@ -14,7 +15,7 @@ const CANDIDATES: usize = 32;
 /// The most records to draw. Any of them may be a tombstone or belong to another database.
 const DRAWS_LIMIT: usize = 32;
 
-impl Store {
+impl Scanner<'_> {
     /// Returns a live key of a database, selected by the random number `chance`, or `None` if there is none.
     pub(crate) fn random_key(&self, database: u8, chance: u64, now_ms: u64) -> Option<Bytes> {
         let start = chance % CURSORS_END;
@@ -43,9 +44,9 @@ impl Store {
         let mut draws = 0;
         let mut draw_below = |bound: usize| {
             draws += 1;
-            self.digest_key.entry_hash(chance, draws) as usize % bound.max(1)
+            self.store.digest_key.entry_hash(chance, draws) as usize % bound.max(1)
         };
-        let shard = self.lock_shard_for_read(self.draw_shard(database, &mut draw_below)?);
+        let shard = self.store.lock_shard_for_read(self.draw_shard(database, &mut draw_below)?);
         let record =
             (0..DRAWS_LIMIT).filter_map(|_| draw_record(&shard, &mut draw_below)).find(|record| {
                 database_of(record.key()) == database
@@ -56,7 +57,7 @@ impl Store {
         drop(shard);
 
         // A flush may not have reached this shard yet.
-        (newest >= self.floor(&key)).then_some(key)
+        (newest >= self.store.floor(&key)).then_some(key)
     }
 
     /// Picks a random shard, weighted by its number of keys in a database.
@@ -65,7 +66,7 @@ impl Store {
         let mut drawn = None;
         let mut candidates = 0;
         for index in (first..SHARDS).chain(0..first) {
-            let keys = self.lock_shard_for_read(index).counts().live_in(database);
+            let keys = self.store.lock_shard_for_read(index).counts().live_in(database);
             candidates += keys;
             if keys > 0 && draw_below(candidates) < keys {
                 drawn = Some(index);

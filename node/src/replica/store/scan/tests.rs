@@ -25,7 +25,7 @@ fn page(store: &Store, database: u8, cursors: Range<u64>, count: usize) -> Store
     let selection = KeySelection { database, cursors, pattern: None, count };
     let mut listing = StoreListing::new(&selection, Tombstones::Listed);
     while !listing.completes(&selection) {
-        store.list_step(&selection, &mut listing, 1);
+        store.scanner().list_step(&selection, &mut listing, 1);
     }
     listing
 }
@@ -89,7 +89,7 @@ fn versions_list_a_slot_that_was_refilled_after_an_abandoned_scan() {
 
     assert!(engine.flush().is_ok());
     (1..KEYS).for_each(|number| engine.set_plain(tagged(KEYS + number), "v"));
-    assert_eq!(replica.store.versions(slot_of(b"{tag}"), 0, 1).count(), KEYS - 1);
+    assert_eq!(replica.store.slot_versions(slot_of(b"{tag}"), 0, 1).count(), KEYS - 1);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn listings_merge_memory_and_disk_in_hash_order() {
         Vec::from_iter((0..2 * KEYS).map(|number| store.position(tagged(number).as_bytes()).hash));
     hashes.sort_unstable();
 
-    assert_eq!(Vec::from_iter(store.versions(slot, hashes[7], 1).map(|item| item.at.hash)), hashes[7..]);
+    assert_eq!(Vec::from_iter(store.slot_versions(slot, hashes[7], 1).map(|item| item.at.hash)), hashes[7..]);
     // Released nodes compute the same cursors.
     let cursors = hashes.iter().map(|hash| (u64::from(slot) << 24) | (hash >> 40));
     assert_eq!(scan_all(&store).0, Vec::from_iter(cursors));
@@ -116,13 +116,13 @@ fn listings_merge_memory_and_disk_in_hash_order() {
 fn empty_database_costs_no_record_of_another() {
     let store = store_with_one_slot();
     assert_eq!(page(&store, 1, 0..CURSORS_END, 10).records, 0);
-    assert_eq!(store.random_key(1, 7, 1), None);
+    assert_eq!(store.scanner().random_key(1, 7, 1), None);
 }
 
 #[test]
 fn random_keys_come_from_the_whole_slot() {
     let store = store_with_one_slot();
-    let keys = BTreeSet::from_iter((0..500).map(|chance| store.sample_key(0, chance, 1).unwrap()));
+    let keys = BTreeSet::from_iter((0..500).map(|chance| store.scanner().sample_key(0, chance, 1).unwrap()));
     assert!(keys.len() > 400, "{} different keys", keys.len());
 }
 
@@ -132,7 +132,7 @@ fn random_key_is_found_among_tombstones() {
     let mut minter = Minter::new(ActorId::new(1));
     (1..KEYS).for_each(|number| write(&store, &mut minter, tagged(number).as_bytes(), None, 2));
     for chance in [0, u64::MAX] {
-        assert_eq!(store.random_key(0, chance, 2), Some(Bytes::from(tagged(0))));
+        assert_eq!(store.scanner().random_key(0, chance, 2), Some(Bytes::from(tagged(0))));
     }
 }
 
@@ -150,7 +150,7 @@ fn tombstones_are_listed_only_on_request() {
     for (tombstones, expected) in [(Tombstones::Listed, 2_000), (Tombstones::Skipped, 400)] {
         let mut listing = StoreListing::new(&selection, tombstones);
         while !listing.completes(&selection) {
-            store.list_step(&selection, &mut listing, 1);
+            store.scanner().list_step(&selection, &mut listing, 1);
         }
         assert_eq!(listing.keys.len(), expected);
     }

@@ -319,7 +319,7 @@ fn call(
 
 /// Returns whether this node holds the complete state of a key, and can serve a read of it.
 fn has_full_state(engine: &Engine, key: &[u8], intent: Intent) -> bool {
-    engine.replica().store.serves(key) && !engine.lacks(key, intent.search())
+    engine.replica().store.slots.serves(key) && !engine.lacks(key, intent.search())
 }
 
 /// Returns whether a recall that returned `pins` has found all that the owners hold of an owned key.

@@ -332,7 +332,7 @@ impl Pipeline {
         self.routing.keep_mandate_if_needed(&self.executor.session.engine);
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();
-        // Releasing the lock logs the writes, which the next site of their slots waits for.
+        // Releasing the lock logs the writes, which the next executor of their slots waits for.
         drop(guard);
         self.leave_slots(batch);
         self.tried.take_if(|_| self.routing.held.is_empty());

@@ -8,7 +8,7 @@ use crate::ports::redis::command::Command;
 use crate::ports::redis::command_table::COMMANDS;
 use crate::ports::redis::execution::executor::Executor;
 use crate::ports::redis::protocol::Args;
-use crate::protocols::forwarding::{Site, SlotVisit};
+use crate::protocols::forwarding::{Executor, SlotVisit};
 
 type Slots = SmallVec<[u16; 8]>;
 
@@ -64,7 +64,7 @@ impl Pipeline {
         let gate = &self.executor.session.engine.forwarding().gate;
         let visit = &mut self.gate.visit;
         self.gate.wanted =
-            slots.filter(|slots| !slots.iter().all(|slot| gate.try_enter(visit, *slot, Site::Here)));
+            slots.filter(|slots| !slots.iter().all(|slot| gate.try_enter(visit, *slot, Executor::Here)));
         self.gate.wanted.is_none()
     }
 
@@ -72,11 +72,11 @@ impl Pipeline {
     pub(super) async fn await_slots(&mut self) -> bool {
         let Some(mut slots) = self.gate.wanted.take() else { return false };
         self.gate.visit = SlotVisit::default();
-        self.gate.visit = self.executor.session.engine.forwarding().enter(&mut slots, Site::Here).await;
+        self.gate.visit = self.executor.session.engine.forwarding().enter(&mut slots, Executor::Here).await;
         true
     }
 
-    /// Enters the slots of pending writes before their keys are fetched, so that no other site outdates the copies.
+    /// Enters the slots of pending writes before their keys are fetched, so that no other executor outdates the copies.
     pub(super) async fn enter_pending_slots(&mut self) {
         self.gate.wanted = self.pending.as_ref().and_then(|pending| {
             let args = pending.args.args();

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use super::grants::GRANT_MS;
 use super::syncing::ISOLATION_MS;
-use super::tenure::{LEASE_MS, PAUSE_MS};
+use super::tenure::LEASE_MS;
 use super::*;
 use crate::cluster::placement::RingEpoch;
 use crate::cluster::placement::testing::name;
 use crate::protocols::routing::Capability::{Commands, Lists, Scripts};
+use crate::replica::clock::{PAUSE_MS, Pulse};
 
 const TICK_MS: u64 = 100;
 
@@ -19,6 +20,7 @@ struct Net {
     now_ms: u64,
     began: Instant,
     nodes: Vec<Primaries>,
+    pulses: Vec<Pulse>,
     voters: Vec<Voters>,
     owners: Option<Arc<Owners>>,
     evicts: bool,
@@ -52,6 +54,7 @@ impl Net {
             now_ms: 0,
             began: Instant::now(),
             nodes: (0..count).map(node).collect(),
+            pulses: (0..count).map(|_| Pulse::default()).collect(),
             voters: vec![voters(1, &Vec::from_iter(0..count as u64)); count],
             owners: None,
             evicts: false,
@@ -93,10 +96,15 @@ impl Net {
 
     /// Returns the nodes that would execute a command now, even if none of their timers has fired.
     fn leaders(&self) -> Vec<usize> {
-        let executes = |node: &Primaries| {
-            node.choose(0) == Choice::Here && node.tenure.honours(node.tenure.mandate(), self.now_ms)
+        let executes = |me: &usize| {
+            let node = &self.nodes[*me];
+            node.choose(0) == Choice::Here && node.tenure.honours(node.tenure.mandate(), self.time(*me))
         };
-        (0..self.nodes.len()).filter(|me| executes(&self.nodes[*me])).collect()
+        (0..self.nodes.len()).filter(executes).collect()
+    }
+
+    fn time(&self, me: usize) -> SteadyTime {
+        self.pulses[me].read(self.now_ms)
     }
 
     /// Lets time pass. Returns the highest number of simultaneous leaders.
@@ -136,7 +144,10 @@ impl Net {
             evicts: self.evicts,
             writes: 0,
         };
-        self.nodes[me].handle_time(self.now_ms);
+        self.pulses[me].start(self.now_ms);
+        self.pulses[me].beat(self.now_ms);
+        let time = self.time(me);
+        self.nodes[me].handle_time(time);
         self.nodes[me].handle_surroundings(surroundings);
     }
 
@@ -236,14 +247,14 @@ fn paused_primary_executes_and_answers_nothing_until_it_has_synced() {
         net.paused.insert(0);
         net.run(PAUSE_MS);
         assert!(net.leaders().is_empty(), "no timer has to fire first");
-        assert!(!net.nodes[0].may_answer(mandate, &[1, 2], net.now_ms));
+        assert!(!net.nodes[0].may_answer(mandate, &[1, 2], net.time(0)));
         (net.paused, net.syncs_stall) = (BTreeSet::new(), true);
         net.resigned.extend([1, 2]);
         assert_eq!(net.run(20_000), 0, "it reaches members, although they offer nothing");
         net.syncs_stall = false;
         net.run(1_000);
         assert_eq!(net.leaders(), [0]);
-        assert!(!net.nodes[0].may_answer(mandate, &[1, 2], net.now_ms));
+        assert!(!net.nodes[0].may_answer(mandate, &[1, 2], net.time(0)));
     }
 }
 
@@ -327,8 +338,8 @@ fn resignation_needs_no_timeout() {
 fn successor_waits_for_the_lease_of_a_primary_that_has_noticed_nothing() {
     let mut net = Net::three(Partition::Majority);
     let (mandate, lease_end_ms) = (net.nodes[0].tenure.mandate(), net.now_ms + LEASE_MS);
-    assert!(net.nodes[0].may_answer(mandate, &[2], net.now_ms));
-    assert!(!net.nodes[0].may_answer(mandate, &[], net.now_ms));
+    assert!(net.nodes[0].may_answer(mandate, &[2], net.time(0)));
+    assert!(!net.nodes[0].may_answer(mandate, &[], net.time(0)));
     // Only the others close their ends of the links.
     net.links.retain(|(_, other), _| *other != 0);
     for _ in 0..(GRANT_MS + 500) / TICK_MS {
@@ -338,7 +349,7 @@ fn successor_waits_for_the_lease_of_a_primary_that_has_noticed_nothing() {
         assert!(net.leaders().len() <= 1);
     }
     assert_eq!(net.leaders(), [1]);
-    assert!(!net.nodes[0].may_answer(mandate, &[1, 2], net.now_ms), "the acknowledgements come too late");
+    assert!(!net.nodes[0].may_answer(mandate, &[1, 2], net.time(0)), "the acknowledgements come too late");
     assert_eq!(net.nodes[0].tenure.lease_end_ms(), Some(lease_end_ms), "its clock stays held");
     assert_eq!(net.nodes[2].poll_deposed_stamps_end_ms(), Some(lease_end_ms));
 }
@@ -360,9 +371,9 @@ fn restarted_member_grants_no_new_lease_while_its_earlier_grant_may_last() {
     assert!(restart().handle_heartbeat(0, &renewal));
     let (mut restarted, mut heartbeat) = (restart(), renewal);
     heartbeat.is_renewal = false;
-    restarted.handle_time(10_000 + GRANT_MS - 1);
+    restarted.handle_time(SteadyTime { now_ms: 10_000 + GRANT_MS - 1, ..SteadyTime::default() });
     assert!(!restarted.handle_heartbeat(0, &heartbeat));
-    restarted.handle_time(10_000 + GRANT_MS);
+    restarted.handle_time(SteadyTime { now_ms: 10_000 + GRANT_MS, ..SteadyTime::default() });
     assert!(restarted.handle_heartbeat(0, &heartbeat) && !restarted.handle_heartbeat(1, &heartbeat));
 }
 

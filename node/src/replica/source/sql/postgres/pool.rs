@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 use tokio_postgres::Row;
@@ -16,6 +15,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::connection::Connection;
 use super::settings::Settings;
+use crate::base::lock_order::Mutex;
 use crate::replica::source::sql::failure::Failure;
 
 /// Maximum connections per pool. Every node has a pool for each table, and a server accepts 100 connections

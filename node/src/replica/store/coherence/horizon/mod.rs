@@ -75,7 +75,7 @@ impl Store {
 
     fn may_be_elsewhere(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
         let here = shard.slot(slot % SLOTS_PER_SHARD);
-        let is_served = self.served.contains(slot);
+        let is_served = self.slots.served.contains(slot);
         let may_be_elsewhere = || {
             !is_served
                 || here.on_disk(hash).is_some()
@@ -169,7 +169,7 @@ impl Store {
             Some(record) if !self.may_drop(slot, record) => return RecallVerdict::Held,
             Some(record) => {
                 // No write is sent to a node that does not serve the slot. If no owner has a copy, this one is as old as its latest write.
-                let is_served = self.served.contains(slot);
+                let is_served = self.slots.served.contains(slot);
                 let version = record.version(shard.actors());
                 let read =
                     if is_served { Hlc::MAX } else { record.look(shard.actors(), |held| held.newest().time) };
@@ -269,7 +269,7 @@ impl Store {
     }
 
     pub(in crate::replica::store) fn may_drop(&self, slot: usize, record: &Record) -> bool {
-        let is_foreign = !self.held.contains(slot) && database_of(record.key()) != JOURNAL;
+        let is_foreign = !self.slots.held.contains(slot) && database_of(record.key()) != JOURNAL;
         is_foreign || self.may_evict(record.key(), || record.has_expiry())
     }
 
@@ -284,8 +284,9 @@ impl Store {
     ) -> bool {
         let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         let Some(record) = open.take(hash, may_go) else { return false };
-        let disk =
-            self.disk().filter(|_| cause != LossCause::Stale && record.is_live() && self.held.contains(slot));
+        let disk = self
+            .disk()
+            .filter(|_| cause != LossCause::Stale && record.is_live() && self.slots.held.contains(slot));
         if let Some(disk) = disk {
             let entry = record.to_entry(open.actors);
             let was_used = may_have_been_used(self.memory.limit.policy, record.access());
@@ -296,7 +297,7 @@ impl Store {
         drop(open);
         self.note_lost(shard, slot, hash, &record, cause);
         self.note_lost_replacement(shard, slot, hash, &record);
-        if self.is_former(slot) && !self.may_evict(record.key(), || record.has_expiry()) {
+        if self.slots.is_former(slot) && !self.may_evict(record.key(), || record.has_expiry()) {
             // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
             self.progress.forget_merged(slot as u16);
         }
@@ -321,7 +322,7 @@ impl Store {
         let stamp = record.stamp(shard.actors());
         let floor = self.floor_time();
         let is_queued = cause.is_queued();
-        let is_foreign = !self.held.contains(slot);
+        let is_foreign = !self.slots.held.contains(slot);
         let may_be_undelivered = cause != LossCause::Delivered && is_foreign;
         let contributed = record.with_writes(shard.actors(), |entry, writes| {
             self.note_contributions(entry);
@@ -340,14 +341,14 @@ impl Store {
         // Without other owners there is no confirmation to wait for.
         let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
         let at = Located { slot, hash, key: record.key() };
-        let is_parked = self.park_lost(at, record, shard.actors(), cause);
+        let is_parked = self.move_protection().park_lost(at, record, shard.actors(), cause);
         let mut remember = |(writer, time): (ActorId, Hlc)| {
             if is_settled {
                 shard.recent.forget(time);
             } else if time > floor {
                 let write = EvictedWrite { time, version };
                 // No other node answers for this node's own writes, unless the former owners still serve the slot.
-                let is_parked = is_parked && (writer != self.actor || !self.served.contains(slot));
+                let is_parked = is_parked && (writer != self.actor || !self.slots.served.contains(slot));
                 let loss = Loss { is_delta: false, is_parked, is_foreign, newest: newest.time };
                 shard.recent.push(slot, hash, writer, write, loss);
             }
@@ -376,7 +377,8 @@ impl Store {
             // A writer that has gone would never confirm that time.
             *writer != stamp.actor && (*writer == self.actor || self.progress.is_connected(*writer))
         });
-        let loss = Loss { is_foreign: !self.held.contains(slot), newest: stamp.time, ..Loss::default() };
+        let loss =
+            Loss { is_foreign: !self.slots.held.contains(slot), newest: stamp.time, ..Loss::default() };
         for writer in writers {
             shard.recent.push(slot, hash, writer, EvictedWrite { time, version }, loss);
             self.memory.note_recent();

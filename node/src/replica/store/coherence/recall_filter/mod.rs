@@ -10,10 +10,10 @@ mod rounds;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
 
-use parking_lot::Mutex;
 use rumour_crdt::{ActorId, Hlc};
 use tokio::time::Instant;
 
+use crate::base::lock_order::Mutex;
 use crate::replica::store::Store;
 use crate::replica::store::disk_index::OnDisk;
 use crate::replica::store::layout::shard::Shard;
@@ -73,65 +73,6 @@ impl Store {
             || self.progress.doubt_from_debts(slot, hash).is_some()
     }
 
-    /// Sets the connected owners, and whether slots are moving.
-    pub(crate) fn track_compared_owners(&self, connected: &[ActorId], is_moving: bool, now: Instant) {
-        self.recall_filter.update(|rounds| rounds.track(connected, is_moving, now));
-    }
-
-    /// Recalls every absent key until the next round has ended, because an owner may hold keys that the filter lacks.
-    pub(crate) fn distrust_recall_filter(&self) {
-        self.recall_filter.update(Rounds::restart);
-    }
-
-    /// Returns whether the next routine session with an owner should compare all keys.
-    pub(crate) fn is_comparison_due(&self, owner: ActorId, now: Instant) -> bool {
-        self.recall_filter.rounds.lock().is_due(owner, self.need_for_round(), now)
-    }
-
-    fn need_for_round(&self) -> Need {
-        match self.recall_filter.generations.get() {
-            _ if !self.is_eviction_enabled() => Need::Unused,
-            Some(generations) if !generations.is_crowded() => Need::HasRoom,
-            _ => Need::Crowded { is_in_use: self.recall_filter.was_used.load(Relaxed) },
-        }
-    }
-
-    /// Returns the round for which a comparison that begins now counts, if any.
-    pub(crate) fn begin_comparison(&self, now: Instant) -> Option<Round> {
-        let filter = &self.recall_filter;
-        let mut rounds = filter.rounds.lock();
-        if self.is_eviction_enabled() && filter.generations.get().is_none() {
-            let bytes = self.memory.limit.bytes.unwrap_or(ASSUMED_LIMIT_BYTES) / LIMIT_SHARE;
-            filter.generations.get_or_init(|| Generations::new(bytes));
-            // Earlier comparisons have recorded nothing.
-            rounds.restart();
-            filter.is_complete.store(false, SeqCst);
-        }
-        if rounds.poll_restarted() {
-            filter.generations.get().into_iter().for_each(Generations::clear);
-        }
-        rounds.wanted(self.need_for_round(), now)
-    }
-
-    /// Records a key that a comparison has found only at the other owner.
-    pub(crate) fn note_held_elsewhere(&self, hash: u64) {
-        if let Some(generations) = self.recall_filter.generations.get() {
-            generations.insert_found(hash);
-        }
-    }
-
-    /// Records that a comparison has covered all slots that this node shares with an owner.
-    pub(crate) fn end_comparison(&self, owner: ActorId, round: Option<Round>, now: Instant) {
-        let filter = &self.recall_filter;
-        filter.update(|rounds| {
-            rounds.handle_compared(owner, round, now);
-            if rounds.poll_finished(now) {
-                filter.generations.get().into_iter().for_each(Generations::forget_older);
-                filter.was_used.store(false, Relaxed);
-            }
-        });
-    }
-
     /// Records that another node has asked for an absent key. It may get a copy from an owner that evicts it next.
     pub(crate) fn note_asked_for(&self, key: &[u8]) {
         self.recall_filter.note_lost(self.digest_key.key_hash(key));
@@ -150,5 +91,76 @@ impl Store {
             }
             goes
         })
+    }
+
+    pub(crate) fn comparisons(&self) -> Comparisons<'_> {
+        Comparisons { store: self, filter: &self.recall_filter }
+    }
+}
+
+/// Fills a store's filter from the comparisons with other owners.
+pub(crate) struct Comparisons<'a> {
+    store: &'a Store,
+    filter: &'a RecallFilter,
+}
+
+impl Comparisons<'_> {
+    /// Sets the connected owners, and whether slots are moving.
+    pub(crate) fn track_compared_owners(&self, connected: &[ActorId], is_moving: bool, now: Instant) {
+        self.filter.update(|rounds| rounds.track(connected, is_moving, now));
+    }
+
+    /// Recalls every absent key until the next round has ended, because an owner may hold keys that the filter lacks.
+    pub(crate) fn distrust_recall_filter(&self) {
+        self.filter.update(Rounds::restart);
+    }
+
+    /// Returns whether the next routine session with an owner should compare all keys.
+    pub(crate) fn is_comparison_due(&self, owner: ActorId, now: Instant) -> bool {
+        self.filter.rounds.lock().is_due(owner, self.need_for_round(), now)
+    }
+
+    fn need_for_round(&self) -> Need {
+        match self.filter.generations.get() {
+            _ if !self.store.is_eviction_enabled() => Need::Unused,
+            Some(generations) if !generations.is_crowded() => Need::HasRoom,
+            _ => Need::Crowded { is_in_use: self.filter.was_used.load(Relaxed) },
+        }
+    }
+
+    /// Returns the round for which a comparison that begins now counts, if any.
+    pub(crate) fn begin_comparison(&self, now: Instant) -> Option<Round> {
+        let filter = self.filter;
+        let mut rounds = filter.rounds.lock();
+        if self.store.is_eviction_enabled() && filter.generations.get().is_none() {
+            let bytes = self.store.memory.limit.bytes.unwrap_or(ASSUMED_LIMIT_BYTES) / LIMIT_SHARE;
+            filter.generations.get_or_init(|| Generations::new(bytes));
+            // Earlier comparisons have recorded nothing.
+            rounds.restart();
+            filter.is_complete.store(false, SeqCst);
+        }
+        if rounds.poll_restarted() {
+            filter.generations.get().into_iter().for_each(Generations::clear);
+        }
+        rounds.wanted(self.need_for_round(), now)
+    }
+
+    /// Records a key that a comparison has found only at the other owner.
+    pub(crate) fn note_held_elsewhere(&self, hash: u64) {
+        if let Some(generations) = self.filter.generations.get() {
+            generations.insert_found(hash);
+        }
+    }
+
+    /// Records that a comparison has covered all slots that this node shares with an owner.
+    pub(crate) fn end_comparison(&self, owner: ActorId, round: Option<Round>, now: Instant) {
+        let filter = self.filter;
+        filter.update(|rounds| {
+            rounds.handle_compared(owner, round, now);
+            if rounds.poll_finished(now) {
+                filter.generations.get().into_iter().for_each(Generations::forget_older);
+                filter.was_used.store(false, Relaxed);
+            }
+        });
     }
 }

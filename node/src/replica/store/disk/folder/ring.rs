@@ -10,7 +10,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+
+use crate::base::lock_order::{Mutex, rank};
 
 /// The number of bytes that may be rewritten per new byte to keep records that were read. This bounds flash
 /// wear.
@@ -24,8 +25,8 @@ const RECORD_SHARE_BYTES: u64 = 1024;
 pub(super) struct Ring {
     file: File,
     size_bytes: u64,
-    /// Held for a whole write, and locked before `index`.
-    writer: Mutex<RingWriter>,
+    /// Held for a whole write.
+    writer: Mutex<RingWriter, rank::DiskWriter>,
     /// Never held while waiting for the disk.
     index: Mutex<Index>,
 }

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Entry, Hlc};
 
+use crate::base::lock_order::Mutex;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::progress::{ANY_WRITER, Debt, later};
 use crate::replica::store::apply::Located;
@@ -49,7 +49,7 @@ pub(in crate::replica::store) struct Moves {
     /// The earliest time, in milliseconds, of a write whose key is in use.
     in_use_since_ms: AtomicU64,
     has_parked: AtomicBool,
-    /// No lock is taken under this one. A key is added or removed only under its shard's lock.
+    /// A key is added or removed only under its shard's lock.
     parking: Mutex<Parking>,
 }
 
@@ -115,14 +115,27 @@ fn position_of(at: Located<'_>) -> Position {
 }
 
 impl Store {
+    pub(crate) fn move_protection(&self) -> MoveProtection<'_> {
+        MoveProtection { store: self, moves: &self.memory.moves }
+    }
+}
+
+/// Protects and parks the keys of a store while slots move.
+pub(crate) struct MoveProtection<'a> {
+    store: &'a Store,
+    moves: &'a Moves,
+}
+
+impl MoveProtection<'_> {
     /// Sets whether any node is copying slots, and which ones this node has gained. `clock` is the local time.
     pub(crate) fn follow_move(&self, is_moving: bool, gained: &SlotSet, clock: Hlc) {
-        let moves = &self.memory.moves;
+        let moves = self.moves;
         let mut parking = moves.parking.lock();
-        if is_moving && self.has_evicted_keys() {
+        if is_moving && self.store.has_evicted_keys() {
             parking.protected_until = later(clock, MOVE_GRACE);
         }
-        let is_protecting = self.is_eviction_enabled() && (is_moving || clock < parking.protected_until);
+        let is_protecting =
+            self.store.is_eviction_enabled() && (is_moving || clock < parking.protected_until);
         parking.gained = is_protecting.then(|| gained.clone());
         // A node that has just started has no time yet.
         let has_begun = moves.clock().millis() > 0;
@@ -133,17 +146,17 @@ impl Store {
 
     /// Keeps the protection from outlasting the move that was last followed.
     pub(crate) fn cancel_move_grace(&self) {
-        self.memory.moves.parking.lock().protected_until = Hlc::ZERO;
+        self.moves.parking.lock().protected_until = Hlc::ZERO;
     }
 
     /// Returns whether slots are moving or have just moved, without an outage.
     pub(crate) fn is_protecting_keys(&self) -> bool {
-        self.memory.moves.clock() > Hlc::ZERO
+        self.moves.clock() > Hlc::ZERO
     }
 
     /// Returns whether slots are moving, and a record is a counter or collection in use.
     pub(super) fn is_protected(&self, record: &Record, actors: &Actors) -> bool {
-        self.memory.moves.protects(|| record.newest(actors).time)
+        self.moves.protects(|| record.newest(actors).time)
             && record.with_writes(actors, |entry, _| entry.contents().is_some()) == Some(true)
     }
 
@@ -156,24 +169,25 @@ impl Store {
         writer: ActorId,
         now_ms: u64,
     ) -> bool {
-        let moves = &self.memory.moves;
+        let moves = self.moves;
         // A writer may learn before this node that it gains the slot.
-        let is_held = self.held.contains(at.slot);
+        let is_held = self.store.slots.held.contains(at.slot);
         let is_early = !is_held && entry.is_delta();
         let is_wanted = (is_early || is_held && moves.protects(|| entry.newest().time))
             && entry.contents().is_some()
-            && self.may_evict(at.key, || entry.expiry().at_ms.is_some());
-        if self.served.contains(at.slot) {
-            let queue_recall = || self.hints.note_missed_within(at.key, RECALLED_LIMIT);
+            && self.store.may_evict(at.key, || entry.expiry().at_ms.is_some());
+        if self.store.slots.served.contains(at.slot) {
+            let queue_recall = || self.store.hints.note_missed_within(at.key, RECALLED_LIMIT);
             if is_wanted {
                 queue_recall();
-            } else if entry.is_delta() && self.evicts_any() {
+            } else if entry.is_delta() && self.store.evicts_any() {
                 // The other policies ignore use, and would evict the key again at once.
-                self.hints.repeated_writes.lock().handle_write(at.hash, now_ms, queue_recall);
+                self.store.hints.repeated_writes.lock().handle_write(at.hash, now_ms, queue_recall);
             }
         }
         let is_gained = || moves.parking.lock().is_gained(at.slot as u16);
-        let room = PARKING_BYTES_MIN.max(self.memory.limit.bytes.map_or(0, |bytes| bytes as usize / 32));
+        let room =
+            PARKING_BYTES_MIN.max(self.store.memory.limit.bytes.map_or(0, |bytes| bytes as usize / 32));
         let is_parked =
             is_wanted && (is_early || is_gained()) && moves.add(position_of(at), entry, writer, room, now_ms);
         if !is_parked {
@@ -190,7 +204,7 @@ impl Store {
         actors: &Actors,
         cause: LossCause,
     ) -> bool {
-        let moves = &self.memory.moves;
+        let moves = self.moves;
         moves.distrust_deltas(position_of(at));
         cause == LossCause::Stale
             && self.is_protected(record, actors)
@@ -207,7 +221,7 @@ impl Store {
         brought: Delivery,
         now_ms: u64,
     ) {
-        let moves = &self.memory.moves;
+        let moves = self.moves;
         let position = position_of(at);
         if !moves.has_parked.load(Relaxed) || copy.is_delta() {
             return;
@@ -216,7 +230,7 @@ impl Store {
             return moves.distrust_deltas(position);
         };
         let is_absent = shard.slot(at.slot % SLOTS_PER_SHARD).find(at.hash, at.key).is_none();
-        if !is_absent || !self.progress.covers_copy(sender.actor, position.slot, sender.read) {
+        if !is_absent || !self.store.progress.covers_copy(sender.actor, position.slot, sender.read) {
             return moves.distrust_deltas(position);
         }
 
@@ -238,14 +252,15 @@ impl Store {
 
     /// Ends the parking of a key whose parked writes are not lost after all.
     fn note_restored(&self, shard: &mut Shard, at: Position) {
-        let written = shard.recent.latest_parked(at.hash, self.actor);
-        let unconfirmed = written.map(|time| (time, self.progress.owners_lacking(at.slot, self.actor, time)));
-        let mut parking = self.memory.moves.parking.lock();
+        let written = shard.recent.latest_parked(at.hash, self.store.actor);
+        let unconfirmed =
+            written.map(|time| (time, self.store.progress.owners_lacking(at.slot, self.store.actor, time)));
+        let mut parking = self.moves.parking.lock();
         if let Some((time, owners)) = unconfirmed {
             if parking.restored.len() + owners.len() <= RESTORED_LIMIT {
                 parking.restored.extend(owners.into_iter().map(|owner| ((owner, at), time)));
             } else {
-                shard.recent.unpark(at.hash, |writer, _| writer == self.actor);
+                shard.recent.unpark(at.hash, |writer, _| writer == self.store.actor);
             }
         }
         parking.remove(at);
@@ -254,7 +269,7 @@ impl Store {
 
     /// Applies a purge to the parked deltas. The write that this node has missed may have deleted them.
     pub(crate) fn purge_parked(&self, debt: &Debt) {
-        let mut parking = self.memory.moves.parking.lock();
+        let mut parking = self.moves.parking.lock();
         let named = parking.keys.iter_mut().filter(|(at, _)| debt.keys.get(at.hash).is_some());
         named.for_each(|(_, parked)| parked.distrust_deltas());
     }
@@ -265,38 +280,38 @@ impl Store {
     /// Returns the keys of such writes that are stored again. The caller must send them.
     pub(crate) fn unpark_own_writes(&self, owner: ActorId) -> Vec<Bytes> {
         let unpark = |shard: &mut Shard, at: Position| {
-            shard
-                .recent
-                .unpark(at.hash, |writer, time| writer == self.actor && self.may_lack_own(owner, at, time));
+            shard.recent.unpark(at.hash, |writer, time| {
+                writer == self.store.actor && self.may_lack_own(owner, at, time)
+            });
         };
         for at in self.parked_keys() {
-            unpark(&mut self.shard(usize::from(at.slot)), at);
+            unpark(&mut self.store.shard(usize::from(at.slot)), at);
         }
 
         let mut restored: Vec<Position> = Vec::new();
-        self.memory.moves.parking.lock().restored.retain(|(lacking, at), _| {
+        self.moves.parking.lock().restored.retain(|(lacking, at), _| {
             restored.extend((*lacking == owner).then_some(*at));
             *lacking != owner
         });
         let mut keys = Vec::new();
         for at in restored {
             let slot = usize::from(at.slot);
-            let mut shard = self.shard(slot);
+            let mut shard = self.store.shard(slot);
             // The key may just have been parked again.
             unpark(&mut shard, at);
-            let records = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash);
+            let records = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.store.digest_key, at.hash);
             keys.extend(records.map(|record| Bytes::copy_from_slice(record.key())));
         }
         keys
     }
 
     fn may_lack_own(&self, owner: ActorId, at: Position, time: Hlc) -> bool {
-        self.progress.owners_lacking(at.slot, self.actor, time).contains(&owner)
+        self.store.progress.owners_lacking(at.slot, self.store.actor, time).contains(&owner)
     }
 
     /// Stops tracking a formerly parked write for each owner that has confirmed it.
     fn review_restored(&self) {
-        let parking = &self.memory.moves.parking;
+        let parking = &self.moves.parking;
         let mut confirmed = parking.lock().restored.clone();
         confirmed.retain(|(owner, at), time| !self.may_lack_own(*owner, *at, *time));
         parking.lock().restored.retain(|write, time| confirmed.get(write).copied() != Some(*time));
@@ -304,26 +319,26 @@ impl Store {
 
     /// Returns the keys whose parked entries wait for a copy.
     pub(crate) fn parked_keys(&self) -> Vec<Position> {
-        self.memory.moves.parking.lock().keys.keys().copied().collect()
+        self.moves.parking.lock().keys.keys().copied().collect()
     }
 
     /// Ends the parking of the keys that were stored in another way, or that have waited too long.
     pub(crate) fn review_parked(&self, clock: Hlc, now_ms: u64) {
-        let moves = &self.memory.moves;
+        let moves = self.moves;
         for at in self.parked_keys() {
             let slot = usize::from(at.slot);
-            let mut shard = self.shard(slot);
+            let mut shard = self.store.shard(slot);
             let mut parking = moves.parking.lock();
             let Some(parked) = parking.keys.get(&at) else { continue };
             let may_wait = parking.is_gained(at.slot) && clock < later(parked.since, PROTECTION_LIMIT)
-                || !self.held.contains(slot) && clock < later(parked.since, MOVE_GRACE);
-            let held = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next();
+                || !self.store.slots.held.contains(slot) && clock < later(parked.since, MOVE_GRACE);
+            let held = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.store.digest_key, at.hash).next();
             let is_stored =
                 held.map(|record| record.read(shard.actors(), |state| parked.is_within(state, now_ms)));
             match is_stored {
                 None if may_wait => {}
                 // This foreign copy lacks the parked writes. They keep waiting, because the holders may still confirm them.
-                Some(false) if may_wait && !self.held.contains(slot) => {}
+                Some(false) if may_wait && !self.store.slots.held.contains(slot) => {}
                 Some(true) => {
                     drop(parking);
                     self.note_restored(&mut shard, at);

@@ -27,7 +27,7 @@ fn new_owner() -> Store {
     track(&store, true);
     store.note_evictions();
     store.gain_slots(&SlotSet::all(), at(100));
-    store.follow_move(true, &SlotSet::all(), at(100));
+    store.move_protection().follow_move(true, &SlotSet::all(), at(100));
     store
 }
 
@@ -63,7 +63,7 @@ fn members(store: &Store) -> Option<usize> {
 }
 
 fn owes_purge_at(store: &Store, ms: u64) -> bool {
-    store.review_parked(at(ms), 0);
+    store.move_protection().review_parked(at(ms), 0);
     store.review_evictions(at(ms), Some((SOURCE, at(ms))));
     store.progress().owes_purge(SOURCE)
 }
@@ -79,7 +79,7 @@ fn with_parked_delta() -> (Store, Entry) {
 #[test]
 fn copy_that_a_delta_has_overtaken_is_completed_and_causes_no_debt() {
     let (store, set) = with_parked_delta();
-    assert_eq!((members(&store), store.parked_keys()), (None, vec![store.position(KEY)]));
+    assert_eq!((members(&store), store.move_protection().parked_keys()), (None, vec![store.position(KEY)]));
     assert!(!owes_purge_at(&store, 300));
     assert!(store.doubts_about(KEY).unwrap().iter().any(|doubt| doubt.lacking.contains(&SOURCE)));
     sync(&store, &set, SOURCE);
@@ -94,7 +94,7 @@ fn parked_write_becomes_a_debt_after_the_timeout_the_move_or_the_loss_of_its_wri
     assert_eq!([900_199, 900_200].map(|ms| owes_purge_at(&store, ms)), [false, true]);
 
     let (store, _) = with_parked_delta();
-    store.follow_move(false, &SlotSet::all(), at(6_000));
+    store.move_protection().follow_move(false, &SlotSet::all(), at(6_000));
     assert!(owes_purge_at(&store, 6_000));
 
     let (store, _) = with_parked_delta();
@@ -112,7 +112,7 @@ fn former_owner(has_stopped: bool) -> Store {
         store.progress().handle_report(ABSENT, &Confirmed::default().ended_at(at(100)), at(100));
     }
     store.note_evictions();
-    store.hold(&SlotSet::none(), &SlotSet::none());
+    store.slots.hold(&SlotSet::none(), &SlotSet::none());
     store
 }
 
@@ -128,7 +128,7 @@ fn check_debts_of_former_owner(writer: ActorId, lose: impl Fn(&Store)) {
         store.progress().handle_report(writer, &report, at(400));
         assert_eq!(owes_purge_at(&store, 6_000), is_owed && confirmed_ms < 200);
         assert_eq!(store.progress().owes_purge(ABSENT), is_owed, "stopped: {has_stopped}");
-        assert_eq!(store.parked_keys(), []);
+        assert_eq!(store.move_protection().parked_keys(), []);
     }
 }
 
@@ -178,7 +178,7 @@ fn late_delta_is_a_debt_if_the_slot_is_gained_or_a_minority_of_its_owners_is_lef
         let store = former_owner(true);
         replicate(&store, add(Some(&add(None, 50).0), 200).1);
         if is_gained {
-            store.hold(&SlotSet::all(), &SlotSet::none());
+            store.slots.hold(&SlotSet::all(), &SlotSet::none());
         } else {
             let owners = [(WRITER, true), (SOURCE, false), (ABSENT, false)];
             let owners = owners.map(|(actor, is_connected)| OwnerView { actor, is_connected });
@@ -199,7 +199,7 @@ fn repair_that_replaces_the_log_turns_only_own_parked_writes_into_debts() {
         let sender = EntrySender { actor: writer, read: at(200) };
         store.apply(KEY, add(Some(&set), 200).1, 0, Delivery::ByReplication(sender), |_, _| false);
         assert!(!owes_purge_at(&store, 300));
-        store.unpark_own_writes(SOURCE);
+        store.move_protection().unpark_own_writes(SOURCE);
         assert_eq!(owes_purge_at(&store, 400), writer == ME);
     }
 }
@@ -216,10 +216,13 @@ fn own_parked_write_that_is_stored_again_is_sent_once_unless_it_is_confirmed() {
 
         let report = Confirmed([(WRITER, at(confirmed_ms)), (SOURCE, at(confirmed_ms))].into());
         store.progress().owners().confirmations.report(ME, &report, at(1_000));
-        store.review_parked(at(1_000), 0);
+        store.move_protection().review_parked(at(1_000), 0);
         for owner in [WRITER, SOURCE] {
-            assert_eq!(store.unpark_own_writes(owner).contains(&Bytes::from_static(KEY)), is_sent);
-            assert!(store.unpark_own_writes(owner).is_empty());
+            assert_eq!(
+                store.move_protection().unpark_own_writes(owner).contains(&Bytes::from_static(KEY)),
+                is_sent
+            );
+            assert!(store.move_protection().unpark_own_writes(owner).is_empty());
         }
         assert!(!owes_purge_at(&store, 1_000_000));
     }
@@ -271,7 +274,7 @@ fn purged_delta_does_not_join_a_new_life_of_its_key() {
     let (debtor, _) = with_parked_delta();
     assert!(owes_purge_at(&debtor, 1_000_000));
     let (store, _) = with_parked_delta();
-    store.purge_parked(&debtor.progress().poll_handovers(SOURCE, false)[0].debt);
+    store.move_protection().purge_parked(&debtor.progress().poll_handovers(SOURCE, false)[0].debt);
     sync(&store, &add(None, 400).0, WRITER);
     assert_eq!(members(&store), Some(1));
 }
@@ -287,9 +290,9 @@ fn collection_outlasts_a_fill_only_while_it_is_in_use() {
         let store = new_owner();
         let mut minter = Minter::new(ME);
         sync(&store, &add(None, 50).0, SOURCE);
-        store.follow_move(false, &SlotSet::all(), at(9_000));
-        store.follow_move(true, &SlotSet::all(), at(began_ms));
-        store.follow_move(true, &SlotSet::all(), at(now_ms));
+        store.move_protection().follow_move(false, &SlotSet::all(), at(9_000));
+        store.move_protection().follow_move(true, &SlotSet::all(), at(began_ms));
+        store.move_protection().follow_move(true, &SlotSet::all(), at(now_ms));
         for number in 0..5_000 {
             write(&store, &mut minter, format!("filler{number}").as_bytes(), Some(&[b'v'; 1_000]), now_ms);
         }

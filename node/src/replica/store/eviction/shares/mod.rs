@@ -12,6 +12,7 @@ use rumour_crdt::reconcile::Position;
 use smallvec::SmallVec;
 
 use super::access::KeyUse;
+use super::budget::Memory;
 use crate::replica::namespace::Namespaces;
 use crate::replica::store::layout::record::Record;
 use crate::replica::store::layout::shard::{Candidate, Shard};
@@ -53,6 +54,18 @@ impl Victim {
 }
 
 impl Store {
+    pub(crate) fn namespace_limits(&self) -> NamespaceLimits<'_> {
+        NamespaceLimits { store: self, memory: &self.memory }
+    }
+}
+
+/// Keeps each namespace of a store within its limit.
+pub(crate) struct NamespaceLimits<'a> {
+    store: &'a Store,
+    memory: &'a Memory,
+}
+
+impl NamespaceLimits<'_> {
     /// Adopts the current limits of the namespaces. A large store counts the rest of its keys in
     /// [`maintain_shares`](Self::maintain_shares).
     pub(crate) fn set_shares(&self, namespaces: &Namespaces) {
@@ -99,11 +112,11 @@ impl Store {
     fn count_shares(&self) -> bool {
         let mut records = 0;
         for index in 0..SHARDS {
-            let mut shard = self.lock(index);
+            let mut shard = self.store.lock(index);
             // Read under the lock, so that no shard returns to an earlier table and counts in it twice.
             let table = self.memory.shares.load_full();
             if !shard.usage().shares.belongs_to(table.as_ref()) {
-                shard.index_shares(&self.digest_key, ShareIndex::new(table));
+                shard.index_shares(&self.store.digest_key, ShareIndex::new(table));
                 records += shard.counts().live + shard.counts().dead;
             }
             if records >= RECORDS_PER_STEP {
@@ -127,8 +140,12 @@ impl Store {
             else {
                 break;
             };
-            let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-            has_evicted |= self.evict_from(&mut shard, Candidate { rank, slot, hash }, is_unacknowledged);
+            let mut shard = self.store.lock(slot / SLOTS_PER_SHARD);
+            has_evicted |= self.store.evictor().evict_from(
+                &mut shard,
+                Candidate { rank, slot, hash },
+                is_unacknowledged,
+            );
         }
         has_evicted
     }
@@ -143,7 +160,7 @@ impl Store {
         // The first shard is visited twice, because the hand may start in its middle.
         for _ in 0..=SHARDS {
             let index = usize::from(hand.slot) / SLOTS_PER_SHARD;
-            let mut shard = self.lock_shard_for_read(index);
+            let mut shard = self.store.lock_shard_for_read(index);
             let shares = &shard.usage().shares;
             let mut keys = SmallVec::<[_; SAMPLE_KEYS]>::new();
             if shares.belongs_to(Some(table)) {
@@ -157,7 +174,7 @@ impl Store {
                 let slot = index * SLOTS_PER_SHARD + usize::from(key.slot);
                 sample.extend(self.victim_at(&shard, slot, key.hash, now_ms));
                 // Without ageing, a formerly popular key would stay forever while the store has room.
-                shard.age(&self.digest_key, key.slot.into(), key.hash);
+                shard.age(&self.store.digest_key, key.slot.into(), key.hash);
                 hand = Position { slot: slot as u16, hash: key.hash.saturating_add(1) };
             }
             if left == 0 {
@@ -170,9 +187,9 @@ impl Store {
     }
 
     fn victim_at(&self, shard: &Shard, slot: usize, hash: u64, now_ms: u64) -> Option<Victim> {
-        let record = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, hash).next()?;
-        (!self.is_unevictable(record.key(), hash)).then(|| Victim {
-            is_unacknowledged: self.is_spared(slot, record, shard.actors()),
+        let record = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.store.digest_key, hash).next()?;
+        (!self.store.evictor().is_unevictable(record.key(), hash)).then(|| Victim {
+            is_unacknowledged: self.store.evictor().is_spared(slot, record, shard.actors()),
             rank: rank(shard, record, now_ms),
             policy_rank: shard.usage().rank(record.access(), || record.ends_at_ms()),
             written: record.newest(shard.actors()).time,
@@ -185,7 +202,7 @@ impl Store {
     fn trim_versions(&self, table: &ShareTable) -> bool {
         let limits = table.all().map(|share| share.limit).fold(0, u64::saturating_add);
         self.memory.bytes_limit() == usize::MAX
-            && self.drop_versions_beyond(usize::try_from(limits).unwrap_or(usize::MAX))
+            && self.store.evictor().drop_versions_beyond(usize::try_from(limits).unwrap_or(usize::MAX))
     }
 }
 
@@ -220,7 +237,7 @@ mod tests {
         };
         assert!((70..=95).contains(&left("small", 0..1000)), "{}", left("small", 0..1000));
         assert_eq!(left("other", 0..300), 300);
-        assert!(!state.store.maintain_shares());
+        assert!(!state.store.namespace_limits().maintain_shares());
         assert_eq!(engine.namespace(b"small:").1.evictions, 1000 - left("small", 0..1000) as u64);
     }
 
@@ -242,12 +259,12 @@ mod tests {
         (0..1_000).for_each(|number| engine.set_plain(format!("a:{number}"), [b'v'; 900]));
         engine.set_namespace(NamespaceSettings::new("kept", "a:kept:")).unwrap();
         engine.set_namespace(NamespaceSettings::new("a", "a:").max_memory(100_000)).unwrap();
-        while state.store.maintain_shares() {}
+        while state.store.namespace_limits().maintain_shares() {}
         assert!((12_090..12_110).contains(&engine.len()), "{}", engine.len());
 
         // The keys of the inner namespace now count in the outer one.
         engine.remove_namespace("kept").unwrap();
-        while state.store.maintain_shares() {}
+        while state.store.namespace_limits().maintain_shares() {}
         assert!(engine.len() < 2_000, "{}", engine.len());
         assert!(state.store.stale_cells().is_empty());
     }

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 
 use crate::base::database::{JOURNAL, database_of};
+use crate::base::lock_order::Mutex;
 use crate::replica::namespace::Rules;
 
 /// The shares under one version of the namespaces' rules.

@@ -12,6 +12,7 @@ use crate::base::env::Removal;
 use crate::base::worker;
 use crate::replica::store::coherence::horizon::LossCause;
 use crate::replica::store::eviction::DEAD_SHARE;
+use crate::replica::store::eviction::budget::Memory;
 use crate::replica::store::layout::actors::Actors;
 use crate::replica::store::layout::record::{Held, Record};
 use crate::replica::store::layout::shard::Shard;
@@ -83,6 +84,45 @@ enum Retention {
 }
 
 impl Store {
+    /// Returns a number that changes whenever a value in the shard of `key` is deleted or expires.
+    pub(crate) fn ended_values(&self, key: &[u8]) -> u32 {
+        let (slot, _) = self.place_of(key);
+        self.shard(slot).tombstone_queue.ended_values()
+    }
+
+    pub(in crate::replica::store) fn remove(
+        &self,
+        shard: &mut Shard,
+        slot: usize,
+        hash: u64,
+        why: Removal,
+        which: impl FnMut(&[u8], &Entry) -> bool,
+    ) -> usize {
+        let removed = shard.slot_mut(&self.digest_key, slot).remove(hash, which);
+        if why == Removal::Released {
+            // The slot's owners have these entries.
+            removed.iter().for_each(|(_, entry)| self.note_contributions(entry));
+        }
+        if let Some(observer) = &self.observer {
+            for (key, entry) in &removed {
+                observer.removed(&self.node, key, entry, why);
+            }
+        }
+        removed.len()
+    }
+
+    pub(crate) fn collector(&self) -> TombstoneCollector<'_> {
+        TombstoneCollector { store: self, memory: &self.memory }
+    }
+}
+
+/// Removes the dead records of a store.
+pub(crate) struct TombstoneCollector<'a> {
+    store: &'a Store,
+    memory: &'a Memory,
+}
+
+impl TombstoneCollector<'_> {
     /// Removes the records that `rule` selects, examining at most `limit` queued tombstones.
     ///
     /// `now` reads the node's clock and is called under a shard's lock. An expired entry is retained until the rule
@@ -103,13 +143,13 @@ impl Store {
         let mut kept = 0;
         let mut has_shrunk = false;
         // Most queues are empty most of the time, and locking a shard for a change costs several times as much.
-        for index in
-            (0..SHARDS).filter(|index| self.lock_shard_for_read(*index).tombstone_queue.needs_attention())
+        for index in (0..SHARDS)
+            .filter(|index| self.store.lock_shard_for_read(*index).tombstone_queue.needs_attention())
         {
             // Records that are put back must not be examined again, or they would use up the limit.
             let mut unseen = usize::MAX;
             loop {
-                let mut shard = self.lock(index);
+                let mut shard = self.store.lock(index);
                 shard.tombstone_queue.date(&now);
                 let queued_before = shard.tombstone_queue.len();
                 unseen = unseen.min(queued_before);
@@ -119,7 +159,7 @@ impl Store {
                     && let Some(queued) = shard.tombstone_queue.pop_covered(rule.until)
                 {
                     if popped.is_multiple_of(PREFETCH_LIMIT) {
-                        self.prefetch_victims(
+                        self.store.prefetch_victims(
                             index,
                             &shard,
                             shard.tombstone_queue.places().take(PREFETCH_LIMIT),
@@ -138,7 +178,7 @@ impl Store {
                 has_shrunk |= shard.tombstone_queue.len() < queued_before;
                 if popped < TOMBSTONES_PER_LOCK {
                     kept += shard.tombstone_queue.kept();
-                    shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
+                    shard.shrink_tombstone_queue(&self.store.digest_key, PRUNE_LEN_MIN);
                     break;
                 }
             }
@@ -164,7 +204,7 @@ impl Store {
             |record: &Record, actors: &Actors| !record.is_live() && record.version(actors) == queued.version;
         let record = shard
             .slot(index)
-            .find_hash(&self.digest_key, hash)
+            .find_hash(&self.store.digest_key, hash)
             .find(|record| is_it(record, shard.actors()))?;
 
         let permit = match self.may_tombstone_go(shard, slot, record, queued, rule, is_delivered) {
@@ -180,16 +220,16 @@ impl Store {
 
         before_removal();
         if permit.must_be_noted {
-            self.note_removed(slot, hash, &permit.entry);
+            self.store.note_removed(slot, hash, &permit.entry);
         }
         if permit.needs_debt {
-            _ = self.remove_record_if(shard, slot, hash, LossCause::Memory(false), is_it);
+            _ = self.store.remove_record_if(shard, slot, hash, LossCause::Memory(false), is_it);
         } else {
-            let mut open = shard.slot_mut(&self.digest_key, index);
+            let mut open = shard.slot_mut(&self.store.digest_key, index);
             open.keep_original(hash);
             let removed = open.take(hash, is_it)?;
-            if let Some(observer) = &self.observer {
-                observer.removed(&self.node, removed.key(), &permit.entry, permit.why);
+            if let Some(observer) = &self.store.observer {
+                observer.removed(&self.store.node, removed.key(), &permit.entry, permit.why);
             }
         }
         Some(permit.why)
@@ -216,28 +256,30 @@ impl Store {
         }
 
         let is_complete = queued.at < rule.complete && is_past(&entry, rule.complete);
-        let is_held = self.held.contains(slot);
+        let is_held = self.store.slots.held.contains(slot);
         // A key that may be evicted does not count as deleted when it is absent. A debt keeps its old copies away.
         let needs_debt = !is_complete
             && is_held
-            && (rule.lacks_members || self.has_evicted_keys())
-            && self.may_evict(key, || true);
+            && (rule.lacks_members || self.store.has_evicted_keys())
+            && self.store.may_evict(key, || true);
         let is_guarded = || {
             if !is_held {
                 is_delivered(key)
-            } else if needs_debt && self.may_evict(key, || false) {
+            } else if needs_debt && self.store.may_evict(key, || false) {
                 true
             } else {
-                self.has_merged(slot, queued.hash, &entry)
-                    && !self.progress.may_absent_member_precede(slot, entry.dots())
+                self.store.has_merged(slot, queued.hash, &entry)
+                    && !self.store.progress.may_absent_member_precede(slot, entry.dots())
             }
         };
-        let is_guarded = !(is_held && self.copied.contains(slot)) && (is_complete || is_guarded());
+        let is_guarded =
+            !(is_held && self.store.slots.copied.contains(slot)) && (is_complete || is_guarded());
         if !is_guarded && !rule.forces {
             return Err(Retention::Keep);
         }
 
-        let is_in_transit = |held: Held<'_>| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, key, held);
+        let is_in_transit =
+            |held: Held<'_>| self.store.evictor().may_be_unacknowledged(slot / SLOTS_PER_SHARD, key, held);
         if !is_complete && rule.forces && record.look(shard.actors(), is_in_transit) {
             return Err(Retention::Retry);
         }
@@ -253,28 +295,31 @@ impl Store {
     /// Lets the next removal examine the kept records again, in the shards where the oldest is from before `time`.
     pub(crate) fn review_kept(&self, time: Hlc) {
         for index in (0..SHARDS).filter(|_| self.memory.kept.load(Relaxed) > 0) {
-            self.lock(index).change_tombstone_queue(|queue| queue.restore(time));
+            self.store.lock(index).change_tombstone_queue(|queue| queue.restore(time));
         }
     }
 
     /// Returns the number of records that are kept because older copies of their keys might not be recognised as dead.
     pub(crate) fn kept_tombstones(&self) -> usize {
-        self.memory.kept.load(Relaxed).min(self.tombstones())
+        self.memory.kept.load(Relaxed).min(self.store.tombstones())
     }
 
     /// Releases the spare memory of all tombstone queues, including short ones. Returns whether there was
     /// any.
     pub(in crate::replica::store) fn shrink_tombstone_queues(&self) -> bool {
-        (0..SHARDS).filter(|index| self.lock(*index).shrink_tombstone_queue(&self.digest_key, 0)).count() > 0
+        (0..SHARDS)
+            .filter(|index| self.store.lock(*index).shrink_tombstone_queue(&self.store.digest_key, 0))
+            .count()
+            > 0
     }
 
     /// Returns how urgently dead records must be removed if there may be `limit` of them.
     pub(crate) fn pressure(&self, limit: usize) -> Pressure {
         // Such a store evicts its tombstones instead.
-        if self.evicts_any() {
+        if self.store.evicts_any() {
             return Pressure::Low;
         }
-        let dead = self.tombstones();
+        let dead = self.store.tombstones();
         let kept = self.kept_tombstones();
         let cost = self.memory.dead_cost();
         let room = self.memory.bytes_limit() / TOMBSTONES_SHARE;
@@ -298,7 +343,7 @@ impl Store {
     /// but not refused.
     #[inline]
     pub(crate) fn awaits_removal(&self) -> bool {
-        self.memory.exceeded() && !self.evicts_any() && self.is_full_of_dead()
+        self.memory.exceeded() && !self.store.evicts_any() && self.is_full_of_dead()
     }
 
     /// Returns whether further tombstones would displace live keys, after evicting those that may go. Clients that
@@ -306,12 +351,12 @@ impl Store {
     #[inline]
     pub(crate) fn lacks_room_for_tombstones(&self) -> bool {
         let limit = self.memory.bytes_limit();
-        if !self.evicts_any() {
+        if !self.store.evicts_any() {
             let room = if self.memory.is_nearly_full() { limit / CROWDED_SHARE } else { self.paced_room() };
             // Waiting does not help against the records that are kept for an absent member.
-            let removable = || self.tombstones().saturating_sub(self.kept_tombstones());
+            let removable = || self.store.tombstones().saturating_sub(self.kept_tombstones());
             let cost = self.memory.dead_cost();
-            return cost > room && cost / self.tombstones().max(1) * removable() > room;
+            return cost > room && cost / self.store.tombstones().max(1) * removable() > room;
         }
         while self.memory.is_nearly_full() && self.memory.dead_bytes() > limit / DEAD_SHARE {
             if !self.evict_dead() {
@@ -319,12 +364,6 @@ impl Store {
             }
         }
         false
-    }
-
-    /// Returns a number that changes whenever a value in the shard of `key` is deleted or expires.
-    pub(crate) fn ended_values(&self, key: &[u8]) -> u32 {
-        let (slot, _) = self.place_of(key);
-        self.shard(slot).tombstone_queue.ended_values()
     }
 
     /// Returns the memory that dead records may take before deletes of absent keys wait for their removal.
@@ -340,7 +379,7 @@ impl Store {
     fn is_full_of_dead(&self) -> bool {
         let limit = self.memory.bytes_limit();
         let used = self.memory.used();
-        let is_removable = self.tombstones() > self.kept_tombstones();
+        let is_removable = self.store.tombstones() > self.kept_tombstones();
         let live_bytes_limit = if is_removable { limit } else { limit - limit / TOMBSTONES_SHARE };
         // Requests that do not wait, such as a running script, must not grow the store without bound.
         used.saturating_sub(self.memory.dead_cost()) <= live_bytes_limit && used / 2 <= limit
@@ -349,8 +388,8 @@ impl Store {
     /// Evicts the oldest dead records beyond `limit`, if the policy evicts every key. Eviction records a horizon and
     /// debts, so deleted keys cannot reappear.
     pub(crate) fn evict_dead_beyond(&self, limit: usize) {
-        let dead = self.tombstones();
-        if self.evicts_any() && dead > limit {
+        let dead = self.store.tombstones();
+        if self.store.evicts_any() && dead > limit {
             // Evict an extra tenth of the limit, so that it is not exceeded again immediately.
             let excess = dead - limit + limit / 10;
             worker::occupy(|| (0..excess).map_while(|_| self.evict_dead().then_some(())).for_each(drop));
@@ -361,7 +400,7 @@ impl Store {
     pub(crate) fn evict_dead(&self) -> bool {
         (0..SHARDS).any(|_| {
             let index = self.memory.dead_hand.fetch_add(1, Relaxed) % SHARDS;
-            let mut shard = self.lock(index);
+            let mut shard = self.store.lock(index);
             let mut spared = None;
             let mut has_gone = false;
             while !has_gone && spared.is_none() {
@@ -371,20 +410,26 @@ impl Store {
                     !record.is_live() && record.version(actors) == queued.version
                 };
                 let found =
-                    shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, queued.hash).next();
+                    shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.store.digest_key, queued.hash).next();
                 let Some(record) = found.filter(|record| is_it(record, shard.actors())) else { continue };
                 let is_queued = record.look(shard.actors(), |held| {
-                    !self.was_ended_by_peer(held) && self.may_be_unacknowledged(index, record.key(), held)
+                    !self.was_ended_by_peer(held)
+                        && self.store.evictor().may_be_unacknowledged(index, record.key(), held)
                 });
-                if is_queued || self.is_unevictable(record.key(), queued.hash) {
+                if is_queued || self.store.evictor().is_unevictable(record.key(), queued.hash) {
                     spared = Some(queued);
                 } else {
-                    has_gone =
-                        self.remove_record_if(&mut shard, slot, queued.hash, LossCause::Memory(false), is_it);
+                    has_gone = self.store.remove_record_if(
+                        &mut shard,
+                        slot,
+                        queued.hash,
+                        LossCause::Memory(false),
+                        is_it,
+                    );
                 }
             }
             spared.into_iter().for_each(|queued| shard.tombstone_queue.put_back(queued));
-            shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
+            shard.shrink_tombstone_queue(&self.store.digest_key, PRUNE_LEN_MIN);
             has_gone
         })
     }
@@ -394,28 +439,7 @@ impl Store {
     fn was_ended_by_peer(&self, held: Held<'_>) -> bool {
         let Held::Entry(entry) = held else { return false };
         let newest = entry.newest();
-        entry.contents().is_none() && newest.actor != self.actor && !newest.is_derived()
-    }
-
-    pub(in crate::replica::store) fn remove(
-        &self,
-        shard: &mut Shard,
-        slot: usize,
-        hash: u64,
-        why: Removal,
-        which: impl FnMut(&[u8], &Entry) -> bool,
-    ) -> usize {
-        let removed = shard.slot_mut(&self.digest_key, slot).remove(hash, which);
-        if why == Removal::Released {
-            // The slot's owners have these entries.
-            removed.iter().for_each(|(_, entry)| self.note_contributions(entry));
-        }
-        if let Some(observer) = &self.observer {
-            for (key, entry) in &removed {
-                observer.removed(&self.node, key, entry, why);
-            }
-        }
-        removed.len()
+        entry.contents().is_none() && newest.actor != self.store.actor && !newest.is_derived()
     }
 }
 

@@ -16,7 +16,7 @@ fn write(store: &Store, minter: &mut Minter, key: &[u8], value: Option<&str>) {
 /// Removes the records that every member has from before `floor`, at the local time `now`. Returns their number.
 fn collect(store: &Store, floor: Hlc, limit: usize, now: Hlc) -> u64 {
     let rule = CollectionRule { complete: floor, until: floor, lacks_members: false, forces: false };
-    store.collect(rule, limit, || now, &|| (), &|_| false).collected
+    store.collector().collect(rule, limit, || now, &|| (), &|_| false).collected
 }
 
 fn new() -> (Store, Minter) {
@@ -39,10 +39,10 @@ fn tombstone_is_kept_while_another_node_has_copies_in_its_slot() {
     let (store, mut minter) = new();
     write(&store, &mut minter, b"copied", None);
     write(&store, &mut minter, b"other", None);
-    store.set_copied(&SlotSet::from_iter([crate::cluster::slot::slot_of(b"copied")]));
-    assert_eq!((collect(&store, at(501), 100, at(500)), store.kept_tombstones()), (1, 1));
-    store.set_copied(&SlotSet::none());
-    store.review_kept(Hlc::MAX);
+    store.slots.set_copied(&SlotSet::from_iter([crate::cluster::slot::slot_of(b"copied")]));
+    assert_eq!((collect(&store, at(501), 100, at(500)), store.collector().kept_tombstones()), (1, 1));
+    store.slots.set_copied(&SlotSet::none());
+    store.collector().review_kept(Hlc::MAX);
     assert_eq!((collect(&store, at(501), 100, at(600)), store.tombstones()), (1, 0));
 }
 
@@ -124,13 +124,17 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
     write(&store, &mut minter, b"k", None);
     let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
     for writer in [1, 5, 4, 3, 2] {
-        assert_eq!(store.collect(rule, 100, || at(500), &|| (), &|_| false).forced, 0, "without {writer}");
-        assert_eq!(store.kept_tombstones(), 1);
+        assert_eq!(
+            store.collector().collect(rule, 100, || at(500), &|| (), &|_| false).forced,
+            0,
+            "without {writer}"
+        );
+        assert_eq!(store.collector().kept_tombstones(), 1);
         let dots = [rumour_crdt::Dot { actor: ActorId::new(writer), seq: 1 }].into_iter().collect();
         store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
-        store.review_kept(Hlc::MAX);
+        store.collector().review_kept(Hlc::MAX);
     }
-    assert_eq!(store.collect(rule, 100, || at(500), &|| (), &|_| false).forced, 1);
+    assert_eq!(store.collector().collect(rule, 100, || at(500), &|| (), &|_| false).forced, 1);
 }
 
 #[test]
@@ -171,19 +175,19 @@ fn writer_that_is_pushed_out_of_the_version_vector_keeps_the_tombstone() {
 #[test]
 fn tombstone_of_an_adopted_copy_stays_until_the_write_of_that_copy_counts_as_merged() {
     let (store, mut minter) = new();
-    store.hold(&SlotSet::none(), &SlotSet::none());
+    store.slots.hold(&SlotSet::none(), &SlotSet::none());
     write(&store, &mut minter, b"k", Some("v"));
     store.gain_slots(&SlotSet::all(), at(2));
     store.review_replaced();
-    store.hold(&SlotSet::all(), &SlotSet::all());
+    store.slots.hold(&SlotSet::all(), &SlotSet::all());
     write(&store, &mut minter, b"k", None);
 
     let rule = CollectionRule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
     let removed = [2, 1].map(|seq| {
         let dots = [rumour_crdt::Dot { actor: ActorId::new(1), seq }].into_iter().collect();
         store.progress().merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
-        store.review_kept(Hlc::MAX);
-        store.collect(rule, 100, || at(500), &|| (), &|_| false).forced
+        store.collector().review_kept(Hlc::MAX);
+        store.collector().collect(rule, 100, || at(500), &|| (), &|_| false).forced
     });
     assert_eq!(removed, [0, 1]);
 }
@@ -210,13 +214,16 @@ fn tombstones_beyond_the_limit_delay_writes_but_do_not_refuse_them() {
     for number in 0..3_500 {
         write(&store, &mut minter, format!("job:{number}").as_bytes(), None);
         assert!(store.admits_writes(), "{number}");
-        pressures.push(store.pressure(usize::MAX));
+        pressures.push(store.collector().pressure(usize::MAX));
     }
     pressures.dedup();
     assert_eq!(pressures, [Pressure::Low, Pressure::Rising, Pressure::High]);
-    assert!(store.awaits_removal());
+    assert!(store.collector().awaits_removal());
     collect(&store, Hlc::MAX, 10_000, at(500));
-    assert_eq!((store.awaits_removal(), store.pressure(usize::MAX)), (false, Pressure::Low));
+    assert_eq!(
+        (store.collector().awaits_removal(), store.collector().pressure(usize::MAX)),
+        (false, Pressure::Low)
+    );
 }
 
 #[test]
@@ -226,11 +233,11 @@ fn deletes_wait_while_an_owner_that_is_three_rounds_behind_has_room() {
         write(&store, &mut minter, format!("live:{number}").as_bytes(), Some(&"v".repeat(1_500)));
     }
     let live_bytes = store.memory.used();
-    for number in (0..4_000).take_while(|_| !store.lacks_room_for_tombstones()) {
+    for number in (0..4_000).take_while(|_| !store.collector().lacks_room_for_tombstones()) {
         write(&store, &mut minter, format!("{number:01000}").as_bytes(), None);
     }
     assert!(live_bytes + 3 * (store.memory.used() - live_bytes) < store.bytes_limit());
-    assert_eq!(store.pressure(usize::MAX), Pressure::High);
+    assert_eq!(store.collector().pressure(usize::MAX), Pressure::High);
 }
 
 #[test]
@@ -264,7 +271,7 @@ fn outdated_queue_items_that_use_up_the_limit_ask_for_another_call() {
     keys.iter().for_each(|key| write(&store, &mut minter, key.as_bytes(), None));
     keys[..24].iter().for_each(|key| write(&store, &mut minter, key.as_bytes(), Some("again")));
     let rule = CollectionRule { complete: at(501), until: at(501), lacks_members: false, forces: false };
-    let call = |_| store.collect(rule, 10, || at(500), &|| (), &|_| false).is_complete;
+    let call = |_| store.collector().collect(rule, 10, || at(500), &|| (), &|_| false).is_complete;
     assert_eq!(([1, 2, 3].map(call), store.tombstones()), ([false, false, true], 0));
 }
 

@@ -11,7 +11,6 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCod
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::answer::answer;
@@ -22,6 +21,7 @@ use super::rules::{Rules, StaleWindows};
 use super::stored::{self, Marker, Stored};
 use crate::api::cache::Cache;
 use crate::base::consistency::Consistency;
+use crate::base::lock_order::Mutex;
 use crate::engine::{Engine, LoadAttempt};
 use crate::replica::loads::{IfBusy, LoadOutcome};
 

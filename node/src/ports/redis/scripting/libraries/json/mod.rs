@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use mlua::{IntoLua, Lua, Value};
-use parking_lot::Mutex;
 
 use super::{Library, with_state};
+use crate::base::lock_order::Mutex;
 use crate::ports::redis::scripting::values::{Arguments, DEPTH_LIMIT, LUA_DIGITS};
 
 /// The settings of the library. A switch is an index into [`SWITCH`].

@@ -1,4 +1,4 @@
-//! The waits before a request runs at a site: at the [gate](super::gate), and for this node's earlier writes.
+//! The waits before a request runs at an executor: at the [gate](super::gate), and for this node's earlier writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::prober::Prober;
-use super::{ForwardingService, Site, SlotVisit};
+use super::{Executor, ForwardingService, SlotVisit};
 use crate::base::timeouts::{LAG_LIMIT, SILENCE_LIMIT};
 use crate::protocols::reads::RECHECK_INTERVAL;
 
@@ -42,17 +42,17 @@ impl ForwardingService {
     }
 
     /// Enters the gate. The caller must hold no other visit.
-    pub(crate) async fn enter(&self, slots: &mut [u16], site: Site) -> SlotVisit {
+    pub(crate) async fn enter(&self, slots: &mut [u16], executor: Executor) -> SlotVisit {
         slots.sort_unstable();
         let mut visit = SlotVisit::default();
         for slot in slots {
-            self.enter_slot(&mut visit, *slot, site).await;
+            self.enter_slot(&mut visit, *slot, executor).await;
         }
         visit
     }
 
-    pub(super) async fn enter_slot(&self, visit: &mut SlotVisit, slot: u16, site: Site) {
-        let Some(admitted) = self.gate.enter_or_queue(visit, slot, site) else { return };
+    pub(super) async fn enter_slot(&self, visit: &mut SlotVisit, slot: u16, executor: Executor) {
+        let Some(admitted) = self.gate.enter_or_queue(visit, slot, executor) else { return };
         match Box::pin(self.await_admission(slot, admitted)).await {
             Some(entered) => visit.append(entered),
             None => visit.skip(slot),
@@ -74,7 +74,7 @@ impl ForwardingService {
     }
 
     fn is_held_for_unreachable(&self, slot: u16) -> bool {
-        let Some(Site::Peer(incarnation)) = self.gate.site_of(slot) else { return false };
+        let Some(Executor::Peer(incarnation)) = self.gate.executor_of(slot) else { return false };
         let Some(peer) = self.peers.by_incarnation(incarnation) else { return true };
         self.prober(&peer).silence(Instant::now()) >= Some(unreachable_after(&peer))
     }

@@ -1,4 +1,4 @@
-//! Standings, the messages in which nodes exchange their cluster state, and how they are handled.
+//! Cluster states, the messages in which nodes exchange their cluster state, and how they are handled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::cluster::placement::{Configuration, Lineage, Quiet, RingEpoch, Share}
 
 /// The cluster state that two nodes exchange when they connect and whenever it changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct ClusterState {
     /// The sender.
     pub(crate) share: Share,
     /// The latest configuration that the sender knows.
@@ -29,14 +29,14 @@ pub(crate) struct Standing {
     pub(crate) campaign: Option<Campaign>,
     /// The latest configuration that the sender has caught up with.
     pub(crate) caught_up: Option<RingEpoch>,
-    /// The latest configuration to which the sender has moved on.
-    pub(crate) moved_on: Option<RingEpoch>,
+    /// The latest configuration under which the sender has released its former slots.
+    pub(crate) released: Option<RingEpoch>,
     /// Whether the sender has asked to be removed.
     pub(crate) departs: bool,
     /// Former members that are known to be dead. They are included because not every node has met them or
     /// seen them stop.
     pub(crate) ended: BTreeSet<u64>,
-    /// The sender's clock when it created this standing.
+    /// The sender's clock when it created this cluster state.
     pub(crate) clock: Hlc,
     /// The `accept_loss_after` of the sender and of the members for which the sender knows it.
     pub(crate) announced: BTreeMap<u64, Option<Duration>>,
@@ -59,21 +59,21 @@ pub(super) enum Encounter {
 }
 
 impl ClusterConfig {
-    /// Returns the standing to send to a peer's incarnation. The caller must set `clock`.
-    pub(crate) fn standing(&self, to: &NodeId, incarnation: u64) -> Standing {
+    /// Returns the cluster state to send to a peer's incarnation. The caller must set `clock`.
+    pub(crate) fn cluster_state(&self, to: &NodeId, incarnation: u64) -> ClusterState {
         let nodes = self.known_nodes().chain([&self.me]).map(|node| node.incarnation);
         let announced = nodes.filter_map(|node| Some((node, *self.announced.get(&node)?))).collect();
         // A node that learned of the cluster but not of its end would wait for the members forever.
         let is_too_late =
             self.stops.stage == StopStage::Saved && !self.stops.answered.contains_key(&incarnation);
-        Standing {
+        ClusterState {
             share: self.me.clone(),
             configuration: self.configuration().filter(|_| !is_too_late).cloned(),
             knows_you: self.history.knows(to),
             forgot_you: self.ended.is_forgotten(incarnation),
             campaign: self.campaign(),
             caught_up: self.progress.caught_up,
-            moved_on: self.progress.moved_on,
+            released: self.progress.released,
             departs: self.departs,
             ended: self.dead_former_members(),
             clock: Hlc::ZERO,
@@ -84,11 +84,12 @@ impl ClusterConfig {
         }
     }
 
-    /// Handles the standing of a connected peer. `now_ms` is the wall clock time.
-    pub(crate) fn met(&mut self, standing: Standing, now_ms: u64) -> ConfigOutcome {
-        let Standing { share, configuration, knows_you, forgot_you, campaign, clock, .. } = standing;
-        let Standing { caught_up, moved_on, departs, ended, announced, has_drained, declared, quiet, .. } =
-            standing;
+    /// Handles the cluster state of a connected peer. `now_ms` is the wall clock time.
+    pub(crate) fn met(&mut self, cluster_state: ClusterState, now_ms: u64) -> ConfigOutcome {
+        let ClusterState { share, configuration, knows_you, forgot_you, campaign, clock, .. } = cluster_state;
+        let ClusterState {
+            caught_up, released, departs, ended, announced, has_drained, declared, quiet, ..
+        } = cluster_state;
         if is_lite(share.incarnation) {
             self.meet_lite(share, configuration.as_ref(), declared);
             return ConfigOutcome::Nothing;
@@ -122,7 +123,7 @@ impl ClusterConfig {
             self.candidacy.handle_campaign(share.incarnation, campaign);
         }
         let known = configuration.as_ref().map(|known| (known.lineage(), known.epoch()));
-        self.reported(share.incarnation, ConfigProgress { known, caught_up, moved_on }, clock);
+        self.reported(share.incarnation, ConfigProgress { known, caught_up, released }, clock);
         let may_elect = configuration.is_none() && campaign.is_some();
         if configuration.is_some() && configuration.as_ref() == self.configuration() {
             self.merge_quiet(quiet);

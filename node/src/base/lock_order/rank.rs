@@ -1,0 +1,99 @@
+//! The lock order. A thread may wait for a lock only if its rank comes after those of all locks that it holds.
+
+/// A place in the lock order.
+pub(crate) trait Rank {
+    const POSITION: u8;
+}
+
+macro_rules! ranks {
+    ($($name:ident,)*) => {
+        enum Position { $($name),* }
+
+        pub(super) const NAMES: &[&str] = &[$(stringify!($name)),*];
+
+        $(
+            #[derive(Debug, Default)]
+            pub(crate) struct $name;
+
+            impl Rank for $name {
+                const POSITION: u8 = Position::$name as u8;
+            }
+        )*
+    };
+}
+
+ranks! {
+    // Held while a task or a batch of commands runs.
+    Fence,
+    Execution,
+    Merges,
+    Scratch,
+    Slots,
+    Standstill,
+    Interpreter,
+
+    // The state of the cluster, and the locks under which it is read.
+    ElectionInput,
+    StatusParts,
+    SlotState,
+    Unswept,
+    ServingPeers,
+    View,
+    Removals,
+    Rng,
+    Roster,
+    Cluster,
+
+    // Features that read the store under their own lock.
+    RedisRng,
+    KeptExpiries,
+    DirtyKeys,
+    Filling,
+    Loads,
+    NearCopies,
+    Storing,
+    Waiters,
+    SnapshotRound,
+    SnapshotStart,
+
+    // The store.
+    Shard,
+
+    // What a thread may lock under a shard, and other short sections.
+    Watermarks,
+    Departing,
+    Subscriptions,
+    Joining,
+    ForwardingLinks,
+    OwnerKnowledge,
+    TrackedKeys,
+    SeedAddrs,
+    RedisClients,
+    MessageLog,
+    Publishers,
+    DiskInvalidations,
+    Listeners,
+    PeerLatencies,
+    PeerQueues,
+    PrunedDots,
+    StaleValues,
+    WritesBeforeAbsence,
+    OwnAddrs,
+    AclText,
+    ClientDetails,
+    HeldInvalidations,
+    RedisTotals,
+    Libraries,
+    Primaries,
+    Reign,
+    Subscribers,
+    DiskWriter,
+    Invalidations,
+    MergedWrites,
+    Outbox,
+    RepeatedWrites,
+    Skew,
+
+    // Any lock whose type names no rank.
+    Leaf,
+}
