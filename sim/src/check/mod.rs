@@ -25,7 +25,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use rumour_crdt::{Body, Entry, Expiry, Stamp};
 
-pub(crate) use self::contributions::{Failures, History, Shown, Site, shown_of};
+pub(crate) use self::contributions::{ContributionHistory, Failures, Shown, Site, shown_of};
 pub use self::ledger::Removals;
 pub(crate) use self::ledger::{Eviction, Ledger, Origins};
 pub(crate) use self::protection::Protection;

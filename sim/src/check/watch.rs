@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::rollback::undoes_routed;
 use super::state::State;
 use super::{
-    Broken, Checked, Eviction, History, Ledger, Protection, Replica, Shown, Site, is_collection, is_journal,
-    is_unrecorded, require, shown_of,
+    Broken, Checked, ContributionHistory, Eviction, Ledger, Protection, Replica, Shown, Site, is_collection,
+    is_journal, is_unrecorded, require, shown_of,
 };
 use crate::clock::SimClock;
 use crate::cluster::{INVALIDATED_PREFIXES, Injector};
@@ -244,7 +244,7 @@ impl Watch {
     }
 
     /// Records and checks an event in the history of a key.
-    fn record(&self, key: &[u8], event: impl FnOnce(&mut History, Site<'_>) -> Checked) {
+    fn record(&self, key: &[u8], event: impl FnOnce(&mut ContributionHistory, Site<'_>) -> Checked) {
         let (is_owner, is_alone) = (self.is_owner(key), self.is_alone());
         let site = Site { node: &self.label, is_owner, is_alone, now_ms: self.now_ms() };
         let checked = event(self.ledger.lock().history_mut(key), site);

@@ -44,7 +44,7 @@ const CLIENTS: usize = 6;
 const SPREAD_BOUND: Duration = Duration::from_secs(90);
 
 #[derive(Clone)]
-struct Client {
+struct Deriver {
     cluster: Cluster,
     ends: Arc<AtomicBool>,
     made: Arc<AtomicU64>,
@@ -59,7 +59,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = start_skewed(&world, nodes, &mut rng).await;
     // The start time of a load depends on what the nodes know of each other's clocks.
     sleep(Duration::from_secs(2)).await;
-    let client = Client { cluster: cluster.clone(), ends: Arc::default(), made: Arc::default() };
+    let client = Deriver { cluster: cluster.clone(), ends: Arc::default(), made: Arc::default() };
     client.change_far_from_dependant().await;
     draw_links(&world);
     let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
@@ -102,7 +102,7 @@ fn quoted(value: Option<&Bytes>) -> String {
     format!("<{}>", value.map_or("nothing".into(), |value| String::from_utf8_lossy(value)))
 }
 
-impl Client {
+impl Deriver {
     async fn work(self, mut rng: SmallRng, number: usize) {
         for count in 0.. {
             sleep(Duration::from_millis(rng.random_range(1..400))).await;

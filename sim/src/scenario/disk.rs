@@ -14,8 +14,8 @@ use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
 use super::common::{all_settled, eventually, require, skew_clocks, start, start_settled};
-use super::history::{History, name};
 use super::locks::await_ready;
+use super::key_model::{KeyModel, name};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::disk::{SimDisk, WriteFault};
@@ -56,20 +56,20 @@ async fn script(world: World, nodes: usize) -> Figures {
     (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
     skew_clocks(&cluster, &mut rng);
     start_settled(&cluster).await;
-    let history = History::new(&cluster, nodes, KEYS, VALUE_BYTES);
+    let model = KeyModel::new(&cluster, nodes, KEYS, VALUE_BYTES);
     count_at(&cluster, 1).await;
-    history.change_some(3 * KEYS, 10, &mut rng).await;
+    model.change_some(3 * KEYS, 10, &mut rng).await;
     // A key that a disk has lost is a miss for plain reads. A write recalls it from a peer.
     let disks_lose_keys = matches!(trial, "only copy" | "faults");
     let older = async |node, now: &[usize]| {
         if disks_lose_keys {
-            history.older_after_recall(node, now).await
+            model.older_after_recall(node, now).await
         } else {
-            history.older_than(node, now).await
+            model.older_than(node, now).await
         }
     };
     let check = async |rule| {
-        let now = history.now();
+        let now = model.now();
         for node in cluster.running() {
             eventually(&cluster, rule, SPREAD_BOUND, || older(node, &now)).await;
         }
@@ -79,10 +79,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     match trial {
         "alone" => {
             cluster.crash(1);
-            if let Some(failed) = without_quorum(&cluster, &history).await {
+            if let Some(failed) = without_quorum(&cluster, &model).await {
                 world.violation("a key on disk counts in quorums", failed);
             }
-            history.change_some(KEYS, 10, &mut rng).await;
+            model.change_some(KEYS, 10, &mut rng).await;
             count_at(&cluster, 2).await;
             sleep(Duration::from_secs(2)).await;
             cluster.crash(2);
@@ -94,17 +94,17 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
         "cut" => {
             cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
-            history.change_some(KEYS, 200, &mut rng).await;
+            model.change_some(KEYS, 200, &mut rng).await;
             cluster.join_sides();
             check("entries on disk take part in sync").await;
         }
         "only copy" => {
             cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
-            for key in history.keys().filter(|key| history.writer(*key) == 0) {
-                history.change(key, false).await;
+            for key in model.keys().filter(|key| model.writer(*key) == 0) {
+                model.change(key, false).await;
             }
             // Reading all keys makes the node evict the values that it wrote.
-            history.older_than(0, &[0; KEYS]).await;
+            model.older_than(0, &[0; KEYS]).await;
             sleep(Duration::from_secs(15)).await;
             disks.lock()[1..].iter().for_each(SimDisk::clear);
             cluster.join_sides();
@@ -112,7 +112,7 @@ async fn script(world: World, nodes: usize) -> Figures {
             check("the only copy on disk survives when peers have lost theirs").await;
         }
         "hot" => {
-            if let Some(cold) = cold_after_restart(&cluster, &history).await {
+            if let Some(cold) = cold_after_restart(&cluster, &model).await {
                 world.violation("a started node has the hot keys in memory", cold);
             }
         }
@@ -142,9 +142,9 @@ async fn script(world: World, nodes: usize) -> Figures {
             // Only one disk is faulty, so its peers still have the keys that it loses.
             let disk = disks.lock()[0].clone();
             disk.set_fault(fault);
-            history.change_some(KEYS, 10, &mut rng).await;
+            model.change_some(KEYS, 10, &mut rng).await;
             disk.set_latency(rng.random_range(0..1_500));
-            history.change_some(KEYS / 4, 10, &mut rng).await;
+            model.change_some(KEYS / 4, 10, &mut rng).await;
             disk.set_latency(latency_ms_max);
             check("entries lost or corrupted on disk are restored from peers").await;
         }
@@ -158,10 +158,10 @@ fn total(cluster: &Cluster, count: fn(&DiskStatus) -> u64) -> u64 {
     cluster.engines().filter_map(|engine| engine.status().disk).map(|disk| count(&disk)).sum()
 }
 
-async fn without_quorum(cluster: &Cluster, history: &History) -> Option<String> {
+async fn without_quorum(cluster: &Cluster, model: &KeyModel) -> Option<String> {
     let cache = cluster.cache(0)?;
-    for key in history.keys() {
-        if let Err(error) = History::read(&cache.with(Consistency::Quorum), key).await {
+    for key in model.keys() {
+        if let Err(error) = KeyModel::read(&cache.with(Consistency::Quorum), key).await {
             return Some(format!("key {key}: {error}"));
         }
     }
@@ -175,11 +175,11 @@ async fn count_at(cluster: &Cluster, node: usize) -> Option<i64> {
 
 /// Restarts a node, and returns a key that is hot on the other nodes but that the restarted node has only on
 /// disk.
-async fn cold_after_restart(cluster: &Cluster, history: &History) -> Option<String> {
-    let hot: Vec<usize> = history.keys().step_by(7).filter(|key| history.is_there(*key)).take(5).collect();
+async fn cold_after_restart(cluster: &Cluster, model: &KeyModel) -> Option<String> {
+    let hot: Vec<usize> = model.keys().step_by(7).filter(|key| model.is_there(*key)).take(5).collect();
     for cache in (1..cluster.len()).filter_map(|node| cluster.cache(node)) {
         for key in hot.iter().cycle().take(50 * hot.len()) {
-            let _ = History::read(&cache, *key).await;
+            let _ = KeyModel::read(&cache, *key).await;
         }
     }
     cluster.crash(0);

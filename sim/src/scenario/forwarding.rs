@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, Cut, Writers};
 use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::workload::Failed;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "forwarding",
@@ -39,7 +39,7 @@ const SHUFFLING: LinkFaults = LinkFaults { reorder_share: 0.3, hold_back_ms_max:
 const UPDATE_BYTES_BOUND: u64 = 6_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+enum OwnerExit {
     Crash,
     CrashWhileIdle,
     Stop,
@@ -76,15 +76,15 @@ impl Receiver<'_> {
         self.check_order_across_keys().await?;
         self.check_paused_owner().await?;
         self.check_lost_reply().await?;
-        for fault in [Fault::Crash, Fault::CrashWhileIdle, Fault::Stop] {
+        for fault in [OwnerExit::Crash, OwnerExit::CrashWhileIdle, OwnerExit::Stop] {
             self.check_failure(fault).await?;
         }
         self.set_links(None, Some(SHUFFLING)).await;
         self.check_fetch_after_write().await
     }
 
-    async fn connect(&self) -> Result<RoutedClient, Failed> {
-        RoutedClient::connect(self.cluster, self.node, "local").await
+    async fn connect(&self) -> Result<Client, Failed> {
+        Client::connect(self.cluster, self.node, "local").await
     }
 
     /// Returns a key that the receiver owns or does not own. Appending to it keeps its slot.
@@ -312,10 +312,10 @@ impl Receiver<'_> {
         Ok(())
     }
 
-    async fn check_failure(&self, fault: Fault) -> Result<(), Failed> {
+    async fn check_failure(&self, fault: OwnerExit) -> Result<(), Failed> {
         let (cluster, slot) = (self.cluster, self.key(format_args!("{fault:?}"), false));
         let owner = self.find_owner(&slot).await?;
-        if fault == Fault::CrashWhileIdle {
+        if fault == OwnerExit::CrashWhileIdle {
             cluster.crash(owner);
         }
         // The last client begins once the failure must have been noticed.
@@ -323,14 +323,14 @@ impl Receiver<'_> {
         let strike = async {
             sleep(SECOND / 5).await;
             match fault {
-                Fault::Crash => cluster.crash(owner),
-                Fault::CrashWhileIdle => {}
-                Fault::Stop => drop(cluster.stop(owner).await),
+                OwnerExit::Crash => cluster.crash(owner),
+                OwnerExit::CrashWhileIdle => {}
+                OwnerExit::Stop => drop(cluster.stop(owner).await),
             }
         };
         let (failures, ()) = join(join_all(clients), strike).await;
         let failures = failures.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let allowed = if fault == Fault::Crash { [1, 1, 1, 0] } else { [0; 4] };
+        let allowed = if fault == OwnerExit::Crash { [1, 1, 1, 0] } else { [0; 4] };
         let is_right = failures.iter().zip(allowed).all(|(failed, allowed)| *failed <= allowed);
         require(cluster, is_right, "only the updates in flight fail with their owner", || {
             format!("after {fault:?}, the clients had {failures:?} errors")

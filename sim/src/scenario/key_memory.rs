@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Cut, Writers, node_name};
 use crate::disk::SimDisk;
 use crate::net::LinkFaults;
 use crate::runner::World;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -134,7 +134,7 @@ impl Run {
 
     /// Sends commands that are separated by commas, and returns the last reply.
     async fn send(&self, node: usize, commands: &str) -> Result<Reply, Failed> {
-        let mut client = RoutedClient::connect(&self.cluster, node, "LOCAL").await?;
+        let mut client = Client::connect(&self.cluster, node, "LOCAL").await?;
         let mut reply = Reply::Status;
         for command in commands.split(", ") {
             reply = client.call(&Vec::from_iter(command.split(' '))).await?;

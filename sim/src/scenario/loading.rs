@@ -73,7 +73,7 @@ struct Source {
 }
 
 #[derive(Clone)]
-struct Client {
+struct Loader {
     cluster: Cluster,
     source: Arc<Mutex<Source>>,
 }
@@ -84,7 +84,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     // Wait a moment, because a node treats entries as dead that it collected while it was still alone.
     sleep(Duration::from_secs(2)).await;
     draw_links(&world);
-    let client = Client { cluster: cluster.clone(), source: Arc::default() };
+    let client = Loader { cluster: cluster.clone(), source: Arc::default() };
     let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
         .map(|number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")))))
         .collect();
@@ -146,7 +146,7 @@ fn version(value: &[u8]) -> u64 {
     text.split(' ').nth(2).and_then(|version| version.parse().ok()).unwrap_or(0)
 }
 
-impl Client {
+impl Loader {
     async fn work(self, mut rng: SmallRng) {
         while !self.source.lock().ends {
             sleep(Duration::from_millis(rng.random_range(1..400))).await;

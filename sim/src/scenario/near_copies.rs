@@ -9,7 +9,7 @@ use rand::Rng;
 use tokio::time::sleep;
 
 use super::common::{draw_links, eventually, skew_clocks, start, start_settled};
-use super::history::History;
+use super::key_model::KeyModel;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::runner::World;
@@ -35,9 +35,9 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
     skew_clocks(&cluster, &mut rng);
     start_settled(&cluster).await;
-    let history = History::new(&cluster, 2, KEYS, 0);
+    let model = KeyModel::new(&cluster, 2, KEYS, 0);
     let Some(cache) = cluster.cache(0) else { return Figures::default() };
-    let read_all = || join_all(history.keys().map(|key| History::read(&cache, key)));
+    let read_all = || join_all(model.keys().map(|key| KeyModel::read(&cache, key)));
     let hits = || cache.engine().status().slots.near_hits;
     for round in 0..3 {
         if round == 1 {
@@ -55,14 +55,13 @@ async fn script(world: World, nodes: usize) -> Figures {
         };
         tokio::select! {
             biased;
-            () = history.change_some(3 * KEYS, 60, &mut rng) => {}
+            () = model.change_some(3 * KEYS, 60, &mut rng) => {}
             () = read => {}
         }
         world.network().heal();
         sleep(Duration::from_secs(2)).await;
-        let now = history.now();
-        eventually(&cluster, "a near copy follows its key", SPREAD_BOUND, || history.older_than(0, &now))
-            .await;
+        let now = model.now();
+        eventually(&cluster, "a near copy follows its key", SPREAD_BOUND, || model.older_than(0, &now)).await;
     }
     read_all().await;
     cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);

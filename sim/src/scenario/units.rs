@@ -20,7 +20,7 @@ use crate::check::{Broken, Checked, SEQUENTIAL_MARK, require};
 use crate::cluster::{Cluster, Writers, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -54,7 +54,7 @@ enum Via {
 }
 
 /// A client at the writer. Its units are numbered, and every value starts with the number of its unit.
-struct Client {
+struct UnitWriter {
     via: Via,
     keys: [String; 3],
     units: Cell<u64>,
@@ -72,7 +72,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     start_settled(&cluster).await;
     // The tag decides whether the writer is an owner.
     let tag: u16 = rng.random();
-    let clients = [Via::Mset, Via::Transaction, Via::Script, Via::Rename].map(|via| Client {
+    let clients = [Via::Mset, Via::Transaction, Via::Script, Via::Rename].map(|via| UnitWriter {
         via,
         keys: [0, 1, 2].map(|key| format!("{SEQUENTIAL_MARK}{{{tag}}}{via:?}-{key}")),
         units: Cell::new(0),
@@ -87,8 +87,8 @@ async fn script(world: World, nodes: usize) -> Figures {
 }
 
 /// Creates the keys, and waits until the first routed command has chosen a primary.
-async fn warm_up(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Result<(), Failed> {
-    let mut connection = RoutedClient::connect(cluster, WRITER, "local").await?;
+async fn warm_up(cluster: &Cluster, clients: &[UnitWriter], rng: &mut SmallRng) -> Result<(), Failed> {
+    let mut connection = Client::connect(cluster, WRITER, "local").await?;
     for client in clients.iter().chain(clients) {
         client.write_unit(&mut connection, rng).await?;
     }
@@ -96,7 +96,7 @@ async fn warm_up(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> R
     Ok(())
 }
 
-async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Checked {
+async fn check(cluster: &Cluster, clients: &[UnitWriter], rng: &mut SmallRng) -> Checked {
     warm_up(cluster, clients, rng).await?;
     cluster.lower_limits();
     let links = LinkFaults {
@@ -132,7 +132,7 @@ async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Che
     sleep(REPAIR_BOUND).await;
     let mut shown = Vec::new();
     for node in owners {
-        let mut connection = RoutedClient::connect(cluster, node, "local").await?;
+        let mut connection = Client::connect(cluster, node, "local").await?;
         shown.push(check_whole(&mut connection, node, clients).await?);
     }
     require(shown.iter().all(|units| *units == shown[0]), "a unit that survives reaches all owners", || {
@@ -141,8 +141,8 @@ async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Che
 }
 
 /// Reads the keys of all clients at one owner every millisecond, until it finds a part of a unit.
-async fn observe(cluster: &Cluster, node: usize, clients: &[Client]) -> Result<Infallible, Broken> {
-    let mut connection = RoutedClient::connect(cluster, node, "local").await?;
+async fn observe(cluster: &Cluster, node: usize, clients: &[UnitWriter]) -> Result<Infallible, Broken> {
+    let mut connection = Client::connect(cluster, node, "local").await?;
     loop {
         check_whole(&mut connection, node, clients).await?;
         sleep(Duration::from_millis(1)).await;
@@ -151,9 +151,9 @@ async fn observe(cluster: &Cluster, node: usize, clients: &[Client]) -> Result<I
 
 /// Returns the latest unit of each client at an owner.
 async fn check_whole(
-    connection: &mut RoutedClient,
+    connection: &mut Client,
     node: usize,
-    clients: &[Client],
+    clients: &[UnitWriter],
 ) -> Result<Vec<i64>, Broken> {
     let mut units = Vec::new();
     for client in clients {
@@ -166,17 +166,17 @@ async fn check_whole(
     Ok(units)
 }
 
-impl Client {
+impl UnitWriter {
     async fn write(&self, cluster: &Cluster) -> Result<Infallible, Failed> {
         let mut rng = cluster.world().rng(&format!("{:?}", self.via));
-        let mut connection = RoutedClient::connect(cluster, WRITER, "local").await?;
+        let mut connection = Client::connect(cluster, WRITER, "local").await?;
         loop {
             self.write_unit(&mut connection, &mut rng).await?;
             sleep(Duration::from_millis(rng.random_range(0..60))).await;
         }
     }
 
-    async fn write_unit(&self, connection: &mut RoutedClient, rng: &mut SmallRng) -> Result<(), Failed> {
+    async fn write_unit(&self, connection: &mut Client, rng: &mut SmallRng) -> Result<(), Failed> {
         let ([first, second, third], unit) = (self.keys.each_ref().map(String::as_str), self.units.get() + 1);
         let [one, other, last] = [(); 3].map(|()| value(unit, rng));
         let field = unit.to_string();
@@ -201,7 +201,7 @@ impl Client {
     }
 
     /// Returns numbers that are equal unless the node shows a part of a unit. The pipeline runs without yielding.
-    async fn read(&self, connection: &mut RoutedClient) -> Result<Vec<i64>, Failed> {
+    async fn read(&self, connection: &mut Client) -> Result<Vec<i64>, Failed> {
         let [first, second, third] = self.keys.each_ref().map(String::as_str);
         let start = |key| ["GETRANGE", key, "0", "7"];
         let commands: &[&[&str]] = match self.via {

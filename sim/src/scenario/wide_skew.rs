@@ -13,7 +13,7 @@ use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, Writers};
 use crate::runner::World;
 use crate::workload::Failed;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "wide-skew",
@@ -51,7 +51,7 @@ async fn check_delayed_update(cluster: &Cluster, delay: Duration) -> Result<(), 
     let is_foreign = |key: &String| cluster.engine(RECEIVER).is_some_and(|it| !it.holds(key.as_bytes()));
     let mut keys = (0..1_000).map(|number| format!("{SEQUENTIAL_MARK}{delay:?}-{number}"));
     let key = keys.find(is_foreign).unwrap_or_default();
-    let mut client = RoutedClient::connect(cluster, RECEIVER, "local").await?;
+    let mut client = Client::connect(cluster, RECEIVER, "local").await?;
 
     cluster.delay_next(1, FORWARDED_UPDATES, delay);
     let began = Instant::now();

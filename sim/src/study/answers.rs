@@ -8,7 +8,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::figures::{Expectation, FIGURES, Figure, Unit};
-use super::plan::Plan;
+use super::plan::StudyPlan;
 use super::table::{NOT_MODELLED, Table};
 use super::tally::{ClusterTally, Tally};
 use super::timeline::Timeline;
@@ -33,7 +33,7 @@ pub(super) struct Measured {
 
 /// The result of one run of a scenario file. It displays as a table, and serializes as `rumour-sim run --json` prints it.
 pub struct Answers {
-    pub(super) plan: Arc<Plan>,
+    pub(super) plan: Arc<StudyPlan>,
     pub(super) seed: u64,
     /// `None` if the run was cut short.
     pub(super) measured: Option<Measured>,
@@ -53,7 +53,7 @@ pub(super) struct Verdict {
 }
 
 impl Answers {
-    pub(super) fn new(plan: Arc<Plan>, seed: u64, outcome: Outcome<Option<Measured>>) -> Self {
+    pub(super) fn new(plan: Arc<StudyPlan>, seed: u64, outcome: Outcome<Option<Measured>>) -> Self {
         Self {
             plan,
             seed,

@@ -32,14 +32,14 @@ pub use self::answers::Answers;
 pub use self::file::FileError;
 pub use self::summary::{Comparison, Summary};
 
-use self::plan::Plan;
+use self::plan::StudyPlan;
 use crate::runner::{self, RunError, Settings};
 use crate::sweep::in_parallel;
 
 /// A scenario file that has been read and checked. Cheap to clone.
 #[derive(Clone)]
 pub struct Study {
-    plan: Arc<Plan>,
+    plan: Arc<StudyPlan>,
     wall_budget: Duration,
     progress: Progress,
 }
@@ -75,7 +75,7 @@ impl Study {
         file::parse(name, text, None).map(Self::new)
     }
 
-    fn new(plan: Plan) -> Self {
+    fn new(plan: StudyPlan) -> Self {
         Self { plan: Arc::new(plan), wall_budget: Duration::from_secs(3600), progress: Arc::new(|_| {}) }
     }
 

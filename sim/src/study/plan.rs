@@ -13,7 +13,7 @@ use super::figures::{Expectation, FIGURES, Figure, Topic};
 /// The longest pause before a retry.
 pub(super) const BACKOFF_LIMIT: Duration = Duration::from_secs(10);
 
-pub(super) struct Plan {
+pub(super) struct StudyPlan {
     /// The file's name as the user gave it.
     pub(super) file: String,
     pub(super) name: String,
@@ -25,7 +25,7 @@ pub(super) struct Plan {
     /// The link from each node to each node.
     pub(super) links: Vec<Vec<Link>>,
     pub(super) workloads: Vec<Workload>,
-    pub(super) faults: Vec<Fault>,
+    pub(super) faults: Vec<PlannedFault>,
     pub(super) expectations: Vec<Expectation>,
     pub(super) ignored: BTreeSet<String>,
 }
@@ -171,7 +171,7 @@ pub(super) struct KeyId {
     pub(super) number: usize,
 }
 
-impl Plan {
+impl StudyPlan {
     pub(super) fn measures(&self, topic: Topic) -> bool {
         match topic {
             Topic::General | Topic::Values if self.workloads.is_empty() => true,
@@ -211,7 +211,7 @@ impl Plan {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Fault {
+pub(super) struct PlannedFault {
     pub(super) effect: Effect,
     pub(super) timing: Timing,
     /// `None` means that a node stays down, and that any other fault ends with the workload.

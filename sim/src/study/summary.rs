@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::answers::{Answers, Pairs, conflict_note, json_number};
 use super::figures::{FIGURES, Figure};
-use super::plan::Plan;
+use super::plan::StudyPlan;
 use super::table::{NOT_MODELLED, Table};
 
 /// The number of failed seeds that the text names for one reason.
@@ -18,7 +18,7 @@ const SEEDS_SHOWN: usize = 10;
 /// The results of many seeds of one scenario file. It displays as a table, and serializes as `rumour-sim sweep --json`
 /// prints it.
 pub struct Summary {
-    plan: Arc<Plan>,
+    plan: Arc<StudyPlan>,
     runs: Vec<Answers>,
 }
 
@@ -33,7 +33,7 @@ pub struct Comparison {
 }
 
 impl Summary {
-    pub(super) fn new(plan: Arc<Plan>, mut runs: Vec<Answers>) -> Self {
+    pub(super) fn new(plan: Arc<StudyPlan>, mut runs: Vec<Answers>) -> Self {
         runs.sort_by_key(|run| run.seed);
         Self { plan, runs }
     }

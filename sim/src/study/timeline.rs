@@ -12,7 +12,7 @@ pub(super) struct Timeline {
     /// The changes of each node's status.
     pub(super) lanes: Vec<Vec<(u64, NodeStatus)>>,
     pub(super) faults: Vec<FaultSpan>,
-    pub(super) histories: Vec<History>,
+    pub(super) histories: Vec<KeyTimeline>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -49,7 +49,7 @@ pub(super) struct FaultSpan {
 
 /// An excerpt of what happened to one key.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct KeyTimeline {
     pub(super) key: String,
     /// Why the report shows this key.
     pub(super) reason: String,

@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::routed::RoutedClient;
+use super::routed::Client;
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::Cluster;
 
@@ -29,7 +29,7 @@ async fn load_libraries(cluster: Cluster) {
         if cluster.clients_rest() {
             continue;
         }
-        let Ok(mut client) = RoutedClient::connect(&cluster, node, "all").await else { continue };
+        let Ok(mut client) = Client::connect(&cluster, node, "all").await else { continue };
         let source = format!("#!lua name=l{number}\nredis.register_function('f{number}', function() end)");
         // The key makes the primary execute the transaction, which may fail during a fault.
         let commands: [&[&str]; 4] = [&["MULTI"], &["INCR", &key], &["FUNCTION", "LOAD", &source], &["EXEC"]];

@@ -25,7 +25,7 @@ const HOT_KEYS: usize = 6;
 /// Maximum number of keys that one client writes only once. They stay until the end, and slow the checks down.
 const NEW_KEYS_MAX: u64 = 100;
 
-struct Client {
+struct InterfaceUser {
     cluster: Cluster,
     number: usize,
     rng: SmallRng,
@@ -43,7 +43,8 @@ pub(crate) fn start_interface_clients(
 ) -> JoinSet<()> {
     let client = |number: usize| {
         let rng = cluster.world().rng(&format!("interface client {number}"));
-        Client { cluster: cluster.clone(), number, rng, settings, loads, values: 0, new_keys: 0 }.work()
+        InterfaceUser { cluster: cluster.clone(), number, rng, settings, loads, values: 0, new_keys: 0 }
+            .work()
     };
     (0..CLIENTS).map(client).collect()
 }
@@ -53,7 +54,7 @@ pub(crate) fn hot_keys() -> Vec<String> {
     (0..HOT_KEYS).map(key_name).collect()
 }
 
-impl Client {
+impl InterfaceUser {
     async fn work(mut self) {
         loop {
             sleep(Duration::from_millis(self.rng.random_range(1..=PAUSE_MS_MAX))).await;

@@ -42,7 +42,7 @@ pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
 pub(crate) use redis::{Reply, encode as encode_command, parse as parse_reply, request_bytes};
 pub(crate) use reuse::{Order, Reuser, start_reusers, start_routed_reusers};
-pub(crate) use rows::RowClient;
+pub(crate) use rows::RowUser;
 pub(crate) use session::{Failed, Scope, Session};
 pub(crate) use tags::TagClients;
 
@@ -118,7 +118,7 @@ impl Workload {
         let tally = Arc::<Mutex<Tally>>::default();
         let client = |number: usize| {
             let rng = cluster.world().rng(&format!("client {number}"));
-            let client = Client {
+            let client = EngineUser {
                 number,
                 rng,
                 settings,
@@ -167,7 +167,7 @@ fn key_name(key: usize) -> String {
     if key.is_multiple_of(3) { format!("{TAGGED_PREFIX}{key}") } else { format!("key-{key}") }
 }
 
-struct Client {
+struct EngineUser {
     number: usize,
     rng: SmallRng,
     settings: WorkloadSettings,
@@ -224,7 +224,7 @@ impl Operation {
     }
 }
 
-impl Client {
+impl EngineUser {
     async fn work(mut self) {
         loop {
             sleep(Duration::from_millis(self.rng.random_range(1..=self.settings.pause_ms_max))).await;

@@ -104,7 +104,7 @@ impl Written {
     }
 }
 
-struct Client {
+struct QuorumUser {
     settings: QuorumSettings,
     keys: usize,
     cluster: Cluster,
@@ -130,7 +130,7 @@ impl QuorumClients {
         let client = |number: usize| {
             let rng = cluster.world().rng(&format!("quorum client {number}"));
             tokio::spawn(
-                Client { settings, keys, cluster: cluster.clone(), rng, state: state.clone() }.work(),
+                QuorumUser { settings, keys, cluster: cluster.clone(), rng, state: state.clone() }.work(),
             )
         };
         Self { clients: (0..settings.clients).map(client).collect(), cluster: cluster.clone(), state }
@@ -174,7 +174,7 @@ fn check_order(writes: &[Written], shown: &[Done]) -> Result<(), String> {
     register::check(acknowledged.values(), shown.iter().filter(settled))
 }
 
-impl Client {
+impl QuorumUser {
     async fn work(mut self) {
         loop {
             sleep(Duration::from_millis(self.rng.random_range(1..=PAUSE_MS_MAX))).await;

@@ -10,7 +10,7 @@ use super::Failed;
 const UNAVAILABLE: [&str; 6] =
     ["NOQUORUM", "CLOCKSKEW", "TRYAGAIN", "LOADING", "shutting down", "too many prefix"];
 
-pub(crate) struct RedisClient {
+pub(crate) struct Connection {
     connection: LocalConnection,
     /// The level to select before the first command.
     level: Option<Consistency>,
@@ -25,7 +25,7 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
 }
 
-impl RedisClient {
+impl Connection {
     pub(super) fn connect(engine: &Engine, level: Consistency) -> Self {
         Self { connection: LocalServer::new(engine.clone()).connect(), level: Some(level) }
     }

@@ -10,7 +10,7 @@ use rumour::Consistency;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::routed::RoutedClient;
+use super::routed::Client;
 use super::{Failed, Reply};
 use crate::check::{Broken, Checked};
 use crate::cluster::{Cluster, node_name};
@@ -262,7 +262,7 @@ impl Reuser {
             Order::Routed | Order::RoutedOnEachSide => ("ALL", Consistency::One),
             Order::Concurrent => ("LOCAL", Consistency::One),
         };
-        let mut client = RoutedClient::connect_at(&self.cluster, node, route, level).await?;
+        let mut client = Client::connect_at(&self.cluster, node, route, level).await?;
         client.call(&Vec::from_iter(command.iter().map(String::as_str))).await
     }
 }

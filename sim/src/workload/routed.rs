@@ -7,24 +7,24 @@ use rumour::Consistency;
 use tokio::time::timeout;
 
 use super::Failed;
-use super::redis::{RedisClient, Reply};
+use super::redis::{Connection, Reply};
 use crate::cluster::{Cluster, node_name};
 use crate::process::SimProcess;
 
 /// Maximum time for any reply, and maximum time without a successful command in a partition.
 pub(crate) const REPLY_BOUND: Duration = Duration::from_secs(15);
 
-pub(crate) struct RoutedClient {
-    client: RedisClient,
+pub(crate) struct Client {
+    client: Connection,
     /// The node's process. The connection waits while it is paused, and closes when it crashes.
     process: SimProcess,
 }
 
-impl RoutedClient {
+impl Client {
     /// Opens a connection without selecting a route. Returns `None` if the node is down.
     pub(crate) fn open(cluster: &Cluster, node: usize, level: Consistency) -> Option<Self> {
         Some(Self {
-            client: RedisClient::connect(&cluster.engine(node)?, level),
+            client: Connection::connect(&cluster.engine(node)?, level),
             process: cluster.process(node)?,
         })
     }
@@ -92,7 +92,7 @@ pub(crate) async fn call_once(
     route: &str,
     command: &[&str],
 ) -> Result<Reply, Failed> {
-    RoutedClient::connect(cluster, node, route).await?.call(command).await
+    Client::connect(cluster, node, route).await?.call(command).await
 }
 
 /// Sends a command to all nodes at once, and returns their replies as numbers.

@@ -23,7 +23,7 @@ const SKEW: Duration = Duration::from_secs(1);
 
 /// The client's record of its writes. Cloning shares it.
 #[derive(Clone)]
-pub(crate) struct RowClient {
+pub(crate) struct RowUser {
     cluster: Cluster,
     table: Table,
     writes: Arc<Mutex<BTreeMap<usize, Vec<Write>>>>,
@@ -40,7 +40,7 @@ fn name(key: usize) -> String {
     format!("{ROW_PREFIX}{key}")
 }
 
-impl RowClient {
+impl RowUser {
     pub(crate) fn new(cluster: &Cluster, table: Table) -> Self {
         Self { cluster: cluster.clone(), table, writes: Arc::default() }
     }

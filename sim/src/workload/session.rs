@@ -9,12 +9,12 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rumour::{Cache, CacheError, Consistency, NodeId};
 
-use super::redis::{RedisClient, Reply};
+use super::redis::{Connection, Reply};
 
 /// A client's access to one node at one consistency level.
 pub(crate) struct Session {
     cache: Cache,
-    redis: Option<RedisClient>,
+    redis: Option<Connection>,
 }
 
 /// The values that an invalidation hides.
@@ -72,7 +72,7 @@ impl Scope {
 impl Session {
     /// Opens a session that uses a Redis connection with a probability of one half.
     pub(crate) fn draw(cache: &Cache, level: Consistency, rng: &mut SmallRng) -> Self {
-        let redis = rng.random::<bool>().then(|| RedisClient::connect(cache.engine(), level));
+        let redis = rng.random::<bool>().then(|| Connection::connect(cache.engine(), level));
         Self { cache: cache.with(level), redis }
     }
 

@@ -23,11 +23,11 @@ const TAGS: [&str; 4] = ["ada", "bob", "eve", "joe"];
 #[derive(Clone)]
 pub(crate) struct TagClients {
     cluster: Cluster,
-    history: Arc<Mutex<History>>,
+    records: Arc<Mutex<Records>>,
 }
 
 #[derive(Default)]
-struct History {
+struct Records {
     written: BTreeMap<Bytes, Written>,
     invalidated: Vec<Invalidated>,
     reads: u64,
@@ -75,7 +75,7 @@ impl TagClients {
     pub(crate) const CERTAIN_AFTER: Duration = Duration::from_secs(1);
 
     pub(crate) fn new(cluster: &Cluster) -> Self {
-        Self { cluster: cluster.clone(), history: Arc::default() }
+        Self { cluster: cluster.clone(), records: Arc::default() }
     }
 
     /// Starts `count` clients, which run until their tasks are aborted. Each reads `reads_per_write` times as
@@ -87,7 +87,7 @@ impl TagClients {
 
     /// Returns the number of reads that returned a value.
     pub(crate) fn reads(&self) -> u64 {
-        self.history.lock().reads
+        self.records.lock().reads
     }
 
     async fn work(self, mut rng: SmallRng, reads_per_write: u32) {
@@ -116,14 +116,14 @@ impl TagClients {
         let Some((mut session, _)) = self.open(node, level, rng) else { return };
         let key = draw_key(rng);
         let tags = Vec::from_iter(TAGS.into_iter().filter(|_| rng.random_ratio(1, 3)).map(str::to_owned));
-        let text = format!("tagged write {}", self.history.lock().written.len());
+        let text = format!("tagged write {}", self.records.lock().written.len());
         let value = Bytes::from(text.clone());
         self.cluster.ledger().lock().issue(key.as_bytes(), &value);
         let written = Written { key: key.clone(), tags: tags.clone(), ended: None };
-        self.history.lock().written.insert(value.clone(), written);
+        self.records.lock().written.insert(value.clone(), written);
         // The result does not matter, because even a failed write may become visible.
         let _ = session.set(&key, &text, &tags).await;
-        self.history.lock().written.entry(value).and_modify(|written| written.ended = Some(Instant::now()));
+        self.records.lock().written.entry(value).and_modify(|written| written.ended = Some(Instant::now()));
     }
 
     pub(crate) async fn invalidate(&self, node: usize, level: Consistency, rng: &mut SmallRng) {
@@ -143,7 +143,7 @@ impl TagClients {
                 let is_by_worker = self.cluster.is_worker(node);
                 let invalidated =
                     Invalidated { scope, began, ended: Instant::now(), by, is_by_worker, is_quorum };
-                self.history.lock().invalidated.push(invalidated);
+                self.records.lock().invalidated.push(invalidated);
             }
             Err(Failed::Unconfirmed(_) | Failed::Unavailable(_)) => {}
             Err(error) => {
@@ -162,7 +162,7 @@ impl TagClients {
         let Some((mut session, reader)) = self.open(node, level, rng) else { return };
         let (key, asked) = (draw_key(rng), Instant::now());
         let Ok(Some(value)) = session.get(&key).await else { return };
-        self.history.lock().reads += 1;
+        self.records.lock().reads += 1;
         self.check(&key, &value, &reader, "invalidated values stay hidden", |invalidated| {
             let is_in_quorum = level != Consistency::One && self.is_held_by_quorum(invalidated, &key);
             (invalidated.by == reader || is_in_quorum) && invalidated.ended <= asked
@@ -218,12 +218,12 @@ impl TagClients {
         rule: &str,
         knows: impl Fn(&Invalidated) -> bool,
     ) {
-        let (history, world) = (self.history.lock(), self.cluster.world());
-        let Some(written) = history.written.get(value).filter(|written| written.key == key) else {
+        let (records, world) = (self.records.lock(), self.cluster.world());
+        let Some(written) = records.written.get(value).filter(|written| written.key == key) else {
             return world
                 .violation("a read returns a value of its key", format!("{key} at {reader}: {value:?}"));
         };
-        let hiding = history.invalidated.iter().find(|one| one.hides(written) && knows(one));
+        let hiding = records.invalidated.iter().find(|one| one.hides(written) && knows(one));
         if let Some(Invalidated { scope, by, .. }) = hiding {
             world.violation(rule, format!("{key} at {reader}: {value:?}, hidden by {scope:?} at {by}"));
         }

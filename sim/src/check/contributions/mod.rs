@@ -33,7 +33,7 @@ pub(crate) struct Site<'a> {
 
 /// Everything that was written to one key.
 #[derive(Debug)]
-pub(crate) struct History {
+pub(crate) struct ContributionHistory {
     made: BTreeMap<Dot, Contribution>,
     /// The latest write that replaced the whole key, such as `SET` or `DEL`.
     replaced: Stamp,
@@ -89,7 +89,7 @@ enum Effect {
 /// The contributions that a state holds.
 type Held = BTreeSet<Dot>;
 
-impl Default for History {
+impl Default for ContributionHistory {
     fn default() -> Self {
         Self {
             made: BTreeMap::new(),
@@ -107,7 +107,7 @@ impl Default for History {
     }
 }
 
-impl History {
+impl ContributionHistory {
     /// Records a client's write. It removes the contributions that it observed and did not keep.
     pub(crate) fn mint(&mut self, site: Site<'_>, before: Option<&Entry>, after: &Entry) -> Checked {
         self.note_write(after);

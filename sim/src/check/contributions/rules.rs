@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Dot, Entry, Kind, Stamp};
 
-use super::{Contribution, Effect, End, Held, History, Shown, Site, shown_of};
+use super::{Contribution, ContributionHistory, Effect, End, Held, Shown, Site, shown_of};
 use crate::check::state::State;
 use crate::check::{Checked, require, show};
 
@@ -35,7 +35,7 @@ impl Failures<'_> {
     }
 }
 
-impl History {
+impl ContributionHistory {
     /// Checks an owner's state in the converged cluster. `entry` is `None` if the owner has no record.
     pub(crate) fn check_outcome(
         &self,

@@ -17,8 +17,8 @@ pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
 pub(crate) use self::lives::Origins;
 use super::{
-    Broken, Checked, Face, History, Watch, is_collection, is_journal, is_sourced, is_unrecorded, require,
-    show,
+    Broken, Checked, ContributionHistory, Face, Watch, is_collection, is_journal, is_sourced, is_unrecorded,
+    require, show,
 };
 use crate::cluster::Writers;
 
@@ -29,7 +29,7 @@ pub(crate) struct Ledger {
     /// The key that each value was issued for. Workloads never write a value twice.
     issued: BTreeMap<Bytes, Bytes>,
     minted: BTreeMap<Dot, Minted>,
-    histories: BTreeMap<Bytes, History>,
+    histories: BTreeMap<Bytes, ContributionHistory>,
     flushed: Stamp,
     /// The entries that invalidations produced, by key and stamp.
     invalidated: BTreeMap<(Bytes, Stamp), Entry>,
@@ -309,12 +309,12 @@ impl Ledger {
     }
 
     /// Returns the history of every key.
-    pub(crate) fn histories(&self) -> &BTreeMap<Bytes, History> {
+    pub(crate) fn histories(&self) -> &BTreeMap<Bytes, ContributionHistory> {
         &self.histories
     }
 
     /// Returns the history of a key, to record an event in it.
-    pub(crate) fn history_mut(&mut self, key: &[u8]) -> &mut History {
+    pub(crate) fn history_mut(&mut self, key: &[u8]) -> &mut ContributionHistory {
         let history = self.histories.entry(Bytes::copy_from_slice(key)).or_default();
         history.sweep(self.flushed);
         history.is_unjudged |= is_sourced(key);

@@ -6,14 +6,14 @@ use rumour::internals::Removal;
 use rumour_crdt::Entry;
 
 use super::{NOW_MS, assert_breaks, at, set, stamp, value};
-use crate::check::{Checked, Failures, History};
+use crate::check::{Checked, ContributionHistory, Failures};
 
 const KEPT: &str = "an acknowledged write is kept";
 const STAYS_REMOVED: &str = "removed data stays removed";
 
 /// Returns the history of a key to which the node `writer` made these writes in sequence.
-fn history(writes: &[&Entry]) -> History {
-    let (mut history, mut before) = (History::default(), None);
+fn history(writes: &[&Entry]) -> ContributionHistory {
+    let (mut history, mut before) = (ContributionHistory::default(), None);
     for write in writes {
         assert_eq!(history.mint(at("writer"), before.replace(*write), write), Ok(()));
     }
@@ -21,7 +21,7 @@ fn history(writes: &[&Entry]) -> History {
 }
 
 /// Checks the final state of a key. Only the node `other` is still running if there was a crash.
-fn outcome(history: &History, entry: Option<&Entry>, has_crash: bool) -> Checked {
+fn outcome(history: &ContributionHistory, entry: Option<&Entry>, has_crash: bool) -> Checked {
     let (running, writers) = (&["other".to_owned()], &BTreeSet::new());
     history.check_outcome(entry, NOW_MS, Failures { running, writers, has_crash, is_dropped: false })
 }

@@ -15,7 +15,7 @@ use super::plan::Variant;
 use super::{MEMORY_BYTES, Run, SECOND};
 use crate::scenario::common::require;
 use crate::workload::Reply;
-use crate::workload::routed::{REPLY_BOUND, RoutedClient};
+use crate::workload::routed::{Client, REPLY_BOUND};
 
 /// The first total of a hot key. A key that was reset does not reach it again.
 const START: i64 = 1_000_000;
@@ -25,8 +25,8 @@ const JOBS: i64 = 12;
 const FILLERS_PER_PIPELINE: usize = 6;
 
 /// A connection, which stays in use after its node was told to stop.
-pub(super) struct Client {
-    connection: RoutedClient,
+pub(super) struct Endpoint {
+    connection: Client,
     node: usize,
     incarnation: String,
     level: Consistency,
@@ -85,7 +85,7 @@ impl<'a> Data<'a> {
     }
 
     /// Connects to a random ready node, as through a load balancer.
-    pub(super) fn connect(&self, level: Consistency) -> Option<Client> {
+    pub(super) fn connect(&self, level: Consistency) -> Option<Endpoint> {
         let cluster = &self.run.cluster;
         let mut ready = cluster.running();
         ready.retain(|node| cluster.engine(*node).is_some_and(|engine| engine.check_ready().is_ok()));
@@ -93,11 +93,11 @@ impl<'a> Data<'a> {
         self.connect_to(node, level)
     }
 
-    pub(super) fn connect_to(&self, node: usize, level: Consistency) -> Option<Client> {
+    pub(super) fn connect_to(&self, node: usize, level: Consistency) -> Option<Endpoint> {
         let cluster = &self.run.cluster;
         cluster.engine(node)?.check_ready().ok()?;
         let incarnation = cluster.watch(node)?.label().to_owned();
-        Some(Client { connection: RoutedClient::open(cluster, node, level)?, node, incarnation, level })
+        Some(Endpoint { connection: Client::open(cluster, node, level)?, node, incarnation, level })
     }
 
     /// Sends commands until `is_done`. To save CPU time, it slows down while no node starts or stops.
@@ -216,13 +216,13 @@ impl<'a> Data<'a> {
         self.run.setup.eviction == Some(EvictionPolicy::AllKeysLfu)
     }
 
-    pub(super) async fn move_job(&self, client: &mut Client) -> Option<()> {
+    pub(super) async fn move_job(&self, client: &mut Endpoint) -> Option<()> {
         let is_back = self.draw(2) == 0;
         let command = format!("LMOVE {} {} LEFT RIGHT", self.list(is_back), self.list(!is_back));
         self.call(client, &command).await.map(drop)
     }
 
-    pub(super) async fn create(&self, client: &mut Client) -> Option<()> {
+    pub(super) async fn create(&self, client: &mut Endpoint) -> Option<()> {
         let key = format!("{}:string-{}", self.prefix, self.strings.borrow().len());
         self.strings
             .borrow_mut()
@@ -232,7 +232,7 @@ impl<'a> Data<'a> {
         Some(())
     }
 
-    async fn change(&self, client: &mut Client, value: Option<&'static str>) -> Option<()> {
+    async fn change(&self, client: &mut Endpoint, value: Option<&'static str>) -> Option<()> {
         // Two writes of a key in the same millisecond would be concurrent, so the newest keys are left alone.
         if self.unchanged.borrow().len() < 15 {
             return self.create(client).await;
@@ -241,7 +241,7 @@ impl<'a> Data<'a> {
         self.write(client, &key, value).await
     }
 
-    async fn write(&self, client: &mut Client, key: &str, value: Option<&'static str>) -> Option<()> {
+    async fn write(&self, client: &mut Endpoint, key: &str, value: Option<&'static str>) -> Option<()> {
         let command = value.map_or_else(|| format!("DEL {key}"), |value| format!("SET {key} {value}"));
         let reply = self.call(client, &command).await;
         let mut strings = self.strings.borrow_mut();
@@ -251,20 +251,20 @@ impl<'a> Data<'a> {
             self.run.acked_writes.set(self.run.acked_writes.get() + 1);
         }
         expected.values.push(value.map(Bytes::from));
-        let Client { incarnation, level, .. } = client;
+        let Endpoint { incarnation, level, .. } = client;
         expected.history +=
             &format!(" [{} ms, {incarnation}, {level:?}] {command}: {reply:?};", self.run.now_ms());
         reply.map(drop)
     }
 
-    async fn increment(&self, client: &mut Client, number: usize) -> Option<()> {
+    async fn increment(&self, client: &mut Endpoint, number: usize) -> Option<()> {
         let command = self.increment_command(number, 1);
         let reply = self.call(client, &command).await;
         self.check_increment(client, number, reply)
     }
 
     /// Increments all hot keys in one pipeline. Returns `None` if the connection has timed out.
-    async fn increment_all(&self, client: &mut Client) -> Option<()> {
+    async fn increment_all(&self, client: &mut Endpoint) -> Option<()> {
         let numbers = 0..self.run.setup.hot_keys;
         let commands = Vec::from_iter(numbers.clone().map(|number| self.increment_command(number, 1)));
         let words = Vec::from_iter(commands.iter().map(|command| Vec::from_iter(command.split(' '))));
@@ -281,7 +281,7 @@ impl<'a> Data<'a> {
     }
 
     /// Records an increment by one, which is in doubt without a `reply`.
-    fn check_increment(&self, client: &Client, number: usize, reply: Option<Reply>) -> Option<()> {
+    fn check_increment(&self, client: &Endpoint, number: usize, reply: Option<Reply>) -> Option<()> {
         let command = self.increment_command(number, 1);
         let expected = &mut self.totals.borrow_mut()[number];
         *expected = expected.start() + i64::from(reply.is_some())..=expected.end() + 1;
@@ -298,7 +298,7 @@ impl<'a> Data<'a> {
         Some(())
     }
 
-    async fn fill(&self, client: &mut Client, number: usize) -> Option<()> {
+    async fn fill(&self, client: &mut Endpoint, number: usize) -> Option<()> {
         let command = format!(
             "SETEX filler-{}-{number} 3600 {}",
             self.run.now_ms(),
@@ -308,8 +308,8 @@ impl<'a> Data<'a> {
     }
 
     /// Returns `None` after an error, which leaves the command in doubt.
-    async fn call(&self, client: &mut Client, command: &str) -> Option<Reply> {
-        let Client { connection, node, incarnation, level } = client;
+    async fn call(&self, client: &mut Endpoint, command: &str) -> Option<Reply> {
+        let Endpoint { connection, node, incarnation, level } = client;
         let cluster = &self.run.cluster;
         let sent_ms = self.run.now_ms();
         let reply = connection.call(&Vec::from_iter(command.split(' '))).await;

@@ -24,7 +24,7 @@ use rumour::{MemoryLimit, NodeBuilder, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::clients::Data;
-use self::plan::{Folders, Goal, Phase, Plan, Setup, Variant};
+use self::plan::{Folders, Goal, Phase, Setup, Timetable, Variant};
 use super::common::require;
 use super::evidence::{EVICTION, WRITE};
 use super::{Evidence, Figures, Scenario};
@@ -136,7 +136,7 @@ struct Discovery {
 
 async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
     let setup = Setup::draw(&mut world.rng("setup"), nodes_max, variant);
-    let plan = Plan::draw(setup, world.rng("plan"));
+    let plan = Timetable::draw(setup, world.rng("plan"));
     world.parameter("setup", format!("{setup:?}"));
     for (number, Phase { name, steps, until, .. }) in plan.phases.iter().enumerate() {
         let steps = steps.iter().map(|step| format!("+{} ms n{} {:?}, ", step.at_ms, step.node, step.action));
@@ -163,7 +163,7 @@ async fn script(world: World, nodes_max: usize, variant: Variant) -> Figures {
 }
 
 impl Run {
-    fn new(world: &World, setup: Setup, plan: &Plan) -> Self {
+    fn new(world: &World, setup: Setup, plan: &Timetable) -> Self {
         let names = plan.names;
         world.network().set_faults(LinkFaults { latency_ms: setup.latency_ms, ..LinkFaults::NONE });
         let tuning =
@@ -216,7 +216,7 @@ impl Run {
         }
     }
 
-    async fn deploy(&self, plan: &Plan) -> Option<()> {
+    async fn deploy(&self, plan: &Timetable) -> Option<()> {
         // In the cluster's first minute, no node is on trial. The founder spends most of it alone, to save CPU time.
         self.start(0).await;
         self.reach(Goal::Settled).await?;

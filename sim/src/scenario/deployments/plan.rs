@@ -160,7 +160,7 @@ impl Setup {
     }
 }
 
-pub(super) struct Plan {
+pub(super) struct Timetable {
     pub(super) phases: Vec<Phase>,
     /// The number of names in use. A name that has left or stopped for good is never used again.
     pub(super) names: usize,
@@ -170,7 +170,7 @@ pub(super) struct Plan {
     rng: SmallRng,
 }
 
-impl Plan {
+impl Timetable {
     pub(super) fn draw(setup: Setup, rng: SmallRng) -> Self {
         let wanted = Vec::from_iter(0..setup.nodes);
         let mut plan =

@@ -11,7 +11,7 @@ use super::clients::Data;
 use super::plan::Goal;
 use super::{Run, SECOND};
 use crate::scenario::common::require;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 /// More than one file of a snapshot holds.
 const BALLAST_MIB: usize = 9;
@@ -36,7 +36,7 @@ impl Run {
     pub(super) async fn check_large_snapshot(&self) -> Option<()> {
         let cluster = &self.cluster;
         let node = *cluster.running().first()?;
-        let mut client = RoutedClient::open(cluster, node, Consistency::One)?;
+        let mut client = Client::open(cluster, node, Consistency::One)?;
         let ballast = ".".repeat(1 << 20);
         for number in 0..BALLAST_MIB {
             client.call(&["SET", &format!("{{c}}{number}"), &ballast]).await.ok()?;

@@ -19,7 +19,7 @@ use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::scenario::{Scenario, Script};
 use crate::workload::Reply;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "scan",
@@ -82,7 +82,7 @@ struct Trial<'a> {
 
 impl Trial<'_> {
     async fn scan(&self, node: usize, pattern: &str) -> Result<BTreeSet<Bytes>, Setback> {
-        let mut client = RoutedClient::connect(self.cluster, node, "local").await?;
+        let mut client = Client::connect(self.cluster, node, "local").await?;
         let began = Instant::now();
         let mut listed = BTreeSet::new();
         let mut cursor = "0".to_owned();
@@ -153,7 +153,7 @@ impl Trial<'_> {
     }
 
     async fn keys_matching(&self, pattern: &str) -> Result<usize, Setback> {
-        let mut client = RoutedClient::connect(self.cluster, SCANNER, "local").await?;
+        let mut client = Client::connect(self.cluster, SCANNER, "local").await?;
         Ok(client.call(&["KEYS", pattern]).await?.items()?.len())
     }
 

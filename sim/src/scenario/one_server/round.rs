@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::history::{Step, is_linearizable, shrink};
 use crate::check::linearizable::Operation;
 use crate::cluster::{Cluster, node_name};
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 const CLIENTS: usize = 4;
@@ -55,10 +55,10 @@ pub(super) struct Round<'a> {
     history: RefCell<Vec<Operation<Step>>>,
 }
 
-struct Client {
+struct Participant {
     number: usize,
     level: Consistency,
-    redis: RoutedClient,
+    redis: Client,
 }
 
 impl<'a> Round<'a> {
@@ -107,8 +107,8 @@ impl<'a> Round<'a> {
         let mut clients = Vec::new();
         for number in 0..CLIENTS {
             let level = if rng.random_ratio(1, 3) { Consistency::Quorum } else { Consistency::One };
-            let redis = RoutedClient::connect_at(self.cluster, self.node, "local", level).await?;
-            clients.push(Client { number, level, redis });
+            let redis = Client::connect_at(self.cluster, self.node, "local", level).await?;
+            clients.push(Participant { number, level, redis });
         }
         let choices = match rng.random_range(0..12) {
             0 => LARGE_SETS,
@@ -126,7 +126,7 @@ impl<'a> Round<'a> {
         self.perform(&mut clients[0], Via::Plain, reads).await
     }
 
-    async fn run_client(&self, client: &mut Client, choices: &[&str]) -> Result<(), Failed> {
+    async fn run_client(&self, client: &mut Participant, choices: &[&str]) -> Result<(), Failed> {
         let mut rng = self.cluster.world().rng(&format!("{}{}", self.prefix, client.number));
         for _ in 0..OPERATIONS_PER_CLIENT {
             if rng.random() {
@@ -148,7 +148,7 @@ impl<'a> Round<'a> {
     }
 
     /// Executes the commands in `text`, and adds them to the history.
-    async fn perform(&self, client: &mut Client, via: Via, text: &str) -> Result<(), Failed> {
+    async fn perform(&self, client: &mut Participant, via: Via, text: &str) -> Result<(), Failed> {
         let trace = self.cluster.world().trace();
         let began_ms = trace.elapsed_ms();
         let called = self.next_event();
@@ -199,7 +199,12 @@ impl<'a> Round<'a> {
         command.split(' ').flat_map(expand).collect()
     }
 
-    async fn send(&self, client: &mut Client, via: Via, commands: &[String]) -> Result<Vec<Reply>, Failed> {
+    async fn send(
+        &self,
+        client: &mut Participant,
+        via: Via,
+        commands: &[String],
+    ) -> Result<Vec<Reply>, Failed> {
         let expanded = Vec::from_iter(commands.iter().map(|command| self.expand(command)));
         let words =
             Vec::from_iter(expanded.iter().map(|words| Vec::from_iter(words.iter().map(String::as_str))));
@@ -230,7 +235,7 @@ impl<'a> Round<'a> {
 }
 
 /// Returns the replies of a transaction, which are empty if it was aborted.
-async fn transact(redis: &mut RoutedClient, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
+async fn transact(redis: &mut Client, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
     let mut pipeline = commands.to_vec();
     pipeline.insert(0, &["MULTI"]);
     pipeline.push(&["EXEC"]);

@@ -48,7 +48,7 @@ const DETECTION: Duration = Duration::from_secs(30);
 const SMALL_BYTES: u64 = 400_000;
 
 #[derive(Debug, Serialize)]
-struct Plan {
+struct Absence {
     /// `None` if every node holds every key.
     owners: Option<NonZeroU16>,
     /// With two of three owners absent, slots are lost.
@@ -65,7 +65,7 @@ struct Plan {
     return_latency_ms: u64,
 }
 
-impl Plan {
+impl Absence {
     fn draw(rng: &mut SmallRng) -> Self {
         let evicts = rng.random_ratio(1, 5);
         let keeps_slots = rng.random_ratio(1, 4);
@@ -83,7 +83,7 @@ impl Plan {
 
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
-    let plan = Plan::draw(&mut rng);
+    let plan = Absence::draw(&mut rng);
     world.parameter("plan", &plan);
     let cluster = draw_cluster(world, nodes, &plan, &mut rng);
     let spare = nodes - 1;
@@ -126,7 +126,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     end(&cluster, keys.acked_writes()).await
 }
 
-fn draw_cluster(world: World, nodes: usize, plan: &Plan, rng: &mut SmallRng) -> Cluster {
+fn draw_cluster(world: World, nodes: usize, plan: &Absence, rng: &mut SmallRng) -> Cluster {
     let world = match plan.owners {
         Some(owners) => world.with_replicas(owners),
         None => world,
@@ -183,7 +183,7 @@ async fn replace_one(cluster: &Cluster, keys: &mut Keys, majority: &mut Vec<usiz
 }
 
 /// Ends the partition, and checks the keys while the minority returns and afterwards.
-async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[usize]; 2], plan: &Plan) {
+async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[usize]; 2], plan: &Absence) {
     let slow_down = |one, others: &[usize], latency_ms| {
         for (from, to) in others.iter().flat_map(|other| [(one, *other), (*other, one)]) {
             cluster.slow_down(from, to, Some(LinkFaults { latency_ms, ..LinkFaults::NONE }));

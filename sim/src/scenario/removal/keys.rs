@@ -84,7 +84,7 @@ enum Element {
 
 /// The node that a command is sent to.
 #[derive(Clone, Copy)]
-struct Client {
+struct Target {
     node: usize,
     /// 0 for the majority, and before the partition.
     side: usize,
@@ -118,7 +118,7 @@ impl Keys {
     /// Adds an element to every session and to `share` of the other keys, and waits for all owners.
     pub(super) async fn fill(&mut self, nodes: &[usize], share: f64) {
         let fill = async |key: &mut Key| {
-            let client = Client { level: Consistency::All, ..key.client(nodes, 0) };
+            let client = Target { level: Consistency::All, ..key.client(nodes, 0) };
             if key.is_session && key.elements.is_empty() {
                 key.add(client).await;
                 key.expect(client, &format!("PEXPIRE K {}", SESSION_TTL.as_millis())).await;
@@ -133,7 +133,7 @@ impl Keys {
     pub(super) async fn renew(&mut self, sides: [&[usize]; 2]) {
         let renew = async |key: &mut Key| {
             let side = key.rng.random_range(0..2);
-            let client = Client { level: Consistency::One, ..key.client(sides[side], side) };
+            let client = Target { level: Consistency::One, ..key.client(sides[side], side) };
             let command = if key.rng.random() { "PERSIST K" } else { "EXPIRE K 86400" };
             key.expect(client, command).await;
             key.is_touched = true;
@@ -167,7 +167,7 @@ impl Keys {
     /// Reads each key with a quorum at one of `nodes`. A read may fail, but must not contradict a quorum.
     pub(super) async fn check_quorum_reads(&mut self, nodes: &[usize]) {
         let check = async |key: &mut Key| {
-            let client = Client { level: Consistency::Quorum, ..key.client(nodes, 0) };
+            let client = Target { level: Consistency::Quorum, ..key.client(nodes, 0) };
             let shown = key.read(client).await.ok()?;
             key.cluster.ledger().lock().slot_lost(key.name.as_bytes()).is_none().then_some(())?;
             key.contradiction(client.node, shown, true)
@@ -181,7 +181,7 @@ impl Keys {
     pub(super) async fn wrong(&self, nodes: &[usize]) -> Option<String> {
         let check = async |key: &Key| {
             for node in nodes.iter().copied() {
-                let wrong = match key.read(Client { node, side: 0, level: Consistency::One }).await {
+                let wrong = match key.read(Target { node, side: 0, level: Consistency::One }).await {
                     Ok(shown) => key.contradiction(node, shown, false),
                     Err(error) => Some(format!("{} at {}: {error}", key.name, node_name(node))),
                 };
@@ -201,12 +201,12 @@ impl Keys {
 }
 
 impl Key {
-    fn client(&mut self, nodes: &[usize], side: usize) -> Client {
+    fn client(&mut self, nodes: &[usize], side: usize) -> Target {
         let level = if side == 0 { self.level } else { Consistency::One };
-        Client { node: nodes.choose(&mut self.rng).copied().unwrap_or(0), side, level }
+        Target { node: nodes.choose(&mut self.rng).copied().unwrap_or(0), side, level }
     }
 
-    async fn call(&self, client: Client, template: &str, element: usize) -> Result<Reply, Failed> {
+    async fn call(&self, client: Target, template: &str, element: usize) -> Result<Reply, Failed> {
         let word = |word: &str| match word {
             "K" => self.name.clone(),
             "E" => (1_u64 << element).to_string(),
@@ -222,14 +222,14 @@ impl Key {
     }
 
     /// Sends a command on which the key depends. Nothing is expected of the key unless it answers 1.
-    async fn expect(&mut self, client: Client, command: &str) {
+    async fn expect(&mut self, client: Target, command: &str) {
         if self.call(client, command, 0).await != Ok(Reply::Integer(1)) {
             self.doubt(u64::MAX);
         }
     }
 
     /// Returns the elements that the client sees, as a bit set.
-    async fn read(&self, client: Client) -> Result<u64, Failed> {
+    async fn read(&self, client: Target) -> Result<u64, Failed> {
         let items = match self.call(client, self.kind.read, 0).await? {
             Reply::Array(items) => items,
             reply => vec![reply],
@@ -237,7 +237,7 @@ impl Key {
         items.into_iter().map(|item| item.number().map(i64::cast_unsigned)).sum()
     }
 
-    async fn add(&mut self, client: Client) {
+    async fn add(&mut self, client: Target) {
         let seen = self.read(client).await;
         let is_acked = self.call(client, self.kind.add, self.elements.len()).await.is_ok();
         if *self.kind == VALUE {
@@ -256,7 +256,7 @@ impl Key {
     }
 
     /// Deletes the key, lets it expire, or removes its elements one by one.
-    async fn remove(&mut self, client: Client) {
+    async fn remove(&mut self, client: Target) {
         let Some(seen) = self.read(client).await.ok().filter(|seen| *seen != 0) else { return };
         let (way, mut is_acked) = (self.rng.random_range(0..3), true);
         match self.kind.remove.filter(|_| way == 0) {
@@ -277,7 +277,7 @@ impl Key {
     }
 
     /// Records a removal that has certainly ended the elements `seen`, and possibly all others.
-    fn note_removal(&mut self, client: Client, seen: u64) {
+    fn note_removal(&mut self, client: Target, seen: u64) {
         self.doubt(!seen);
         for (_, element) in self.elements.iter_mut().enumerate().filter(|(number, _)| seen & 1 << number != 0)
         {

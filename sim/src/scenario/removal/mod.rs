@@ -19,7 +19,7 @@ use rumour::Consistency;
 use super::Figures;
 use super::common::eventually;
 use crate::cluster::{Cluster, REMOVAL_BOUND, node_name};
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
@@ -34,7 +34,7 @@ pub(super) use waiting_sweep::SCENARIO as WAITING_SWEEP;
 
 /// Sends one command, whose words are separated by spaces.
 async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {
-    let mut client = RoutedClient::connect_at(cluster, node, "LOCAL", level).await?;
+    let mut client = Client::connect_at(cluster, node, "LOCAL", level).await?;
     client.call(&Vec::from_iter(command.split(' '))).await
 }
 

@@ -17,7 +17,7 @@ use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::scenario::common::{all_settled, pass, require};
 use crate::scenario::{Figures, Scenario, Script};
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
@@ -223,7 +223,7 @@ impl Race<'_> {
             }
             let commands = commands.replace(" K", &format!(" {key}"));
             let words = Vec::from_iter(commands.split(';').map(|command| Vec::from_iter(command.split(' '))));
-            let mut client = RoutedClient::connect_at(self.cluster, node, "LOCAL", level).await?;
+            let mut client = Client::connect_at(self.cluster, node, "LOCAL", level).await?;
             client.pipeline(&Vec::from_iter(words.iter().map(Vec::as_slice))).await.map(drop)
         };
         let outcome = sent.await;

@@ -8,13 +8,13 @@ use rand::Rng;
 use rumour::internals::FaultPoint;
 use tokio::time::sleep;
 
-use super::faults::{Fault, await_one_primary};
+use super::faults::{Disruption, await_one_primary};
 use super::interleavings::links_from_primary;
 use super::{CONVERGENCE_BOUND, SECOND, SHUFFLING, SLOW, key_named, with_links};
 use crate::cluster::{Cluster, node_name};
 use crate::net::LinkFaults;
 use crate::scenario::common::{all_settled, eventually, require, start};
-use crate::workload::routed::{RoutedClient, call_once, read_everywhere};
+use crate::workload::routed::{Client, call_once, read_everywhere};
 use crate::workload::{Failed, Reply};
 
 /// Increments the total and the attempt's own field, and returns the total.
@@ -32,7 +32,7 @@ pub(super) enum Via {
 /// A total, and a hash in which each attempt increments a field of its own.
 pub(super) struct Counters<'a> {
     cluster: &'a Cluster,
-    fault: Fault,
+    fault: Disruption,
     via: Via,
     total: String,
     runs: String,
@@ -41,12 +41,12 @@ pub(super) struct Counters<'a> {
 }
 
 impl<'a> Counters<'a> {
-    pub(super) fn new(cluster: &'a Cluster, fault: Fault, via: Via) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, fault: Disruption, via: Via) -> Self {
         let [total, runs] = ["total", "runs"].map(|name| key_named(format_args!("{name}-{fault:?}")));
         Self { cluster, fault, via, total, runs, attempts: RefCell::default() }
     }
 
-    pub(super) async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+    pub(super) async fn step(&self, client: &mut Client) -> Result<(), Failed> {
         let attempt = self.attempts.borrow().len();
         self.attempts.borrow_mut().push(None);
         let field = attempt.to_string();
@@ -94,7 +94,7 @@ impl<'a> Counters<'a> {
 pub(super) async fn check_stopping_receiver(cluster: &Cluster) -> Result<(), Failed> {
     let key = key_named("stopping");
     let link @ (primary, receiver) = links_from_primary(cluster, &key)?[0];
-    let (mut client, mut answered) = (RoutedClient::connect(cluster, receiver, "all").await?, 0);
+    let (mut client, mut answered) = (Client::connect(cluster, receiver, "all").await?, 0);
     let increment = async {
         loop {
             match client.call(&["INCR", &key]).await {

@@ -13,7 +13,7 @@ use super::{LAGGING, SECOND, key_named, with_links};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::scenario::common::require;
-use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::routed::{Client, call_once};
 use crate::workload::{Failed, Reply};
 
 const CHANNEL: &str = "__keyevent@0__:expired";
@@ -42,7 +42,7 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), Failed> {
     let write = async {
         for index in 0..KEYS as usize {
             let (node, key) = (index / 3 % cluster.len(), format!("{SEQUENTIAL_MARK}brief-{index:02}"));
-            let mut client = RoutedClient::connect(cluster, node, "local").await?;
+            let mut client = Client::connect(cluster, node, "local").await?;
             client.call(&["SET", &key, "old", "PX", "1"]).await?;
             sleep(Duration::from_millis(2)).await;
             let is_owner = cluster.engine(node).is_some_and(|engine| engine.holds(key.as_bytes()));
@@ -71,7 +71,7 @@ async fn check_healthy(cluster: &Cluster) -> Result<(), Failed> {
 async fn check_late_renewal(cluster: &Cluster) -> Result<(), Failed> {
     let key = key_named("renewed");
     let renew = async {
-        let mut client = RoutedClient::connect(cluster, primary_of(cluster, &key)?, "all").await?;
+        let mut client = Client::connect(cluster, primary_of(cluster, &key)?, "all").await?;
         let began = Instant::now();
         client.call(&["SET", &key, "old", "PX", "3000"]).await?;
         sleep_until(began + Duration::from_millis(2_500)).await;

@@ -16,14 +16,14 @@ use crate::cluster::{Cluster, Cut, node_name};
 use crate::net::LinkFaults;
 use crate::scenario::common::{all_settled, cut_for_a_while, draw_links, eventually, pass, require, start};
 use crate::workload::Failed;
-use crate::workload::routed::{REPLY_BOUND, RoutedClient};
+use crate::workload::routed::{Client, REPLY_BOUND};
 
 /// Maximum time without a successful operation after the primary has crashed.
 const FAILOVER_BOUND: Duration = Duration::from_secs(10);
 
 /// What happens to the primary. It is back afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(super) enum Fault {
+pub(super) enum Disruption {
     /// It stops gracefully, and is restarted.
     Restart,
     /// It leaves the cluster, and joins as a new member.
@@ -37,7 +37,7 @@ pub(super) enum Fault {
     BadNetwork,
 }
 
-impl Fault {
+impl Disruption {
     /// Returns a handover, a crash and a split, in an order drawn from the seed.
     pub(super) fn draw(cluster: &Cluster) -> Vec<Self> {
         let mut rng = cluster.world().rng("faults");
@@ -76,7 +76,7 @@ impl Fault {
 /// The clients of one fault.
 struct Clients<'a> {
     cluster: &'a Cluster,
-    fault: Fault,
+    fault: Disruption,
     primary: usize,
     /// Whether the client at the primary must stay away.
     rests: Cell<bool>,
@@ -91,9 +91,9 @@ struct Clients<'a> {
 /// recovered. Checks that clients make progress and that replicas converge. Returns when the fault began and ended.
 pub(super) async fn repeat_during(
     cluster: &Cluster,
-    fault: Fault,
+    fault: Disruption,
     route: &str,
-    step: impl AsyncFn(&mut RoutedClient) -> Result<(), Failed>,
+    step: impl AsyncFn(&mut Client) -> Result<(), Failed>,
 ) -> Result<(Instant, Instant), Failed> {
     let clients = Clients {
         cluster,
@@ -122,7 +122,7 @@ impl Clients<'_> {
         &self,
         node: usize,
         route: &str,
-        step: &impl AsyncFn(&mut RoutedClient) -> Result<(), Failed>,
+        step: &impl AsyncFn(&mut Client) -> Result<(), Failed>,
     ) -> Result<(), Failed> {
         let (cluster, fault) = (self.cluster, self.fault);
         let mut rng = cluster.world().rng(&format!("pauses at {node} in {fault:?}"));
@@ -135,7 +135,7 @@ impl Clients<'_> {
                 self.is_at_primary.set(self.is_at_primary.get() || node == self.primary);
                 let mut client = match connection.take() {
                     Some(client) => client,
-                    None => RoutedClient::connect(cluster, node, route).await?,
+                    None => Client::connect(cluster, node, route).await?,
                 };
                 let outcome = step(&mut client).await;
                 connection = (outcome != Err(Failed::Closed)).then_some(client);
@@ -163,7 +163,7 @@ impl Clients<'_> {
             (FAILOVER_BOUND, "commands succeed soon after the primary has gone")
         };
         // A random partition may leave a side without any owner.
-        require(cluster, gap_max <= bound || fault == Fault::BadNetwork, rule, || {
+        require(cluster, gap_max <= bound || fault == Disruption::BadNetwork, rule, || {
             format!("{fault:?}: none at {} for {gap_max:?}: {:?}", node_name(node), self.failures.borrow())
         });
         Ok(())
@@ -189,8 +189,8 @@ impl Clients<'_> {
         cluster.join_sides();
         cluster.resume(primary);
         match self.fault {
-            Fault::WrongClock => cluster.set_clock(primary, 0),
-            Fault::BadNetwork => cluster.world().network().set_faults(LinkFaults::NONE),
+            Disruption::WrongClock => cluster.set_clock(primary, 0),
+            Disruption::BadNetwork => cluster.world().network().set_faults(LinkFaults::NONE),
             _ => {}
         }
         if self.fault.stops_primary() {
@@ -215,13 +215,13 @@ impl Clients<'_> {
     async fn begin(&self, rng: &mut SmallRng) -> Duration {
         let (cluster, primary) = (self.cluster, self.primary);
         let stopped = match self.fault {
-            Fault::Restart => cluster.stop(primary).await,
-            Fault::Rejoin => cluster.leave(primary).await,
-            Fault::Crash => {
+            Disruption::Restart => cluster.stop(primary).await,
+            Disruption::Rejoin => cluster.leave(primary).await,
+            Disruption::Crash => {
                 cluster.crash(primary);
                 return FAILOVER_BOUND + SECOND;
             }
-            Fault::Partition => {
+            Disruption::Partition => {
                 // Each side has an owner, and the primary's side may also have a node that is none.
                 let key = key_named("");
                 let lacks = |node: &usize| cluster.engine(*node).is_some_and(|it| !it.holds(key.as_bytes()));
@@ -231,15 +231,15 @@ impl Clients<'_> {
                 cluster.cut(Cut::BothWays, &left, &right);
                 return REPLY_BOUND + SECOND;
             }
-            Fault::Pause => {
+            Disruption::Pause => {
                 cluster.pause(primary);
                 return FAILOVER_BOUND;
             }
-            Fault::WrongClock => {
+            Disruption::WrongClock => {
                 cluster.jump_clock(primary, if rng.random() { 5_000 } else { -5_000 });
                 return 3 * SECOND;
             }
-            Fault::BadNetwork => {
+            Disruption::BadNetwork => {
                 self.is_busy.set(false);
                 draw_links(cluster.world());
                 for _ in 0..3 {

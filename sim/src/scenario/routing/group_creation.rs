@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use super::faults::Fault;
+use super::faults::Disruption;
 use super::groups::{pending_ids, text};
 use super::key_named;
 use crate::cluster::Cluster;
 use crate::scenario::common::require;
 use crate::workload::Failed;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 const ROUND_S: u64 = 3;
 
 pub(super) struct Creators<'a> {
     cluster: &'a Cluster,
-    fault: Fault,
+    fault: Disruption,
     began: Instant,
     /// For each round, the IDs that a client added after it had seen the round's group exist.
     owed: RefCell<BTreeMap<u64, BTreeSet<String>>>,
@@ -33,7 +33,7 @@ fn tolerate<T>(outcome: Result<T, Failed>, code: &str) -> Result<(), Failed> {
 }
 
 impl<'a> Creators<'a> {
-    pub(super) fn new(cluster: &'a Cluster, fault: Fault) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, fault: Disruption) -> Self {
         Self { cluster, fault, began: Instant::now(), owed: RefCell::default() }
     }
 
@@ -42,7 +42,7 @@ impl<'a> Creators<'a> {
         (key_named(format_args!("created-{:?}-{}", self.fault, round / 2)), round.to_string())
     }
 
-    pub(super) async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+    pub(super) async fn step(&self, client: &mut Client) -> Result<(), Failed> {
         let round = self.began.elapsed().as_secs() / ROUND_S;
         let (key, group) = self.names(round);
         client.call(&["XADD", &key, "NOMKSTREAM", "*", "job", "0"]).await?;
@@ -56,7 +56,7 @@ impl<'a> Creators<'a> {
 
     /// Reads the remaining entries. Nothing is acknowledged, so all that were delivered are pending.
     pub(super) async fn check(&self) -> Result<(), Failed> {
-        let mut client = RoutedClient::connect(self.cluster, 0, "local").await?;
+        let mut client = Client::connect(self.cluster, 0, "local").await?;
         for (round, owed) in self.owed.take() {
             let (key, group) = self.names(round);
             client.call(&["XREADGROUP", "GROUP", &group, "last", "STREAMS", &key, ">"]).await?;

@@ -10,13 +10,13 @@ use rand::rngs::SmallRng;
 use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
-use super::faults::{Fault, repeat_during};
+use super::faults::{Disruption, repeat_during};
 use super::group_creation::Creators;
 use super::{CONVERGENCE_BOUND, key_named};
 use crate::cluster::Cluster;
 use crate::runner::World;
 use crate::scenario::common::require;
-use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::routed::{Client, call_once};
 use crate::workload::{Failed, Reply};
 
 const GROUP: &str = "workers";
@@ -32,7 +32,7 @@ const BACKLOG: usize = 6;
 type Entry = (String, usize);
 
 #[derive(Default)]
-struct History {
+struct GroupModel {
     jobs: usize,
     /// The entries whose `XADD` was answered.
     added: Vec<Entry>,
@@ -44,12 +44,12 @@ struct History {
 
 struct Consumers<'a> {
     cluster: &'a Cluster,
-    fault: Fault,
+    fault: Disruption,
     /// Whether the primary may answer writes that its successor lacks, because they have overflowed its log.
     may_miss_writes: bool,
     key: String,
     rng: RefCell<SmallRng>,
-    history: RefCell<History>,
+    model: RefCell<GroupModel>,
 }
 
 /// Gives a third of the runs replication logs that overflow whenever two keys change at once.
@@ -72,13 +72,13 @@ async fn await_repairs(cluster: &Cluster) {
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     check_blocked_consumers(cluster, "first").await?;
-    for fault in Fault::draw(cluster) {
+    for fault in Disruption::draw(cluster) {
         let key = create(cluster, format_args!("{fault:?}")).await?;
         let rng = RefCell::new(cluster.world().rng(&key));
         let may_miss_writes = overflows(cluster) && !fault.is_graceful();
-        let consumers = Consumers { cluster, fault, may_miss_writes, key, rng, history: RefCell::default() };
+        let consumers = Consumers { cluster, fault, may_miss_writes, key, rng, model: RefCell::default() };
         let creators = Creators::new(cluster, fault);
-        let step = async |client: &mut RoutedClient| {
+        let step = async |client: &mut Client| {
             let creates = consumers.rng.borrow_mut().random_ratio(1, 5);
             if creates { creators.step(client).await } else { consumers.step(client).await }
         };
@@ -104,18 +104,18 @@ async fn create(cluster: &Cluster, name: impl std::fmt::Display) -> Result<Strin
 
 impl Consumers<'_> {
     fn may_lose_writes(&self) -> bool {
-        self.may_miss_writes && self.fault == Fault::Crash
+        self.may_miss_writes && self.fault == Disruption::Crash
     }
 
-    async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+    async fn step(&self, client: &mut Client) -> Result<(), Failed> {
         let (kind, acknowledges, consumer) = {
             let mut rng = self.rng.borrow_mut();
             (rng.random_range(0..10), rng.random::<bool>(), rng.random_range(0..3).to_string())
         };
         let count = if consumer == "0" { "1" } else { "3" };
         let has_backlog = {
-            let history = self.history.borrow();
-            history.added.len() > history.deliveries.len() + BACKLOG
+            let model = self.model.borrow();
+            model.added.len() > model.deliveries.len() + BACKLOG
         };
         let received = match kind {
             0..=3 if has_backlog => self.read(client, &consumer, count).await?,
@@ -126,28 +126,23 @@ impl Consumers<'_> {
             _ => return self.add(client).await,
         };
         for (id, _) in received.into_iter().filter(|_| acknowledges) {
-            self.history.borrow_mut().acknowledgements.entry(id.clone()).or_default();
+            self.model.borrow_mut().acknowledgements.entry(id.clone()).or_default();
             if client.call(&["XACK", &self.key, GROUP, &id]).await?.number()? == 1 {
-                self.history.borrow_mut().acknowledgements.insert(id, true);
+                self.model.borrow_mut().acknowledgements.insert(id, true);
             }
         }
         Ok(())
     }
 
-    async fn add(&self, client: &mut RoutedClient) -> Result<(), Failed> {
-        let job = self.history.borrow().jobs;
-        self.history.borrow_mut().jobs += 1;
+    async fn add(&self, client: &mut Client) -> Result<(), Failed> {
+        let job = self.model.borrow().jobs;
+        self.model.borrow_mut().jobs += 1;
         let id = text(client.call(&["XADD", &self.key, "*", "job", &job.to_string()]).await?)?;
-        self.history.borrow_mut().added.push((id, job));
+        self.model.borrow_mut().added.push((id, job));
         Ok(())
     }
 
-    async fn read(
-        &self,
-        client: &mut RoutedClient,
-        consumer: &str,
-        count: &str,
-    ) -> Result<Vec<Entry>, Failed> {
+    async fn read(&self, client: &mut Client, consumer: &str, count: &str) -> Result<Vec<Entry>, Failed> {
         let read = [
             "XREADGROUP",
             "GROUP",
@@ -163,7 +158,7 @@ impl Consumers<'_> {
         ];
         let entries = delivered(client.call(&read).await?)?;
         for entry in &entries {
-            *self.history.borrow_mut().deliveries.entry(entry.clone()).or_default() += 1;
+            *self.model.borrow_mut().deliveries.entry(entry.clone()).or_default() += 1;
         }
         Ok(entries)
     }
@@ -181,11 +176,11 @@ impl Consumers<'_> {
         let (cluster, fault) = (self.cluster, self.fault);
         // A read that was not answered has left its entry pending.
         let pending = self.pending_at(0).await?;
-        let mut client = RoutedClient::connect(cluster, 0, "local").await?;
+        let mut client = Client::connect(cluster, 0, "local").await?;
         while !self.read(&mut client, "last", "50").await?.is_empty() {}
         await_repairs(cluster).await;
         let stored = self.stored().await?;
-        let History { added, deliveries, acknowledgements, .. } = &*self.history.borrow();
+        let GroupModel { added, deliveries, acknowledgements, .. } = &*self.model.borrow();
         let owed = if self.may_lose_writes() { &stored } else { added };
         let was_claimed = |id: &String| pending.contains(id) || acknowledgements.contains_key(id);
         let lost =
@@ -208,7 +203,7 @@ impl Consumers<'_> {
         let is_unique = |id: &String| all.iter().filter(|(other, _)| other == id).count() == 1;
         for node in 0..cluster.len() {
             let pending = self.pending_at(node).await?;
-            let History { deliveries, acknowledgements, .. } = &*self.history.borrow();
+            let GroupModel { deliveries, acknowledgements, .. } = &*self.model.borrow();
             // The acknowledgement must have survived.
             let is_revived = |id: &&String| {
                 acknowledgements.get(*id) == Some(&true) && is_unique(id) && !self.may_lose_writes()

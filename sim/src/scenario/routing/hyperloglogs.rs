@@ -2,19 +2,19 @@
 
 use std::cell::{Cell, RefCell};
 
-use super::faults::{Fault, repeat_during};
+use super::faults::{Disruption, repeat_during};
 use super::key_named;
 use crate::cluster::Cluster;
 use crate::scenario::common::require;
 use crate::workload::Failed;
-use crate::workload::routed::{RoutedClient, call_once, read_everywhere};
+use crate::workload::routed::{Client, call_once, read_everywhere};
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     // An unrouted write may be lost in a crash.
-    for fault in Fault::draw(cluster).into_iter().filter(|fault| *fault != Fault::Crash) {
+    for fault in Disruption::draw(cluster).into_iter().filter(|fault| *fault != Disruption::Crash) {
         let [key, model] = ["visitors", "model"].map(|name| key_named(format_args!("{name}-{fault:?}")));
         let (attempts, failed) = (Cell::new(0_u32), RefCell::new(Vec::new()));
-        let step = async |client: &mut RoutedClient| {
+        let step = async |client: &mut Client| {
             let element = attempts.replace(attempts.get() + 1).to_string();
             let outcome = client.call(&["PFADD", &key, &element]).await;
             failed.borrow_mut().extend(outcome.is_err().then_some(element));

@@ -8,7 +8,7 @@ use super::{LAGGING, SECOND, SHUFFLING, SLOW, key_named, with_links};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::require;
-use crate::workload::routed::{RoutedClient, call_once, read_everywhere};
+use crate::workload::routed::{Client, call_once, read_everywhere};
 use crate::workload::{Failed, Reply};
 
 const TRANSACTIONS_PER_NODE: usize = 3;
@@ -73,10 +73,10 @@ pub(super) async fn check_jobs(cluster: &Cluster) -> Result<(), Failed> {
     for (index, (_, producer)) in links.iter().enumerate() {
         let (worker, job) = (links[(index + 1) % links.len()].1, format!("{SEQUENTIAL_MARK}job-{index}"));
         let produce_and_take = async {
-            let mut client = RoutedClient::connect(cluster, *producer, "decisions").await?;
+            let mut client = Client::connect(cluster, *producer, "decisions").await?;
             client.call(&["SET", &job, "payload"]).await?;
             client.call(&["ZINCRBY", &queue, "1", &job]).await?;
-            let mut client = RoutedClient::connect(cluster, worker, "decisions").await?;
+            let mut client = Client::connect(cluster, worker, "decisions").await?;
             let taken = client.call(&["ZPOPMIN", &queue]).await?.items()?;
             Ok::<_, Failed>(!taken.is_empty() && client.call(&["EXISTS", &job]).await?.number()? == 1)
         };
@@ -93,7 +93,7 @@ pub(super) async fn check_wait(cluster: &Cluster) -> Result<(), Failed> {
     let key = key_named("awaited");
     let [(_, receiver), link @ (_, lagging)] = links_from_primary(cluster, &key)?[..] else { return Ok(()) };
     // After a restart, a member does not count until it has synced, which the slow link would delay.
-    let mut client = RoutedClient::connect(cluster, receiver, "all").await?;
+    let mut client = Client::connect(cluster, receiver, "all").await?;
     client.call(&["SET", &key_named("counted"), "1"]).await?;
     for _ in 0..6 {
         client.call(&["WAIT", "2", "5000"]).await?;
@@ -128,7 +128,7 @@ pub(super) async fn check_transactions(cluster: &Cluster) -> Result<(), Failed> 
 }
 
 async fn transact(cluster: &Cluster, node: usize, key: &str) -> Result<(), Failed> {
-    let (mut client, mut commits) = (RoutedClient::connect(cluster, node, "decisions").await?, 0);
+    let (mut client, mut commits) = (Client::connect(cluster, node, "decisions").await?, 0);
     for _ in 0..ATTEMPTS_LIMIT {
         client.call(&["WATCH", key]).await?;
         let next = (client.call(&["GET", key]).await?.number()? + 1).to_string();

@@ -9,13 +9,13 @@ use futures_util::future::{Either, FutureExt, join, select, try_join_all};
 use rand::Rng;
 use tokio::time::{Instant, sleep};
 
-use super::faults::{Fault, await_one_primary, primary_of, repeat_during};
+use super::faults::{Disruption, await_one_primary, primary_of, repeat_during};
 use super::interleavings::links_from_primary;
 use super::{SECOND, SHUFFLING, SLOW, key_named, with_links};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::scenario::common::{all_settled, require, start};
-use crate::workload::routed::{REPLY_BOUND, RoutedClient, call_once};
+use crate::workload::routed::{Client, REPLY_BOUND, call_once};
 use crate::workload::{Failed, Reply};
 
 const STORE_AND_PUBLISH: &str =
@@ -44,7 +44,7 @@ struct Channel<'a> {
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     check_slow_links(cluster).await?;
     check_expiry(cluster).await?;
-    for fault in Fault::draw(cluster) {
+    for fault in Disruption::draw(cluster) {
         let (channel, primary) =
             (Channel::new(cluster, &format!("{fault:?}")), primary_of(cluster, &key_named(""))?);
         let nodes = Vec::from_iter((0..cluster.len()).filter(|node| *node != primary || fault.deposes()));
@@ -74,7 +74,8 @@ async fn check_lost_sender(cluster: &Cluster) -> Result<(), Failed> {
         sleep(REPLY_BOUND).await;
         Ok(())
     };
-    channel.check(&receive_during(cluster, &[receiver], &channel.name, publish).await?, Some(Fault::Crash));
+    channel
+        .check(&receive_during(cluster, &[receiver], &channel.name, publish).await?, Some(Disruption::Crash));
     Ok(())
 }
 
@@ -110,7 +111,7 @@ async fn check_unsent_message(cluster: &Cluster) -> Result<(), Failed> {
         Ok(())
     };
     let received = receive_during(cluster, &others, &channel.name, Box::pin(publish)).await?;
-    channel.check(&received, Some(Fault::Crash));
+    channel.check(&received, Some(Disruption::Crash));
     await_one_primary(cluster).await;
     Ok(())
 }
@@ -123,7 +124,7 @@ async fn check_slow_links(cluster: &Cluster) -> Result<(), Failed> {
             [(&links[..], SHUFFLING), (&links[..1], SLOW), (&[(links[0].1, links[1].1)], SLOW)]
         {
             let publishers = try_join_all((0..cluster.len()).map(async |node| {
-                let mut client = RoutedClient::connect(cluster, node, "decisions").await?;
+                let mut client = Client::connect(cluster, node, "decisions").await?;
                 for _ in 0..4 {
                     channel.publish(&mut client).await?;
                 }
@@ -169,7 +170,7 @@ pub(super) async fn receive_during<T>(
 ) -> Result<Vec<Received>, Failed> {
     let mut subscribers = Vec::new();
     for node in nodes {
-        let mut client = RoutedClient::connect(cluster, *node, "local").await?;
+        let mut client = Client::connect(cluster, *node, "local").await?;
         client.call(&["SUBSCRIBE", channel]).await?;
         subscribers.push((client, Received { node: *node, ..Received::default() }));
     }
@@ -190,8 +191,8 @@ pub(super) async fn receive_during<T>(
 }
 
 /// Receives messages until the node disconnects the client, and looks for the key that each one names.
-async fn receive(cluster: &Cluster, client: &mut RoutedClient, log: &mut Received) -> Result<(), Failed> {
-    let mut reader = RoutedClient::connect(cluster, log.node, "local").await?;
+async fn receive(cluster: &Cluster, client: &mut Client, log: &mut Received) -> Result<(), Failed> {
+    let mut reader = Client::connect(cluster, log.node, "local").await?;
     while let Some(messages) = client.messages().await? {
         log.messages.extend(messages.iter().cloned());
         let lookup = Vec::from_iter(["MGET"].into_iter().chain(messages.iter().map(String::as_str)));
@@ -211,7 +212,7 @@ impl<'a> Channel<'a> {
     }
 
     /// Stores a result and publishes its key: with two commands, in a transaction, or in a script.
-    async fn publish(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+    async fn publish(&self, client: &mut Client) -> Result<(), Failed> {
         let attempt = self.attempts.replace_with(|attempts| *attempts + 1);
         let key = format!("{}-{attempt}", self.name);
         let (store, publish) = (["SET", &key, "result"], ["PUBLISH", &self.name, &key]);
@@ -235,9 +236,9 @@ impl<'a> Channel<'a> {
         Ok(())
     }
 
-    fn check(&self, subscribers: &[Received], fault: Option<Fault>) {
+    fn check(&self, subscribers: &[Received], fault: Option<Disruption>) {
         let (cluster, answered) = (self.cluster, self.answered.borrow());
-        let is_healthy = fault.is_none_or(Fault::is_graceful);
+        let is_healthy = fault.is_none_or(Disruption::is_graceful);
         for Received { node, messages, early, is_disconnected } in subscribers {
             let at = format!("{fault:?}, at {}", node_name(*node));
             let distinct = BTreeSet::from_iter(messages);

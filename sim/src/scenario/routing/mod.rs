@@ -25,7 +25,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rumour::Tuning;
 
-use self::faults::Fault;
+use self::faults::Disruption;
 use super::common::{all_settled, skew_clocks};
 use super::{Figures, Scenario};
 use crate::check::SEQUENTIAL_MARK;
@@ -113,8 +113,8 @@ async fn check_routing(cluster: &Cluster) -> Result<(), Failed> {
         counters::check_returning_primary(cluster).await?;
     }
     let has_bad_network = cluster.world().rng("last fault").random();
-    let last = if has_bad_network { Fault::BadNetwork } else { Fault::WrongClock };
-    for fault in Fault::draw(cluster).into_iter().chain((cluster.owners() > 1).then_some(last)) {
+    let last = if has_bad_network { Disruption::BadNetwork } else { Disruption::WrongClock };
+    for fault in Disruption::draw(cluster).into_iter().chain((cluster.owners() > 1).then_some(last)) {
         let counters = counters::Counters::new(cluster, fault, counters::Via::Commands);
         let registers = registers::Registers::new(cluster, fault);
         let step = async |client: &mut _| {

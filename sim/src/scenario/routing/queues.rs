@@ -9,12 +9,12 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::faults::{Fault, repeat_during};
+use super::faults::{Disruption, repeat_during};
 use super::{SECOND, key_named};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::require;
-use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::routed::{Client, call_once};
 use crate::workload::{Failed, Reply};
 
 /// How long waiters sleep before elements arrive.
@@ -42,7 +42,7 @@ struct Call {
 }
 
 #[derive(Default)]
-struct History {
+struct QueueModel {
     /// The push of each element, which is its index.
     pushes: Vec<Call>,
     /// The pops that returned each element.
@@ -54,19 +54,19 @@ struct History {
 
 struct Queue<'a> {
     cluster: &'a Cluster,
-    fault: Fault,
+    fault: Disruption,
     key: String,
     moved_key: String,
     rng: RefCell<SmallRng>,
-    history: RefCell<History>,
+    model: RefCell<QueueModel>,
 }
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     check_waiters(cluster, "first").await?;
-    for fault in Fault::draw(cluster) {
+    for fault in Disruption::draw(cluster) {
         let [key, moved_key] = ["queue", "moved"].map(|name| key_named(format_args!("{name}-{fault:?}")));
         let rng = RefCell::new(cluster.world().rng(&key));
-        let queue = Queue { cluster, fault, key, moved_key, rng, history: RefCell::default() };
+        let queue = Queue { cluster, fault, key, moved_key, rng, model: RefCell::default() };
         // Lists are routed under every setting.
         let period = repeat_during(cluster, fault, "local", async |client| queue.step(client).await).await?;
         queue.drain().await?;
@@ -86,31 +86,27 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
 }
 
 impl Queue<'_> {
-    async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+    async fn step(&self, client: &mut Client) -> Result<(), Failed> {
         let (key, sent, kind) = (self.key.as_str(), Instant::now(), self.rng.borrow_mut().random_range(0..7));
         let pop: &[&str] = match kind {
             0 => &["RPOP", key],
             1 => &["BRPOP", key, "0.2"],
             2 => &["BLMOVE", key, &self.moved_key, "RIGHT", "LEFT", "0.2"],
             _ => {
-                let element = self.history.borrow().pushes.len();
-                self.history.borrow_mut().pushes.push(Call { sent, answered: None });
+                let element = self.model.borrow().pushes.len();
+                self.model.borrow_mut().pushes.push(Call { sent, answered: None });
                 client.call(&["LPUSH", key, &element.to_string()]).await?;
-                self.history.borrow_mut().pushes[element].answered = Some(Instant::now());
+                self.model.borrow_mut().pushes[element].answered = Some(Instant::now());
                 return Ok(());
             }
         };
         let outcome = client.call(pop).await;
-        let mut history = self.history.borrow_mut();
+        let mut model = self.model.borrow_mut();
         // After a crash, a pop that the successor has gets its reply.
-        history.unanswered_pops += usize::from(self.fault.deposes() && outcome == Err(Failed::Closed));
+        model.unanswered_pops += usize::from(self.fault.deposes() && outcome == Err(Failed::Closed));
         if let Some(element) = popped(outcome?)? {
-            history
-                .deliveries
-                .entry(element)
-                .or_default()
-                .push(Call { sent, answered: Some(Instant::now()) });
-            history.moved.extend((kind == 2).then_some(element));
+            model.deliveries.entry(element).or_default().push(Call { sent, answered: Some(Instant::now()) });
+            model.moved.extend((kind == 2).then_some(element));
         }
         Ok(())
     }
@@ -119,13 +115,13 @@ impl Queue<'_> {
     async fn drain(&self) -> Result<(), Failed> {
         for element in elements(self.cluster, &self.key).await? {
             let call = Call { sent: Instant::now(), answered: Some(Instant::now()) };
-            self.history.borrow_mut().deliveries.entry(element).or_default().push(call);
+            self.model.borrow_mut().deliveries.entry(element).or_default().push(call);
         }
         Ok(())
     }
 
     fn check_losses(&self) {
-        let History { pushes, deliveries, unanswered_pops, .. } = &*self.history.borrow();
+        let QueueModel { pushes, deliveries, unanswered_pops, .. } = &*self.model.borrow();
         let is_lost =
             |element: &usize| pushes[*element].answered.is_some() && !deliveries.contains_key(element);
         let lost = Vec::from_iter((0..pushes.len()).filter(is_lost));
@@ -139,7 +135,7 @@ impl Queue<'_> {
 
     /// Each side of a split may deliver an element that both have, until they have merged their states.
     fn check_duplicates(&self, (began, ended): (Instant, Instant)) {
-        let History { pushes, deliveries, .. } = &*self.history.borrow();
+        let QueueModel { pushes, deliveries, .. } = &*self.model.borrow();
         for (element, pops) in deliveries {
             let is_explained = match (pushes.get(*element), &pops[..]) {
                 (Some(_), [_]) => true,
@@ -161,7 +157,7 @@ impl Queue<'_> {
 
     async fn check_order(&self) -> Result<(), Failed> {
         let mut shown = elements(self.cluster, &self.moved_key).await?;
-        let History { pushes, deliveries, moved, .. } = &mut *self.history.borrow_mut();
+        let QueueModel { pushes, deliveries, moved, .. } = &mut *self.model.borrow_mut();
         shown.sort_unstable();
         moved.sort_unstable();
         require(self.cluster, shown == *moved, "a moved element is in its destination", || {
@@ -228,7 +224,7 @@ async fn check_disconnect(cluster: &Cluster, node: usize, noticed: Noticed) -> R
                 sleep(recheck_interval).await;
             }
         };
-        RoutedClient::connect(cluster, node, "local").await?.call_until(&pop, has_left).await
+        Client::connect(cluster, node, "local").await?.call_until(&pop, has_left).await
     };
     let push = async {
         sleep_until(leaves_at).await;

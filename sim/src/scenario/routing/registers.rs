@@ -6,18 +6,18 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::faults::Fault;
+use super::faults::Disruption;
 use super::key_named;
 use crate::check::linearizable::{Histories, Step};
 use crate::cluster::Cluster;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 const KEYS: usize = 2;
 
 pub(super) struct Registers<'a> {
     cluster: &'a Cluster,
-    fault: Fault,
+    fault: Disruption,
     rng: RefCell<SmallRng>,
     histories: RefCell<Histories>,
     writes: Cell<u64>,
@@ -26,7 +26,7 @@ pub(super) struct Registers<'a> {
 }
 
 impl<'a> Registers<'a> {
-    pub(super) fn new(cluster: &'a Cluster, fault: Fault) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, fault: Disruption) -> Self {
         let rng = RefCell::new(cluster.world().rng(&format!("registers in {fault:?}")));
         Self {
             cluster,
@@ -39,7 +39,7 @@ impl<'a> Registers<'a> {
     }
 
     /// Sends one random command, and records it.
-    pub(super) async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+    pub(super) async fn step(&self, client: &mut Client) -> Result<(), Failed> {
         let (index, kind) = {
             let mut rng = self.rng.borrow_mut();
             (rng.random_range(0..KEYS), rng.random_range(0..6))

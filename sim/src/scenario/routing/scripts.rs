@@ -3,12 +3,12 @@
 use std::cell::Cell;
 
 use super::counters::{Counters, Via};
-use super::faults::{Fault, repeat_during};
+use super::faults::{Disruption, repeat_during};
 use super::key_named;
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::require;
-use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::routed::{Client, call_once};
 use crate::workload::{Failed, Reply};
 
 /// Moves a random amount between two accounts, and returns it.
@@ -17,10 +17,10 @@ const TRANSFER: &str = "local amount = math.random(1, 1000) \
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     check_found(cluster, "first").await?;
-    for fault in Fault::draw(cluster) {
+    for fault in Disruption::draw(cluster) {
         let (counters, moved) = (Counters::new(cluster, fault, Via::Script), Cell::new(0));
         let [from, to] = ["from", "to"].map(|name| key_named(format_args!("{name}-{fault:?}")));
-        let step = async |client: &mut RoutedClient| {
+        let step = async |client: &mut Client| {
             counters.step(client).await?;
             let amount = client.call(&["EVAL", TRANSFER, "2", &from, &to]).await?.number()?;
             moved.set(moved.get() + amount);

@@ -11,7 +11,7 @@ use super::{SECOND, key_named};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::{all_settled, require, start};
-use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::routed::{Client, call_once};
 use crate::workload::{Failed, Reply};
 
 /// The time in which a blocked client gets its place.
@@ -79,10 +79,10 @@ async fn check_race(
         }))
     }));
     let commands = Vec::from_iter(commands.iter().map(Vec::as_slice));
-    let mut waiter = RoutedClient::connect(cluster, waiting, "local").await?;
+    let mut waiter = Client::connect(cluster, waiting, "local").await?;
     let push = async {
         meanwhile.await;
-        RoutedClient::connect(cluster, pushing, route).await?.pipeline(&commands[1..]).await
+        Client::connect(cluster, pushing, route).await?.pipeline(&commands[1..]).await
     };
     let (served, later) = join(waiter.send(&commands[..1]), push).await;
     let (served, later) = (served.into_iter().collect::<Result<Vec<_>, _>>()?, later?);
@@ -98,7 +98,7 @@ async fn check_race(
 async fn check_shares(cluster: &Cluster) -> Result<(), Failed> {
     let key = key_named("shared");
     let work = try_join_all((0..cluster.len()).map(async |node| {
-        let (mut worker, mut jobs) = (RoutedClient::connect(cluster, node, "local").await?, 0);
+        let (mut worker, mut jobs) = (Client::connect(cluster, node, "local").await?, 0);
         while has_job(&worker.call(&["BRPOP", &key, "5"]).await?) {
             jobs += 1;
         }
@@ -124,7 +124,7 @@ async fn check_held_command(cluster: &Cluster) -> Result<(), Failed> {
     let (key, until) = (&key_named("busy"), Instant::now() + 3 * HEAD_START);
     let primary = primary_of(cluster, key)?;
     let repeat = async |node, command: [&str; 3]| {
-        let mut client = RoutedClient::connect(cluster, node, "all").await?;
+        let mut client = Client::connect(cluster, node, "all").await?;
         while Instant::now() < until {
             client.call(&command).await?;
             sleep(Duration::from_millis(1)).await;
@@ -196,7 +196,7 @@ async fn check_failover(cluster: &Cluster) -> Result<(), Failed> {
     let (key, is_done) = (key_named("idle"), Cell::new(false));
     let primary = primary_of(cluster, &key)?;
     let poll = try_join_all((0..cluster.len()).filter(|node| *node != primary).map(async |node| {
-        let mut client = RoutedClient::connect(cluster, node, "local").await?;
+        let mut client = Client::connect(cluster, node, "local").await?;
         while !is_done.get() {
             let began = Instant::now();
             client.call(&["BRPOP", &key, "0.2"]).await?;

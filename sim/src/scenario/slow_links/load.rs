@@ -9,11 +9,11 @@ use rand::rngs::SmallRng;
 use rumour::internals::Engine;
 use tokio::time::{Instant, interval};
 
-use super::plan::{Plan, WRITER};
+use super::plan::{LinkPlan, WRITER};
 use super::{BACKGROUND_BYTES_PER_S, engine};
 use crate::check::{Broken, Checked};
 use crate::cluster::Cluster;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 /// A small key that is written only once.
 pub(super) const QUIET_KEY: &str = "quiet";
@@ -31,7 +31,7 @@ const STRING_EDITS: [&str; 4] =
 
 pub(super) struct Load<'a> {
     cluster: &'a Cluster,
-    plan: &'a Plan,
+    plan: &'a LinkPlan,
     rng: RefCell<SmallRng>,
     journal: RefCell<Vec<Write>>,
 }
@@ -45,7 +45,7 @@ struct Write {
 }
 
 impl<'a> Load<'a> {
-    pub(super) fn new(cluster: &'a Cluster, plan: &'a Plan) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, plan: &'a LinkPlan) -> Self {
         let rng = RefCell::new(cluster.world().rng("slow links load"));
         Self { cluster, plan, rng, journal: RefCell::default() }
     }
@@ -98,8 +98,8 @@ impl<'a> Load<'a> {
         }
     }
 
-    async fn connect(&self) -> Result<RoutedClient, Broken> {
-        Ok(RoutedClient::connect(self.cluster, WRITER, "local").await?)
+    async fn connect(&self) -> Result<Client, Broken> {
+        Ok(Client::connect(self.cluster, WRITER, "local").await?)
     }
 
     fn command(&self, template: &str, value_bytes: u64) -> Vec<String> {
@@ -111,7 +111,7 @@ impl<'a> Load<'a> {
         }))
     }
 
-    async fn send(&self, client: &mut RoutedClient, commands: &[Vec<String>]) -> Checked {
+    async fn send(&self, client: &mut Client, commands: &[Vec<String>]) -> Checked {
         let writer = engine(self.cluster, WRITER)?;
         for commands in commands.chunks(32) {
             let words =

@@ -21,7 +21,7 @@ use crate::check::{Broken, Checked};
 use crate::cluster::{Cluster, Cut};
 use crate::runner::World;
 use load::{EDITS_PER_S, Load, QUIET_KEY};
-use plan::{Plan, Situation, WRITER};
+use plan::{LinkPlan, Situation, WRITER};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "slow-links",
@@ -52,7 +52,7 @@ const STEADY_S: u64 = 10;
 /// Runs the scenario on a new cluster of at most `nodes` nodes. No other cluster may be running.
 pub(super) async fn script(world: World, nodes: usize) -> Figures {
     world.network().heal();
-    let plan = Plan::draw(&world, nodes);
+    let plan = LinkPlan::draw(&world, nodes);
     world.parameter("slow_links", &plan);
     let cluster = plan.cluster(&world);
     let run = Run { cluster: &cluster, plan: &plan, load: Load::new(&cluster, &plan) };
@@ -68,7 +68,7 @@ pub(super) async fn script(world: World, nodes: usize) -> Figures {
 
 struct Run<'a> {
     cluster: &'a Cluster,
-    plan: &'a Plan,
+    plan: &'a LinkPlan,
     load: Load<'a>,
 }
 

@@ -13,7 +13,7 @@ use crate::runner::World;
 /// The node that takes all writes. It is alone in its zone, so it owns every key, and all its links are slow.
 pub(super) const WRITER: usize = 0;
 
-/// The reason why the [subject](Plan::subject) lacks data.
+/// The reason why the [subject](LinkPlan::subject) lacks data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) enum Situation {
     Partition,
@@ -27,7 +27,7 @@ pub(super) enum Situation {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Plan {
+pub(super) struct LinkPlan {
     pub(super) situation: Situation,
     /// The zone of each node.
     pub(super) zones: Vec<Option<u8>>,
@@ -46,7 +46,7 @@ pub(super) struct Plan {
     pub(super) routes: bool,
 }
 
-impl Plan {
+impl LinkPlan {
     pub(super) fn draw(world: &World, nodes_max: usize) -> Self {
         use Situation::{BrokenTransfer, Join, Overflow, Partition, Pause, Restart};
         let situations = [Partition, Pause, Restart, Join, Overflow, BrokenTransfer];

@@ -53,25 +53,25 @@ impl Run {
     /// Stops all nodes, one of them slightly later and after another write. Each node is restarted as soon as
     /// it has stopped.
     async fn restart_together(&mut self) {
-        self.history.change_some(KEYS, 0, &mut self.rng).await;
+        self.model.change_some(KEYS, 0, &mut self.rng).await;
         let cluster = &self.cluster;
         let restart = async |node| {
             if node == 1 {
                 sleep(Duration::from_millis(400)).await;
-                self.history.change(node, false).await;
+                self.model.change(node, false).await;
             }
             self.stop(node).await;
             start(cluster, node).await;
         };
         join_all((0..cluster.len()).map(restart)).await;
         self.supervise().await;
-        self.check("nodes that are stopped together lose nothing", &self.history.now()).await;
+        self.check("nodes that are stopped together lose nothing", &self.model.now()).await;
     }
 
     /// Stops the nodes one after another. The last snapshot must have the keys of all of them.
     async fn stop_in_turn(&mut self) {
         if let Some((_, states)) = self.confirmed.last_mut() {
-            *states = self.history.now();
+            *states = self.model.now();
         }
         for node in 0..self.cluster.len() {
             self.stop(node).await;
@@ -155,14 +155,14 @@ impl Run {
     /// Restores a majority from its snapshot while a partitioned member keeps running with later writes. Neither side
     /// may take the other's writes for removed.
     async fn restore_beside_survivor(&mut self) {
-        let (cluster, history) = (&self.cluster, &self.history);
+        let (cluster, model) = (&self.cluster, &self.model);
         // With partial replication, the survivor would have only some of the later writes.
         let Some(engine) = cluster.engine(0).filter(|_| cluster.owners() == cluster.len()) else { return };
         cluster.converge(START_BOUND).await;
         let Ok(taken) = engine.take_cluster_snapshot().await else { return };
         drop(engine);
-        self.confirmed.push((taken.number, history.now()));
-        let write_all = async || _ = join_all(history.keys().map(|key| history.change(key, false))).await;
+        self.confirmed.push((taken.number, model.now()));
+        let write_all = async || _ = join_all(model.keys().map(|key| model.change(key, false))).await;
         write_all().await;
         sleep(Duration::from_secs(self.rng.random_range(2..80))).await;
         let (survivor, others) = (cluster.len() - 1, Vec::from_iter(0..cluster.len() - 1));
@@ -181,14 +181,14 @@ impl Run {
         cluster.join_sides();
         self.supervise().await;
         cluster.converge(START_BOUND).await;
-        self.check("a restored cluster and a survivor keep each other's writes", &history.now()).await;
+        self.check("a restored cluster and a survivor keep each other's writes", &model.now()).await;
     }
 
     /// Restarts a node without seeds and partitioned from its peers, which have collected the deletes made
     /// since the snapshot.
     async fn restart_one(&mut self) {
         let cluster = &self.cluster;
-        self.history.change_some(KEYS, 0, &mut self.rng).await;
+        self.model.change_some(KEYS, 0, &mut self.rng).await;
         sleep(Duration::from_secs(70)).await;
         cluster.crash(0);
         cluster.cut(Cut::BothWays, &[0], &cluster.running());
@@ -201,7 +201,7 @@ impl Run {
         all_count(cluster, &cluster.running()).await;
         // If the node had loaded the snapshot, its entries would spread by sync.
         sleep(Duration::from_secs(25)).await;
-        self.check("no snapshot is loaded into a running cluster", &self.history.now()).await;
+        self.check("no snapshot is loaded into a running cluster", &self.model.now()).await;
     }
 }
 

@@ -15,7 +15,7 @@ use rumour::snapshot::SnapshotSettings;
 use tokio::time::{Instant, sleep};
 
 use super::common::{all_count, draw_cluster, eventually, skew_clocks, start, start_settled};
-use super::history::History;
+use super::key_model::KeyModel;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, PARENT_PREFIX};
 use crate::disk::SimDisk;
@@ -41,7 +41,7 @@ const CLOCKS_BACK_MS: i64 = 3_600_000;
 struct Run {
     cluster: Cluster,
     disks: Vec<SimDisk>,
-    history: History,
+    model: KeyModel,
     /// The number of each confirmed snapshot, and the oldest state of each key that it may contain.
     confirmed: Vec<(u64, Vec<usize>)>,
     /// Whether stopping nodes get the time for a handover.
@@ -73,9 +73,9 @@ async fn script(world: World, nodes: usize) -> Figures {
     });
     skew_clocks(&cluster, &mut rng);
     start_settled(&cluster).await;
-    let history = History::new(&cluster, nodes, KEYS, 0);
-    history.change_some(2 * KEYS, 5, &mut rng).await;
-    let mut run = Run { cluster, disks, history, confirmed: Vec::new(), hands_over, rng };
+    let model = KeyModel::new(&cluster, nodes, KEYS, 0);
+    model.change_some(2 * KEYS, 5, &mut rng).await;
+    let mut run = Run { cluster, disks, model, confirmed: Vec::new(), hands_over, rng };
     // The third snapshot replaces the first.
     for _ in 0..if run.rng.random_ratio(1, 4) { 3 } else { 1 } {
         if let Err(error) = run.snapshot(None).await {
@@ -92,7 +92,7 @@ impl Run {
     /// Takes a snapshot while one node's writes are delayed, and optionally while the node `cut_off` is
     /// partitioned.
     async fn snapshot(&mut self, cut_off: Option<usize>) -> Result<(), String> {
-        let Self { cluster, history, rng, .. } = self;
+        let Self { cluster, model, rng, .. } = self;
         let others: Vec<usize> = (0..cluster.len()).filter(|node| Some(*node) != cut_off).collect();
         if let Some(node) = cut_off {
             cluster.cut(Cut::BothWays, &[node], &others);
@@ -102,13 +102,13 @@ impl Run {
         for node in (1..cluster.len()).filter(|node| *node != slow) {
             cluster.slow_down(slow, node, Some(LinkFaults { latency_ms: delay_ms, ..LinkFaults::NONE }));
         }
-        history.change_some(KEYS, 0, rng).await;
-        let mut states = history.now();
-        history.keys().filter(|key| Some(history.writer(*key)) == cut_off).for_each(|key| states[key] = 0);
+        model.change_some(KEYS, 0, rng).await;
+        let mut states = model.now();
+        model.keys().filter(|key| Some(model.writer(*key)) == cut_off).for_each(|key| states[key] = 0);
         let engine = cluster.engine(0).ok_or("it is not running")?;
         let (taken, (), ()) = tokio::join!(
             engine.take_cluster_snapshot(),
-            history.change_some(10, 500, rng),
+            model.change_some(10, 500, rng),
             change_parents(cluster)
         );
         cluster.world().network().heal();
@@ -221,7 +221,7 @@ impl Run {
     async fn check(&self, rule: &str, since: &[usize]) {
         all_count(&self.cluster, &self.cluster.running()).await;
         for node in self.cluster.running() {
-            if let Some(detail) = self.history.older_than(node, since).await {
+            if let Some(detail) = self.model.older_than(node, since).await {
                 return self.cluster.violation(rule, detail);
             }
         }

@@ -8,13 +8,13 @@ use rumour::values::Kind;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::plan::{Crowding, Plan};
+use super::plan::{Crowding, SwarmPlan};
 use super::setup::Setup;
 use crate::cluster::Cluster;
 use crate::features::Feature;
 use crate::scenario::common::{draw_settings, eventually};
 use crate::workload::{
-    LockClients, Pressure, QuorumClients, RowClient, TagClients, Workload, WorkloadSettings,
+    LockClients, Pressure, QuorumClients, RowUser, TagClients, Workload, WorkloadSettings,
     library_disagreement, start_function_client, start_interface_clients, start_reusers,
     start_routed_reusers,
 };
@@ -35,13 +35,13 @@ pub(super) struct Clients {
     pub(super) pressure: Option<Pressure>,
     pub(super) locks: Option<LockClients>,
     pub(super) tags: TagClients,
-    pub(super) rows: Option<RowClient>,
+    pub(super) rows: Option<RowUser>,
     /// The clients that run until they are aborted, in the order in which to stop them.
     pub(super) tasks: Vec<JoinSet<()>>,
 }
 
 impl Clients {
-    pub(super) fn start(setup: &Setup, plan: &Plan) -> Self {
+    pub(super) fn start(setup: &Setup, plan: &SwarmPlan) -> Self {
         let cluster = &setup.cluster;
         let features = plan.features;
         let quorum = QuorumClients::start_over(cluster, plan.quorum, plan.quorum_keys);
@@ -71,8 +71,8 @@ impl Clients {
         if features.has(Feature::Snapshots) {
             tasks.push(JoinSet::from_iter([take_snapshots(cluster.clone())]));
         }
-        let rows = features.has(Feature::Sources).then(|| RowClient::new(cluster, setup.table.clone()));
-        tasks.extend(rows.as_ref().map(RowClient::start));
+        let rows = features.has(Feature::Sources).then(|| RowUser::new(cluster, setup.table.clone()));
+        tasks.extend(rows.as_ref().map(RowUser::start));
         Self { quorum, settings, workload, pressure, locks, tags, rows, tasks }
     }
 }
@@ -108,7 +108,7 @@ pub(super) async fn check_libraries(cluster: &Cluster) {
 }
 
 /// Checks that the source has every write, and that all nodes agree with it.
-pub(super) async fn check_rows(cluster: &Cluster, rows: &RowClient) {
+pub(super) async fn check_rows(cluster: &Cluster, rows: &RowUser) {
     eventually(cluster, "no write stays queued for a healthy source", SOURCE_BOUND, async || rows.queued())
         .await;
     eventually(cluster, "the source receives the latest write", SOURCE_BOUND, async || rows.lost_write())
@@ -116,7 +116,7 @@ pub(super) async fn check_rows(cluster: &Cluster, rows: &RowClient) {
     eventually(cluster, "the cache agrees with its source", SOURCE_BOUND, || rows.disagreement()).await;
 }
 
-fn draw_workload(cluster: &Cluster, plan: &Plan, keys: usize) -> WorkloadSettings {
+fn draw_workload(cluster: &Cluster, plan: &SwarmPlan, keys: usize) -> WorkloadSettings {
     draw_settings(cluster, |settings, rng| {
         settings.keys = keys;
         if plan.is_brief {

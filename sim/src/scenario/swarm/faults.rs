@@ -13,14 +13,14 @@ use serde::Serialize;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::Plan;
+use super::SwarmPlan;
 use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
 use crate::scenario::common::{CLOCK_MS_MAX, SLOW_LINK_FORGOTTEN, pass, slots_move, start};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Fault {
+pub(super) enum FaultKind {
     Cut,
     OneWayCut,
     SlowLink,
@@ -34,7 +34,7 @@ pub(super) enum Fault {
     WorkerLinks,
 }
 
-impl Fault {
+impl FaultKind {
     pub(super) const ALL: [Self; 9] = [
         Self::Cut,
         Self::OneWayCut,
@@ -74,9 +74,9 @@ impl Met {
     /// Returns a count of zero for every possible combination.
     pub(super) fn nothing() -> Self {
         let mut met = BTreeMap::new();
-        for fault in Fault::ALL {
+        for fault in FaultKind::ALL {
             met.insert(format!("{fault:?}"), 0);
-            let lasting = Fault::ALL.iter().filter(|other| fault.may_meet(**other));
+            let lasting = FaultKind::ALL.iter().filter(|other| fault.may_meet(**other));
             let lasting = lasting.map(|other| format!("{other:?}"));
             let states = [SLOTS_MOVE, NODES_EVICT].map(str::to_owned);
             met.extend(lasting.chain(states).map(|other| (format!("{fault:?} while {other}"), 0)));
@@ -84,7 +84,7 @@ impl Met {
         Self(met)
     }
 
-    fn count(&mut self, fault: Fault, others: &BTreeSet<String>) {
+    fn count(&mut self, fault: FaultKind, others: &BTreeSet<String>) {
         let pairs = others.iter().map(|other| format!("{fault:?} while {other}"));
         pairs.chain([format!("{fault:?}")]).for_each(|what| *self.0.entry(what).or_default() += 1);
     }
@@ -103,11 +103,11 @@ enum Undo {
 /// The scheduler of overlapping faults.
 pub(super) struct Faults<'a> {
     cluster: &'a Cluster,
-    plan: &'a Plan,
+    plan: &'a SwarmPlan,
     /// The nodes that belong to the cluster, including those that will be restarted.
     members: BTreeSet<usize>,
     /// The ongoing faults, each with its end time.
-    ends: Vec<(Instant, Fault, Undo)>,
+    ends: Vec<(Instant, FaultKind, Undo)>,
     leaving: Option<JoinHandle<()>>,
     /// Whether the current partition is two-way and has no bridge node.
     is_cut_clean: bool,
@@ -116,7 +116,7 @@ pub(super) struct Faults<'a> {
 }
 
 impl<'a> Faults<'a> {
-    pub(super) fn new(cluster: &'a Cluster, plan: &'a Plan, members: BTreeSet<usize>) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, plan: &'a SwarmPlan, members: BTreeSet<usize>) -> Self {
         Self {
             cluster,
             plan,
@@ -255,7 +255,7 @@ impl<'a> Faults<'a> {
     fn present(&self) -> BTreeSet<String> {
         let mut present: BTreeSet<_> = self.ends.iter().map(|(_, fault, _)| format!("{fault:?}")).collect();
         if self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished()) {
-            present.insert(format!("{:?}", Fault::Leave));
+            present.insert(format!("{:?}", FaultKind::Leave));
         }
         if slots_move(self.cluster) {
             present.insert(SLOTS_MOVE.to_owned());
@@ -266,7 +266,7 @@ impl<'a> Faults<'a> {
         present
     }
 
-    async fn begin(&mut self, fault: Fault, rng: &mut SmallRng) {
+    async fn begin(&mut self, fault: FaultKind, rng: &mut SmallRng) {
         let present = self.present();
         if self.try_begin(fault, rng).await {
             self.met.count(fault, &present);
@@ -274,11 +274,11 @@ impl<'a> Faults<'a> {
     }
 
     /// Injects a fault and returns whether it did. Some faults are skipped if too much is already broken.
-    async fn try_begin(&mut self, fault: Fault, rng: &mut SmallRng) -> bool {
+    async fn try_begin(&mut self, fault: FaultKind, rng: &mut SmallRng) -> bool {
         let running = self.cluster.all_running();
         let Some(node) = running.choose(rng).copied() else { return false };
         let end = Instant::now() + self.plan.fault.mul_f64(rng.random_range(0.0..1.0));
-        let for_good = fault == Fault::Leave;
+        let for_good = fault == FaultKind::Leave;
         // Any number of workers may fail at any time.
         let is_worker = self.cluster.is_worker(node);
         let loses_keys = fault.loses() && !is_worker;
@@ -290,7 +290,7 @@ impl<'a> Faults<'a> {
         }
         self.has_lost_memory |= loses_keys;
         let undo = match fault {
-            Fault::Cut | Fault::OneWayCut => {
+            FaultKind::Cut | FaultKind::OneWayCut => {
                 if self.is_under_way(|undo| undo == Undo::Join) {
                     return false;
                 }
@@ -298,14 +298,14 @@ impl<'a> Faults<'a> {
                 shuffled.shuffle(rng);
                 let (left, right) = shuffled.split_at(rng.random_range(1..shuffled.len()));
                 let bridge = usize::from(right.len() > 1 && rng.random_ratio(1, 6));
-                let cut = if fault == Fault::Cut { Cut::BothWays } else { Cut::OneWay };
+                let cut = if fault == FaultKind::Cut { Cut::BothWays } else { Cut::OneWay };
                 let (left, right) =
                     if self.plan.breaks_links { (&left[..1], &right[..1]) } else { (left, &right[bridge..]) };
                 self.cluster.cut(cut, left, right);
-                self.is_cut_clean = fault == Fault::Cut && left.len() + right.len() == shuffled.len();
+                self.is_cut_clean = fault == FaultKind::Cut && left.len() + right.len() == shuffled.len();
                 Undo::Join
             }
-            Fault::SlowLink => {
+            FaultKind::SlowLink => {
                 let Some(to) =
                     running.iter().copied().filter(|to| *to != node).collect::<Vec<_>>().choose(rng).copied()
                 else {
@@ -318,7 +318,7 @@ impl<'a> Faults<'a> {
                 self.cluster.slow_down(node, to, Some(faults));
                 Undo::Link(node, to)
             }
-            Fault::WorkerLinks => {
+            FaultKind::WorkerLinks => {
                 let worker = rng.random_range(self.cluster.workers());
                 let mut servers = self.cluster.running();
                 servers.shuffle(rng);
@@ -326,7 +326,7 @@ impl<'a> Faults<'a> {
                 self.cluster.break_links(worker, &servers[reached..]);
                 Undo::WorkerLinks(worker)
             }
-            Fault::Stall => {
+            FaultKind::Stall => {
                 if self.plan.pauses {
                     self.cluster.pause(node);
                 } else {
@@ -334,33 +334,33 @@ impl<'a> Faults<'a> {
                 }
                 Undo::Resume(node)
             }
-            Fault::Crash => {
+            FaultKind::Crash => {
                 self.cluster.crash(node);
                 Undo::Start(node)
             }
-            Fault::Stop => {
+            FaultKind::Stop => {
                 // Entries that the node fails to hand over may be lost. The ledger allows for that.
                 let _ = self.cluster.stop(node).await;
                 Undo::Start(node)
             }
-            Fault::Leave if is_worker => {
+            FaultKind::Leave if is_worker => {
                 let _ = self.cluster.leave(node).await;
                 Undo::Start(node)
             }
-            Fault::Leave => {
+            FaultKind::Leave => {
                 self.members.remove(&node);
                 let cluster = self.cluster.clone();
                 self.leaving = Some(tokio::spawn(async move { drop(cluster.leave(node).await) }));
                 return true;
             }
-            Fault::Join => {
+            FaultKind::Join => {
                 let absent = (0..self.cluster.len()).find(|node| !self.members.contains(node));
                 let Some(node) = absent.filter(|_| !self.is_leaving()) else { return false };
                 start(self.cluster, node).await;
                 self.members.insert(node);
                 return true;
             }
-            Fault::Clock => {
+            FaultKind::Clock => {
                 self.cluster.set_clock(node, rng.random_range(-CLOCK_MS_MAX..=CLOCK_MS_MAX));
                 return true;
             }

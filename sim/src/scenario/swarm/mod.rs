@@ -27,7 +27,7 @@ use crate::runner::World;
 use crate::workload::{LockClients, LockTally, Pressure, hot_keys};
 use clients::Clients;
 use faults::Faults;
-use plan::Plan;
+use plan::SwarmPlan;
 use probes::Selection;
 use setup::Setup;
 
@@ -69,7 +69,7 @@ async fn script(world: World, nodes: usize) -> Figures {
 /// Injects overlapping faults while clients work, then heals the cluster and checks the outcome.
 async fn storm(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("swarm");
-    let plan = Plan::draw(&mut rng, &world, nodes);
+    let plan = SwarmPlan::draw(&mut rng, &world, nodes);
     world.report_features(FEATURES, plan.features);
     world.parameter("plan", &plan);
     let world = plan.owners.into_iter().fold(world, World::with_replicas);
@@ -120,7 +120,7 @@ async fn start_workers(cluster: &Cluster, founders: usize) {
 /// Injects the planned faults and checks that the cluster heals. Returns the number of faults that were drawn.
 async fn strike_and_heal(
     cluster: &Cluster,
-    plan: &Plan,
+    plan: &SwarmPlan,
     founders: Vec<usize>,
     pressure: Option<Pressure>,
     rng: &mut SmallRng,
@@ -180,7 +180,7 @@ async fn stop_lock_clients(cluster: &Cluster, clients: LockClients) -> LockTally
 }
 
 /// Stops the clients, heals all faults and runs the final checks.
-async fn finish(cluster: &Cluster, plan: &Plan, clients: Clients) -> Figures {
+async fn finish(cluster: &Cluster, plan: &SwarmPlan, clients: Clients) -> Figures {
     let Clients { quorum, settings, workload, tags, rows, tasks, .. } = clients;
     let quorum = quorum.stop().await;
     for mut tasks in tasks {

@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngCore};
 use serde::Serialize;
 
-use super::faults::Fault;
+use super::faults::FaultKind;
 use crate::cluster::{ACCEPT_LOSS_AFTER, SEEDS};
 use crate::features::{Feature, Features};
 use crate::runner::World;
@@ -17,7 +17,7 @@ use crate::workload::{QUORUM_KEYS, QuorumSettings};
 
 /// The randomly drawn parameters of one run.
 #[derive(Debug, Serialize)]
-pub(super) struct Plan {
+pub(super) struct SwarmPlan {
     /// The report lists them separately, so that the traces of pinned runs stay the same.
     #[serde(skip)]
     pub(super) features: Features,
@@ -44,7 +44,7 @@ pub(super) struct Plan {
     pub(super) calm: Duration,
     /// Maximum duration of a fault.
     pub(super) fault: Duration,
-    pub(super) weights: BTreeMap<Fault, u32>,
+    pub(super) weights: BTreeMap<FaultKind, u32>,
     /// Whether partitions are timed to separate the nodes that know a new configuration from those that do
     /// not.
     pub(super) ambush: bool,
@@ -82,7 +82,7 @@ pub(super) enum Crowding {
     Bytes(u64),
 }
 
-impl Plan {
+impl SwarmPlan {
     pub(super) fn draw(rng: &mut SmallRng, world: &World, nodes_max: usize) -> Self {
         let mut plan = Self::draw_long(rng, world, nodes_max);
         let mut length = world.rng("length");
@@ -91,13 +91,13 @@ impl Plan {
         }
         if plan.is_reckless {
             // Failures must overlap for a slot to lose most of its owners.
-            plan.weights.entry(Fault::Crash).and_modify(|weight| *weight += 8);
+            plan.weights.entry(FaultKind::Crash).and_modify(|weight| *weight += 8);
             plan.fault = plan.fault.max(Duration::from_secs(15));
         }
         if plan.features.has(Feature::Workers) {
             let mut workers = world.rng("workers");
             plan.workers = workers.random_range(1..=2);
-            plan.weights.insert(Fault::WorkerLinks, workers.random_range(1..=10));
+            plan.weights.insert(FaultKind::WorkerLinks, workers.random_range(1..=10));
         }
         if plan.full > 0 && length.random() {
             plan.quorum_keys = 12;
@@ -154,10 +154,11 @@ impl Plan {
         // Some kinds of fault are disabled entirely, because they may mask the bugs that others provoke.
         let ambush = rng.random_ratio(1, 4);
         let weight = |fault| {
-            let is_out = matches!(fault, Fault::Cut | Fault::OneWayCut) && ambush || rng.random_ratio(1, 3);
+            let is_out =
+                matches!(fault, FaultKind::Cut | FaultKind::OneWayCut) && ambush || rng.random_ratio(1, 3);
             (fault, if is_out { 0 } else { rng.random_range(1..=10) })
         };
-        let weights = Fault::ALL.into_iter().map(weight).collect();
+        let weights = FaultKind::ALL.into_iter().map(weight).collect();
         Self {
             features,
             nodes,

@@ -10,7 +10,7 @@ use rumour::disk::DiskSettings;
 use rumour::snapshot::SnapshotSettings;
 use rumour::{EvictionPolicy, MemoryLimit, NamespaceSettings, NodeBuilder, Partition, Route, Tuning};
 
-use super::plan::{Crowding, Plan, skip_draw};
+use super::plan::{Crowding, SwarmPlan, skip_draw};
 use crate::cluster::{Cluster, ROW_PREFIX, Writers};
 use crate::disk::SimDisk;
 use crate::features::{Feature, Features};
@@ -37,7 +37,7 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn draw(world: &World, plan: &Plan, rng: &mut SmallRng) -> Self {
+    pub(super) fn draw(world: &World, plan: &SwarmPlan, rng: &mut SmallRng) -> Self {
         let cluster = create(world, plan);
         if !plan.accepts_loss {
             cluster.never_accept_loss();
@@ -65,7 +65,7 @@ impl Setup {
     }
 }
 
-fn create(world: &World, plan: &Plan) -> Cluster {
+fn create(world: &World, plan: &SwarmPlan) -> Cluster {
     let tuning = Tuning {
         rebalance_after: plan.rebalance_after,
         sync_interval: plan.sync_interval,
@@ -84,7 +84,7 @@ fn create(world: &World, plan: &Plan) -> Cluster {
     )
 }
 
-fn limit_memory(cluster: &Cluster, plan: &Plan, keys: usize, rng: &mut SmallRng) {
+fn limit_memory(cluster: &Cluster, plan: &SwarmPlan, keys: usize, rng: &mut SmallRng) {
     let world = cluster.world();
     let policies = Vec::from_iter(plan.features.policies());
     // Pinned runs without eviction have a policy in their trace too.
@@ -128,7 +128,7 @@ struct NodeSettings {
 }
 
 impl NodeSettings {
-    fn draw(world: &World, plan: &Plan, table: Table) -> Self {
+    fn draw(world: &World, plan: &SwarmPlan, table: Table) -> Self {
         let routes_all = plan.needs_majority || world.rng("route").random();
         let mut writes = world.rng("write mode");
         Self {

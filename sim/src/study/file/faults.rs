@@ -10,7 +10,7 @@ use super::error::{FileError, Source};
 use super::links;
 use super::nodes::{add_successors, select};
 use super::values::{Bandwidth, Count, FromText, Names, Offset, Parsed, Share, one_of};
-use crate::study::plan::{Command, Effect, Fault, LinkChange, Node, Pick, Rollout, Shutdown, Timing};
+use crate::study::plan::{Command, Effect, LinkChange, Node, Pick, PlannedFault, Rollout, Shutdown, Timing};
 
 const ROLLING_RESTART: Rollout =
     Rollout { has_new_names: false, batch: 1, shutdown: Shutdown::Stop, wait: Duration::ZERO };
@@ -65,7 +65,7 @@ pub(super) fn resolve(
     tables: &[Spanned<Table>],
     nodes: &mut Vec<Node>,
     duration: Duration,
-) -> Result<Vec<Fault>, FileError> {
+) -> Result<Vec<PlannedFault>, FileError> {
     // Rollouts come first, the earliest first, so that the other faults can affect their new nodes.
     let mut ordered = Vec::from_iter(tables.iter().enumerate());
     ordered.sort_by_key(|(_, place)| place.get_ref().rollout_start().unwrap_or(Duration::MAX));
@@ -80,8 +80,8 @@ pub(super) fn resolve(
 }
 
 /// Limits a rollout to the nodes that exist when it begins, and adds their successors if it uses new names.
-fn plan_rollout(fault: &mut Fault, nodes: &mut Vec<Node>) -> Result<(), String> {
-    let Fault { effect: Effect::Rollout(rollout), timing: Timing::At(at), .. } = *fault else {
+fn plan_rollout(fault: &mut PlannedFault, nodes: &mut Vec<Node>) -> Result<(), String> {
+    let PlannedFault { effect: Effect::Rollout(rollout), timing: Timing::At(at), .. } = *fault else {
         return Ok(());
     };
     fault.nodes.retain(|old| nodes.iter().all(|node| node.replaces != Some(*old)));
@@ -100,10 +100,10 @@ fn resolve_one(
     place: &Spanned<Table>,
     nodes: &[Node],
     duration: Duration,
-) -> Result<Fault, FileError> {
+) -> Result<PlannedFault, FileError> {
     let (table, wrong) = (place.get_ref(), |problem: String| source.at(place, problem));
     let others = table.others.as_ref().map(|others| select(source, Some(others), nodes));
-    let fault = Fault {
+    let fault = PlannedFault {
         effect: table.effect().map_err(wrong)?,
         timing: table.timing(duration).map_err(|problem| source.at(place, problem))?,
         lasting: table.lasting.map(|time| time.0),
@@ -194,7 +194,7 @@ impl Table {
     }
 }
 
-fn check_victims(fault: &Fault, nodes: &[Node]) -> Result<(), &'static str> {
+fn check_victims(fault: &PlannedFault, nodes: &[Node]) -> Result<(), &'static str> {
     let victims = match fault.timing {
         Timing::Every(_, Pick::Nodes(count)) if count > fault.nodes.len() => {
             return Err("`pick` exceeds the number of nodes");

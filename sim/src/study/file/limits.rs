@@ -5,7 +5,7 @@ use std::time::Duration;
 use toml::Spanned;
 
 use super::error::{FileError, Source};
-use crate::study::plan::{Plan, Timing, ValueKind, Workload};
+use crate::study::plan::{StudyPlan, Timing, ValueKind, Workload};
 
 pub(super) const FILE_BYTES: u64 = 1_000_000;
 pub(super) const NODES: usize = 100;
@@ -27,7 +27,7 @@ const OVERHEAD_BYTES: f64 = 100.0;
 /// Checks the sizes that depend on several keys. An error points to the duration, or to the workload that exceeds a limit.
 pub(super) fn check<D, W>(
     source: Source<'_>,
-    plan: &Plan,
+    plan: &StudyPlan,
     duration: &Spanned<D>,
     workloads: &[Spanned<W>],
 ) -> Result<(), FileError> {
@@ -81,7 +81,7 @@ pub(super) fn check<D, W>(
 }
 
 /// Estimates how much of each limit a workload uses.
-fn sizes(plan: &Plan, workload: &Workload, seconds: f64) -> [f64; 5] {
+fn sizes(plan: &StudyPlan, workload: &Workload, seconds: f64) -> [f64; 5] {
     let copies = plan.nodes.iter().map(|node| match node.settings.replicas.unwrap_or_default() {
         rumour::placement::Replicas::Count(count) => usize::from(count.get()).min(plan.nodes.len()),
         _ => plan.nodes.len(),

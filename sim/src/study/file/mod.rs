@@ -1,4 +1,4 @@
-//! Reads a scenario file into a [`Plan`]. Each table has a module that defines and checks its keys.
+//! Reads a scenario file into a [`StudyPlan`]. Each table has a module that defines and checks its keys.
 
 mod error;
 mod expect;
@@ -24,7 +24,7 @@ pub use self::error::FileError;
 
 use self::error::Source;
 use self::values::{Label, Parsed};
-use super::plan::Plan;
+use super::plan::StudyPlan;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -50,7 +50,7 @@ struct File {
     expect: expect::Table,
 }
 
-pub(super) fn read(path: &Path) -> Result<Plan, FileError> {
+pub(super) fn read(path: &Path) -> Result<StudyPlan, FileError> {
     parse(&path.display().to_string(), &read_text(path, "the scenario").map_err(FileError)?, path.parent())
 }
 
@@ -64,7 +64,7 @@ fn read_text(path: &Path, what: &str) -> Result<String, String> {
 }
 
 /// Parses a scenario. `config` is relative to `folder`, and is refused without one.
-pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<Plan, FileError> {
+pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<StudyPlan, FileError> {
     let text = &config_file::clean(text).map_err(|error| Source { name, text }.at_line(error))?;
     let source = Source { name, text };
     let mut root = DeTable::parse(text).map_err(|error| source.invalid(&error))?;
@@ -86,7 +86,7 @@ pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<Pla
     let (mut nodes, ignored) =
         nodes::resolve(source, &file.nodes, root.get_ref(), config.transpose()?.as_ref(), duration)?;
     let faults = faults::resolve(source, &file.faults, &mut nodes, duration)?;
-    let mut plan = Plan {
+    let mut plan = StudyPlan {
         file: name.to_owned(),
         name: file.name.map_or_else(|| name.to_owned(), |name| name.0),
         description: file.description,

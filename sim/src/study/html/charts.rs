@@ -3,7 +3,7 @@
 use super::axis::{self, Axis, LEFT, RIGHT, WIDTH, moment};
 use super::markup::{Markup, Pixels};
 use crate::study::figures::{Topic, Unit};
-use crate::study::plan::Plan;
+use crate::study::plan::StudyPlan;
 use crate::study::tally::Counted;
 use crate::study::timeline::{Interval, Timeline};
 
@@ -102,7 +102,7 @@ const CHARTS: [Chart; 11] = [
     },
 ];
 
-pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
+pub(super) fn draw(markup: &mut Markup, plan: &StudyPlan, timeline: &Timeline) {
     let axis = Axis(plan.duration);
     let interval = Unit::Milliseconds.show(Some(timeline.interval_ms as f64));
     let measured = CHARTS.iter().filter(|chart| plan.measures(chart.topic) && chart.has_values(timeline));

@@ -4,7 +4,7 @@ use rumour::MemberState;
 
 use super::axis::{self, Axis, LEFT, WIDTH, moment};
 use super::markup::Markup;
-use crate::study::plan::Plan;
+use crate::study::plan::StudyPlan;
 use crate::study::timeline::{NodeStatus, Process, Timeline};
 
 const LANE_HEIGHT: f64 = 40.0;
@@ -14,7 +14,7 @@ const CHARACTER_WIDTH: f64 = 6.5;
 /// A colour, given as a class, and its meaning.
 type Look = (&'static str, &'static str);
 
-pub(super) fn draw(markup: &mut Markup, plan: &Plan, timeline: &Timeline) {
+pub(super) fn draw(markup: &mut Markup, plan: &StudyPlan, timeline: &Timeline) {
     let (axis, bottom) = (Axis(plan.duration), LANE_HEIGHT * plan.nodes.len() as f64);
     markup.leaf(
         "p",

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use super::axis::{LEFT, RIGHT, WIDTH};
 use super::markup::{Markup, Pixels};
-use crate::study::plan::{Plan, ValueKind};
-use crate::study::timeline::{Event, EventKind, FaultSpan, History, Value};
+use crate::study::plan::{StudyPlan, ValueKind};
+use crate::study::timeline::{Event, EventKind, FaultSpan, KeyTimeline, Value};
 
 const ROW_HEIGHT: f64 = 48.0;
 /// The height of the times below the diagram.
 const TIMES_HEIGHT: f64 = 56.0;
 
-pub(super) fn draw(markup: &mut Markup, plan: &Plan, history: &History, faults: &[FaultSpan]) {
-    let History { key, reason, events, gaps } = history;
+pub(super) fn draw(markup: &mut Markup, plan: &StudyPlan, history: &KeyTimeline, faults: &[FaultSpan]) {
+    let KeyTimeline { key, reason, events, gaps } = history;
     let kind = plan.find_key(key).map_or(ValueKind::String, |key| plan.workloads[key.workload].kind);
     let nodes = Vec::from_iter(BTreeSet::from_iter(events.iter().map(|event| event.node)));
     let (step, bottom) = ((RIGHT - LEFT) / events.len() as f64, ROW_HEIGHT * nodes.len() as f64);

@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Run, audit, operator};
 use crate::net::{LinkFaults, node_address};
-use crate::study::plan::{Command, Effect, Fault, Pick, Plan, Rollout, Shutdown, Timing, links_between};
+use crate::study::plan::{
+    Command, Effect, Pick, PlannedFault, Rollout, Shutdown, StudyPlan, Timing, links_between,
+};
 use crate::study::timeline::{FaultSpan, Process};
 
 /// How long a node is down in a rolling restart, unless the scenario says otherwise.
@@ -29,7 +31,7 @@ pub(super) fn exponential(mean_s: f64, rng: &mut SmallRng) -> Option<Duration> {
 pub(super) struct Injector<'a> {
     run: &'a Arc<Run>,
     /// The partitions, pauses and slow links that are in effect, by their number in the timetable.
-    active: Mutex<BTreeMap<usize, Fault>>,
+    active: Mutex<BTreeMap<usize, PlannedFault>>,
     spans: Mutex<Vec<Span>>,
 }
 
@@ -74,7 +76,7 @@ impl<'a> Injector<'a> {
             .collect()
     }
 
-    async fn strike(&self, number: usize, fault: Fault, end: Instant) {
+    async fn strike(&self, number: usize, fault: PlannedFault, end: Instant) {
         let (fleet, began) = (&self.run.fleet, Instant::now());
         let mut until = fault.lasting.map_or(end, |lasting| end.min(began + lasting));
         match fault.effect {
@@ -121,7 +123,7 @@ impl<'a> Injector<'a> {
     }
 
     /// Stops when the workload ends, even if not every node has had its turn.
-    async fn roll_out(&self, fault: &Fault, rollout: Rollout, end: Instant) {
+    async fn roll_out(&self, fault: &PlannedFault, rollout: Rollout, end: Instant) {
         let began = Instant::now();
         let downtime = fault.lasting.unwrap_or(RESTART_TIME);
         let mut left = fault.nodes.len();
@@ -221,7 +223,7 @@ impl<'a> Injector<'a> {
 }
 
 /// Returns when a fault occurs, and with which victims. The occurrences of one fault do not overlap.
-fn occurrences(plan: &Plan, fault: &Fault, rng: &mut SmallRng) -> Vec<(Duration, Fault)> {
+fn occurrences(plan: &StudyPlan, fault: &PlannedFault, rng: &mut SmallRng) -> Vec<(Duration, PlannedFault)> {
     let (mean, pick) = match fault.timing {
         Timing::At(at) => return vec![(at, fault.clone())],
         Timing::Every(mean, pick) => (mean, pick),
@@ -235,7 +237,7 @@ fn occurrences(plan: &Plan, fault: &Fault, rng: &mut SmallRng) -> Vec<(Duration,
                 fault.nodes.iter().copied().filter(|node| Some(&plan.nodes[*node].zone) == zone).collect()
             }
         };
-        found.push((at + gap, Fault { nodes, ..fault.clone() }));
+        found.push((at + gap, PlannedFault { nodes, ..fault.clone() }));
         at += gap + fault.lasting.unwrap_or_default();
     }
     found

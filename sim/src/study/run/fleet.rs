@@ -22,7 +22,7 @@ use crate::disk::SimDisk;
 use crate::net::node_address;
 use crate::process::SimProcess;
 use crate::runner::World;
-use crate::study::plan::{self, Plan, Shutdown};
+use crate::study::plan::{self, Shutdown, StudyPlan};
 use crate::study::timeline::Process;
 
 /// The longest time that an access to a disk or to the snapshot location takes.
@@ -30,7 +30,7 @@ const DISK_LATENCY_MS_MAX: u64 = 1;
 
 pub(super) struct Fleet {
     world: World,
-    plan: Arc<Plan>,
+    plan: Arc<StudyPlan>,
     record: Arc<Mutex<Record>>,
     key: ClusterKey,
     /// The snapshot location, which all nodes share.
@@ -85,7 +85,7 @@ impl Port {
 }
 
 impl Fleet {
-    pub(super) fn new(world: World, plan: Arc<Plan>, record: Arc<Mutex<Record>>) -> Self {
+    pub(super) fn new(world: World, plan: Arc<StudyPlan>, record: Arc<Mutex<Record>>) -> Self {
         let machine = |_| Machine { clock: world.clock(), holds: 1.into(), state: Mutex::default() };
         Self {
             key: ClusterKey::from_bytes(world.rng("cluster key").random()),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::study::Histories;
 use crate::study::figures::Unit;
-use crate::study::plan::{KeyId, Plan};
-use crate::study::timeline::{Event, EventKind, History};
+use crate::study::plan::{KeyId, StudyPlan};
+use crate::study::timeline::{Event, EventKind, KeyTimeline};
 
 /// About 300 MB. Later events are not kept.
 const EVENTS_LIMIT: usize = 4_000_000;
@@ -22,7 +22,7 @@ pub(super) struct EventLog {
 }
 
 impl EventLog {
-    pub(super) fn new(plan: &Plan, histories: &Histories) -> Self {
+    pub(super) fn new(plan: &StudyPlan, histories: &Histories) -> Self {
         let chosen = if let Histories::Key(name) = histories { plan.find_key(name) } else { None };
         let room = if *histories == Histories::None { 0 } else { EVENTS_LIMIT };
         Self { chosen, room, events: BTreeMap::new(), losses: Vec::new() }
@@ -48,16 +48,16 @@ impl EventLog {
     /// Returns the excerpts for the report. `has_lost` tells whether a key's loss has lasted.
     pub(super) fn histories(
         &self,
-        plan: &Plan,
+        plan: &StudyPlan,
         start_ms: u64,
         has_lost: impl Fn(KeyId) -> bool,
-    ) -> Vec<History> {
+    ) -> Vec<KeyTimeline> {
         let start_ms = start_ms.cast_signed();
         let show = |key: KeyId, reason: String, moments: &[usize]| {
             let (events, gaps) = excerpt(&self.events[&key], moments);
             let events =
                 events.into_iter().map(|event| Event { at_ms: event.at_ms - start_ms, ..event }).collect();
-            History { key: plan.key_name(key), reason, events, gaps }
+            KeyTimeline { key: plan.key_name(key), reason, events, gaps }
         };
         let mut histories = Vec::new();
         if let Some((key, at_ms)) =

@@ -24,7 +24,7 @@ use self::faults::Injector;
 use self::fleet::Fleet;
 use self::record::Record;
 use super::answers::Measured;
-use super::plan::{KeyId, Plan};
+use super::plan::{KeyId, StudyPlan};
 use super::tally::{ClusterTally, Counted, Sample, Tally};
 use super::timeline::Timeline;
 use super::{Histories, Progress};
@@ -38,7 +38,7 @@ const INTERVAL_REQUESTS_MIN: u64 = 10;
 /// What the tasks of a run share.
 struct Run {
     world: World,
-    plan: Arc<Plan>,
+    plan: Arc<StudyPlan>,
     fleet: Fleet,
     record: Arc<Mutex<Record>>,
 }
@@ -69,7 +69,7 @@ impl Run {
 /// Runs the scenario. Returns `None`, after reporting why, if the cluster never became ready.
 pub(super) async fn run(
     world: World,
-    plan: Arc<Plan>,
+    plan: Arc<StudyPlan>,
     histories: Histories,
     progress: Progress,
 ) -> Option<Measured> {

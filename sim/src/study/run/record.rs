@@ -16,14 +16,14 @@ use super::writes::KeyLog;
 use crate::check::locks::LockModel;
 use crate::net::FixedTime;
 use crate::study::Histories;
-use crate::study::plan::{KeyId, Plan};
+use crate::study::plan::{KeyId, StudyPlan};
 use crate::study::tally::{Sample, Tally};
-use crate::study::timeline::{EventKind, History, Value};
+use crate::study::timeline::{EventKind, KeyTimeline, Value};
 use crate::trace::Trace;
 
 /// Times are milliseconds since the first node started.
 pub(super) struct Record {
-    plan: Arc<Plan>,
+    plan: Arc<StudyPlan>,
     /// By workload and key number.
     keys: Vec<Vec<KeyLog>>,
     pub(super) locks: LockModel,
@@ -45,7 +45,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn new(plan: Arc<Plan>, histories: &Histories) -> Self {
+    pub(super) fn new(plan: Arc<StudyPlan>, histories: &Histories) -> Self {
         let logs = |keys| std::iter::repeat_with(KeyLog::default).take(keys).collect();
         Self {
             keys: plan.workloads.iter().map(|workload| logs(workload.keys)).collect(),
@@ -95,7 +95,7 @@ impl Record {
         (std::mem::take(&mut self.total), std::mem::take(&mut self.workloads))
     }
 
-    pub(super) fn histories(&self) -> Vec<History> {
+    pub(super) fn histories(&self) -> Vec<KeyTimeline> {
         self.events.histories(&self.plan, self.start_ms, |key| self.keys[key.workload][key.number].lost() > 0)
     }
 }

@@ -20,7 +20,7 @@ use crate::check::linearizable::Histories;
 use crate::check::locks::{Broken, LockModel, check_order};
 use crate::cluster::{Cluster, LEASE_LIMIT, node_name};
 use guards::{Locker, PLAIN_PREFIX};
-use strong_keys::{Appended, KeyClient};
+use strong_keys::{Appended, StrongKeyUser};
 
 /// How long the group of a healed cluster may take to recover, including its quarantine.
 const RECOVERY_BOUND: Duration = Duration::from_secs(45);
@@ -135,7 +135,7 @@ impl LockClients {
         ];
         for number in 0..count {
             tasks.push(tokio::spawn(Locker { context: context.clone(), rng: rng("locker", number) }.work()));
-            tasks.push(tokio::spawn(KeyClient::work(context.clone(), rng("strong keys", number))));
+            tasks.push(tokio::spawn(StrongKeyUser::work(context.clone(), rng("strong keys", number))));
         }
         Self { context, tasks }
     }

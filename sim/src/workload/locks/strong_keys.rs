@@ -32,7 +32,7 @@ enum Failed {
     Unconfirmed,
 }
 
-pub(super) struct KeyClient {
+pub(super) struct StrongKeyUser {
     context: Context,
     cache: Cache,
     connection: LocalConnection,
@@ -70,7 +70,7 @@ fn bulk(reply: &str) -> Option<Bytes> {
     reply.lines().nth(1).map(|value| Bytes::copy_from_slice(value.as_bytes()))
 }
 
-impl KeyClient {
+impl StrongKeyUser {
     pub(super) async fn work(context: Context, mut rng: SmallRng) {
         loop {
             let cache = context.next_cache(&mut rng, 100).await;

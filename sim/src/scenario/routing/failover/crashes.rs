@@ -12,7 +12,7 @@ use crate::cluster::Cut;
 use crate::net::LinkFaults;
 use crate::scenario::common::{require, start};
 use crate::workload::Failed;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     if !stage.needs_majority {
@@ -40,9 +40,9 @@ pub(super) async fn check_units(stage: &Stage) -> Result<(), Failed> {
 }
 
 /// Sends a script through a member without loading it. Returns the connection and the script's digest.
-async fn run_script(stage: &Stage) -> Result<(RoutedClient, String), Failed> {
+async fn run_script(stage: &Stage) -> Result<(Client, String), Failed> {
     const SOURCE: &str = "return redis.sha1hex(ARGV[1] or '')";
-    let mut client = RoutedClient::connect(&stage.cluster, THIRD, "all").await?;
+    let mut client = Client::connect(&stage.cluster, THIRD, "all").await?;
     let digest = client.call(&["EVAL", SOURCE, "0", SOURCE]).await?.value()?.unwrap_or_default();
     Ok((client, String::from_utf8_lossy(&digest).into_owned()))
 }

@@ -13,7 +13,7 @@ use rumour::internals::Engine;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::history::{Call, History, Op};
+use super::history::{Call, Caller, Op};
 use super::rules::{Events, Review};
 use super::{NOTICE_BOUND, PRIMARY, Stage};
 use crate::cluster::{Cluster, node_name};
@@ -21,7 +21,7 @@ use crate::scenario::common::{all_settled, pass, require, start};
 use crate::scenario::routing::faults::await_one_primary;
 use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
 use crate::workload::Failed;
-use crate::workload::routed::{REPLY_BOUND, RoutedClient, call_once};
+use crate::workload::routed::{Client, REPLY_BOUND, call_once};
 
 const CLIENTS_PER_NODE: usize = 2;
 /// The elements that the queue starts with, so that pops and moves change it.
@@ -48,7 +48,7 @@ pub(super) struct Episode<'a> {
     pub(super) cluster: &'a Cluster,
     stage: &'a Stage,
     name: &'a str,
-    history: History,
+    history: Caller,
     events: Cell<Events>,
     rng: RefCell<SmallRng>,
     /// The requests that get a connection of their own. `None` ends the episode.
@@ -71,7 +71,7 @@ impl Stage {
             cluster,
             stage: self,
             name,
-            history: History::new(name),
+            history: Caller::new(name),
             events: Cell::default(),
             rng: RefCell::new(cluster.world().rng(name)),
             extra: RefCell::new(Some(extra)),
@@ -107,8 +107,8 @@ impl Stage {
 }
 
 impl Episode<'_> {
-    async fn connect(&self, node: usize) -> Option<RoutedClient> {
-        let mut client = RoutedClient::open(self.cluster, node, Consistency::One)?;
+    async fn connect(&self, node: usize) -> Option<Client> {
+        let mut client = Client::open(self.cluster, node, Consistency::One)?;
         client.send(&[&["RUMOUR.ROUTE", "all"]]).await.iter().all(Result::is_ok).then_some(client)
     }
 

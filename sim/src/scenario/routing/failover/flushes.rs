@@ -7,7 +7,7 @@ use crate::scenario::common::{all_settled, pass, require};
 use crate::scenario::routing::faults::await_one_primary;
 use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
 use crate::workload::Failed;
-use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::routed::{Client, call_once};
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     let (cluster, nodes) = (&stage.cluster, stage.cluster.running());
@@ -57,13 +57,8 @@ async fn flush_after_cut(
     Ok(())
 }
 
-async fn connect(
-    cluster: &Cluster,
-    node: usize,
-    route: &str,
-    database: &str,
-) -> Result<RoutedClient, Failed> {
-    let mut client = RoutedClient::connect(cluster, node, route).await?;
+async fn connect(cluster: &Cluster, node: usize, route: &str, database: &str) -> Result<Client, Failed> {
+    let mut client = Client::connect(cluster, node, route).await?;
     client.call(&["SELECT", database]).await?;
     Ok(client)
 }

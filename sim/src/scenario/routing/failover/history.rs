@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::check::SEQUENTIAL_MARK;
 use crate::check::linearizable::{Histories, Step};
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 /// Maximum time for an outcome, including the longest pause of a node.
@@ -67,7 +67,7 @@ impl Call {
 }
 
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct Caller {
     /// Distinguishes the keys from those of other histories.
     name: String,
     /// The calls that have ended.
@@ -80,7 +80,7 @@ pub(super) struct History {
     holder: Cell<usize>,
 }
 
-impl History {
+impl Caller {
     pub(super) fn new(name: &str) -> Self {
         Self { name: name.replace(' ', "-"), ..Self::default() }
     }
@@ -117,7 +117,7 @@ impl History {
     }
 
     /// Sends the operations at once, and records them. Returns whether the connection can be used again.
-    pub(super) async fn perform(&self, client: &mut RoutedClient, node: usize, ops: &[Op]) -> bool {
+    pub(super) async fn perform(&self, client: &mut Client, node: usize, ops: &[Op]) -> bool {
         let first = self.sent.replace(self.sent.get() + ops.len()) + 1;
         let commands = Vec::from_iter((first..).zip(ops).map(|(number, op)| self.commands(*op, number)));
         let words: Vec<Vec<&str>> =

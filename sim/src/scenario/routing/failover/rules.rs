@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::PRIMARY;
-use super::history::{Call, History, Op, number_in};
+use super::history::{Call, Caller, Op, number_in};
 use crate::cluster::Cluster;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 use crate::workload::{Failed, Reply};
 
 /// The size up to which a reply must survive its primary.
@@ -31,13 +31,13 @@ pub(super) struct Review<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) name: &'a str,
     pub(super) events: Events,
-    pub(super) history: &'a History,
+    pub(super) history: &'a Caller,
     pub(super) calls: Vec<Call>,
 }
 
 impl Review<'_> {
     pub(super) async fn check(&self) -> Result<(), Failed> {
-        let mut reader = RoutedClient::connect(self.cluster, PRIMARY, "all").await?;
+        let mut reader = Client::connect(self.cluster, PRIMARY, "all").await?;
         self.check_replies();
         self.check_fields(&mut reader).await?;
         self.check_lists(&mut reader).await?;
@@ -96,7 +96,7 @@ impl Review<'_> {
         self.forbid("a transaction shows whole or not at all", torn);
     }
 
-    async fn check_fields(&self, reader: &mut RoutedClient) -> Result<(), Failed> {
+    async fn check_fields(&self, reader: &mut Client) -> Result<(), Failed> {
         let mut hashes = Vec::new();
         for name in ["added", "left", "right"] {
             let pairs = numbers(reader.call(&["HGETALL", &self.history.key(name)]).await?)?;
@@ -122,7 +122,7 @@ impl Review<'_> {
         Ok(())
     }
 
-    async fn check_lists(&self, reader: &mut RoutedClient) -> Result<(), Failed> {
+    async fn check_lists(&self, reader: &mut Client) -> Result<(), Failed> {
         let queued = numbers(reader.call(&["LRANGE", &self.history.key("queue"), "0", "-1"]).await?)?;
         let moved = numbers(reader.call(&["LRANGE", &self.history.key("moved"), "0", "-1"]).await?)?;
         self.forbid(
@@ -162,7 +162,7 @@ impl Review<'_> {
         Ok(())
     }
 
-    async fn check_locks(&self, reader: &mut RoutedClient) -> Result<(), Failed> {
+    async fn check_locks(&self, reader: &mut Client) -> Result<(), Failed> {
         let mut holders = BTreeMap::new();
         for call in self.calls.iter().filter(|call| call.has_written()) {
             if let Op::Lock(lock) = call.op {

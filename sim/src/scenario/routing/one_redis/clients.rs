@@ -10,7 +10,7 @@ use rumour::internals::{LocalConnection, LocalServer};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::history::{History, Key, Outcome, Time};
+use super::history::{DeadlineHistory, Key, Outcome, Time};
 use super::model::{Kind, Op, numbers_in};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
@@ -31,7 +31,7 @@ pub(super) struct Clients {
     cluster: Cluster,
     /// The name of the episode, which is part of its keys.
     name: String,
-    pub(super) history: RefCell<History>,
+    pub(super) history: RefCell<DeadlineHistory>,
     rng: RefCell<SmallRng>,
     abandoned: mpsc::UnboundedSender<Abandoned>,
     pub(super) is_done: Cell<bool>,

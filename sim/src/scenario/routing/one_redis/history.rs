@@ -56,7 +56,7 @@ pub(super) struct Call {
 }
 
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct DeadlineHistory {
     ticks: i64,
     /// In the order in which they were sent.
     pub(super) calls: Vec<Call>,
@@ -72,7 +72,7 @@ impl Call {
     }
 }
 
-impl History {
+impl DeadlineHistory {
     pub(super) fn advance(&mut self, ms: u64) -> Time {
         self.ticks += TICKS_PER_EVENT;
         Time { tick: self.ticks, ms }

@@ -12,7 +12,7 @@ use crate::scenario::common::start;
 use crate::scenario::routing::SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+enum Incident {
     Pause,
     Partition,
     Delay,
@@ -22,7 +22,7 @@ enum Fault {
     Move,
 }
 
-impl Fault {
+impl Incident {
     const ALL: [Self; 6] =
         [Self::Pause, Self::Partition, Self::Delay, Self::Crash, Self::Restart, Self::Move];
 
@@ -42,7 +42,7 @@ pub(super) async fn check(stage: &Stage) {
 
 /// A new cluster's primary is the first node by name. It must not take the role back.
 async fn crash_repeatedly(episode: &Episode, primary: usize) {
-    inject(episode, Fault::Crash, primary).await;
+    inject(episode, Incident::Crash, primary).await;
     let successor = episode.require_service(&episode.all_but(&[primary]), SERVICE_BOUND).await;
     episode.lasting_primary.set(successor);
     for _ in 0..2 {
@@ -76,20 +76,21 @@ async fn fail_successor(episode: &Episode, primary: usize) {
     let Some(successor) = episode.lasting_primary.take() else { return };
     episode.heal();
     episode.sleep_ms(0..=episode.choose(&[0, 300, 3_000])).await;
-    inject(episode, episode.choose(&[Fault::Crash, Fault::Pause, Fault::Partition]), successor).await;
+    inject(episode, episode.choose(&[Incident::Crash, Incident::Pause, Incident::Partition]), successor)
+        .await;
     episode.sleep_ms(3_000..=8_000).await;
 }
 
 /// Strikes the primary, and then its successor if it has one by then, or else any other node.
 async fn overlap(episode: &Episode, primary: usize) {
     let can_lose_two = episode.cluster.losable() >= 2;
-    let first = episode.choose(&Fault::ALL);
+    let first = episode.choose(&Incident::ALL);
     inject(episode, first, primary).await;
     episode.sleep_ms(0..=episode.choose(&[100, 5_000])).await;
 
     let other = episode.choose(&episode.all_but(&[primary]));
     let victim = episode.primary_at(other).filter(|node| *node != primary).unwrap_or(other);
-    let mut faults = Fault::ALL.to_vec();
+    let mut faults = Incident::ALL.to_vec();
     // An answered write need not survive a majority that loses its memory.
     faults.retain(|fault| can_lose_two || !(first.loses_data() && fault.loses_data()));
     inject(episode, episode.choose(&faults), victim).await;
@@ -101,25 +102,25 @@ async fn overlap(episode: &Episode, primary: usize) {
 }
 
 /// Injects a fault while the node works on writes.
-async fn inject(episode: &Episode, fault: Fault, node: usize) {
+async fn inject(episode: &Episode, fault: Incident, node: usize) {
     let cluster = &episode.cluster;
     let strike = async {
         episode.sleep_ms(0..=10).await;
         let name = format!("fault at {} ms", cluster.world().trace().elapsed_ms());
         cluster.world().parameter(&name, format!("{fault:?} at {}", node_name(node)));
         match fault {
-            Fault::Pause => cluster.pause(node),
-            Fault::Partition => cluster.isolate(node),
-            Fault::Delay => {
+            Incident::Pause => cluster.pause(node),
+            Incident::Partition => cluster.isolate(node),
+            Incident::Delay => {
                 slow_down(episode, &[node], 0..=ROUND_TRIP_MS_MAX);
             }
-            Fault::Crash => cluster.crash(node),
-            Fault::Restart => {
+            Incident::Crash => cluster.crash(node),
+            Incident::Restart => {
                 cluster.crash(node);
                 episode.sleep_ms(10..=500).await;
                 start(cluster, node).await;
             }
-            Fault::Move => {
+            Incident::Move => {
                 // The other fault may have left no primary or no candidate.
                 let _ = request_move(cluster, node).await;
             }

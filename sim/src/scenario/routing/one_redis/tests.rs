@@ -1,12 +1,12 @@
 //! Histories that the check must accept, and histories that it must reject.
 
-use super::history::{History, Key, LINEARIZABLE, NO_LATE_EFFECT, Outcome};
+use super::history::{DeadlineHistory, Key, LINEARIZABLE, NO_LATE_EFFECT, Outcome};
 use super::model::{Kind, Op};
 
 /// The check depends only on the commands, so one key serves for all kinds.
 const KEY: Key = Key { kind: Kind::Register, index: 0 };
 
-impl History {
+impl DeadlineHistory {
     fn ended(mut self, op: Op, outcome: Outcome) -> Self {
         let index = self.begin(0, KEY, op, 0);
         self.end(index, outcome, 0);
@@ -34,7 +34,7 @@ impl History {
 
 #[test]
 fn anomalies_are_not_linearizable() {
-    let empty = History::default;
+    let empty = DeadlineHistory::default;
     let anomalies = [
         empty().answered(Op::Set(7), &[1]).answered(Op::Get, &[]),
         empty().answered(Op::Set(7), &[1]).answered(Op::Delete, &[1]).answered(Op::Get, &[7]),
@@ -59,7 +59,8 @@ fn anomalies_are_not_linearizable() {
 #[test]
 fn any_subset_of_the_writes_in_doubt_may_take_effect() {
     for total in 1..=8 {
-        let history = History::default().abandoned(Op::Add(1)).abandoned(Op::Add(2)).abandoned(Op::Add(4));
+        let history =
+            DeadlineHistory::default().abandoned(Op::Add(1)).abandoned(Op::Add(2)).abandoned(Op::Add(4));
         let history = history.answered(Op::Get, &[]).answered(Op::Get, &[total]);
         assert_eq!(history.broken_rule(), (total == 8).then_some(LINEARIZABLE));
     }
@@ -67,7 +68,7 @@ fn any_subset_of_the_writes_in_doubt_may_take_effect() {
 
 #[test]
 fn write_takes_effect_before_its_deadline_or_never() {
-    let replaced = || History::default().abandoned(Op::Set(7)).past_deadline();
+    let replaced = || DeadlineHistory::default().abandoned(Op::Set(7)).past_deadline();
     assert_eq!(replaced().answered(Op::Get, &[7]).broken_rule(), None);
     assert_eq!(replaced().answered(Op::Get, &[]).broken_rule(), None);
 
@@ -80,7 +81,7 @@ fn write_takes_effect_before_its_deadline_or_never() {
 
 #[test]
 fn write_that_was_sent_after_its_deadline_must_not_run() {
-    let mut history = History::default().answered(Op::Push(7), &[1]);
+    let mut history = DeadlineHistory::default().answered(Op::Push(7), &[1]);
     let paused = history.advance(0);
     history = history.abandoned(Op::Pop);
     history.set_deadline(paused, |_| true);
@@ -90,7 +91,7 @@ fn write_that_was_sent_after_its_deadline_must_not_run() {
 #[test]
 fn concurrent_increments_take_either_order_but_not_the_same_place() {
     for (total, rule) in [(2, None), (1, Some(LINEARIZABLE))] {
-        let mut history = History::default();
+        let mut history = DeadlineHistory::default();
         let first = history.begin(1, KEY, Op::Add(1), 0);
         history = history.answered(Op::Add(1), &[1]);
         history.end(first, Outcome::Answered(vec![total]), 0);

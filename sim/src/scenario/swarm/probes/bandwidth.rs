@@ -9,7 +9,7 @@ use super::stage::Stage;
 use crate::check::{Checked, SEQUENTIAL_MARK, require_in};
 use crate::cluster::Count;
 use crate::workload::request_bytes;
-use crate::workload::routed::RoutedClient;
+use crate::workload::routed::Client;
 
 /// The number of writes that are queued at once. It is below every outbox limit.
 const BURST: usize = 32;
@@ -77,7 +77,7 @@ async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Che
             |(from, to)| cluster.world().network().link_bytes(cluster.address(from), cluster.address(to));
         Vec::from_iter(links.map(bytes))
     };
-    let (mut client, mut least) = (RoutedClient::connect(cluster, writer, "local").await?, u64::MAX);
+    let (mut client, mut least) = (Client::connect(cluster, writer, "local").await?, u64::MAX);
     let bytes_max = 2 * request_bytes(&pipeline) as u64 - 1;
     // The cheapest attempt has the least background traffic.
     for _ in 0..3 {

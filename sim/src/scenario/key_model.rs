@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 /// The visible state of a key: a value, the digits of a counter, or the concatenated members of a set.
 pub(super) type State = Option<Bytes>;
 
-pub(super) struct History {
+pub(super) struct KeyModel {
     cluster: Cluster,
     /// The key with number `k` is written at node `k % writers`.
     writers: usize,
@@ -42,7 +42,7 @@ pub(super) fn name(key: usize) -> String {
     format!("key:{key}")
 }
 
-impl History {
+impl KeyModel {
     pub(super) fn new(cluster: &Cluster, writers: usize, keys: usize, value_bytes: usize) -> Self {
         Self { cluster: cluster.clone(), writers, value_bytes, states: RefCell::new(vec![vec![None]; keys]) }
     }
