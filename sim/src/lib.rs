@@ -51,6 +51,7 @@ pub mod entropy;
 pub mod excerpt;
 pub mod explain;
 pub mod features;
+mod harness;
 pub mod net;
 pub mod ownership;
 mod panics;

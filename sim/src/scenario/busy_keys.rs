@@ -2,19 +2,11 @@
 //! to replication, and still repair the ones that replication cannot deliver.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
-use rumour::{Cache, CacheError, Tuning};
 use rumour_crdt::ValueType;
-use tokio::time::sleep;
 
-use super::common::{require, start_settled};
-use super::evidence::WRITE;
 use super::large_keys::{MEMBERS, add, key_of};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "busy-keys",
@@ -22,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,20 +1,6 @@
 //! Members join and leave while clients read and write with quorums. Acknowledged writes must survive.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use tokio::time::Instant;
-
-use super::common::{
-    all_count, draw_cluster, draw_links, draw_workload_of, heal_and_check, pass, start, start_each,
-};
-use super::evidence::{COMPLETE_HANDOVER, LOST_ENTRY, QUORUM_READ, QUORUM_WRITE};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::runner::World;
-use crate::workload::QuorumClients;
+use crate::harness::prelude::*;
 
 pub(super) const ROLLING: Scenario = Scenario {
     name: "rolling-restart",
@@ -22,7 +8,7 @@ pub(super) const ROLLING: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[QUORUM_WRITE, QUORUM_READ, COMPLETE_HANDOVER],
-    script: |world, nodes| -> Script { Box::pin(rolling(world, nodes)) },
+    script: |world, nodes| Box::pin(rolling(world, nodes)),
 };
 
 pub(super) const REPLACE: Scenario = Scenario {
@@ -31,14 +17,14 @@ pub(super) const REPLACE: Scenario = Scenario {
     nodes_default: 6,
     nodes_min: 4,
     evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
-    script: |world, nodes| -> Script { Box::pin(replace(world, nodes)) },
+    script: |world, nodes| Box::pin(replace(world, nodes)),
 };
 
 pub(super) const FLAPPING: Scenario = Scenario {
     name: "flapping",
     summary: "fewer than half of the nodes crash, leave or are isolated every few seconds",
     evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
-    script: |world, nodes| -> Script { Box::pin(flapping(world, nodes)) },
+    script: |world, nodes| Box::pin(flapping(world, nodes)),
     ..ROLLING
 };
 
@@ -52,7 +38,7 @@ pub(super) const ASYMMETRIC: Scenario = Scenario {
             report.figures.quorum.refused + report.figures.quorum.unconfirmed > 0
         }),
     ],
-    script: |world, nodes| -> Script { Box::pin(asymmetric(world, nodes)) },
+    script: |world, nodes| Box::pin(asymmetric(world, nodes)),
     ..ROLLING
 };
 

@@ -1,21 +1,9 @@
 //! A minority of wall clocks jump or drift by anything from milliseconds to hours, also during partitions and
 //! restarts. A node with a skewed clock must report it and refuse writes. The other nodes must be unaffected.
 
-use std::time::Duration;
+use rumour::Status;
 
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
-use rumour::internals::{Engine, SetOptions};
-use rumour::{CacheError, Status};
-use tokio::time::{Instant, sleep};
-
-use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass};
-use super::evidence::{LOST_ENTRY, REFUSED_FOR_CLOCK};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-jump",
@@ -30,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         }),
         LOST_ENTRY,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const JUMP_MS_MIN: i64 = 50;

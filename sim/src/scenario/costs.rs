@@ -1,18 +1,6 @@
 //! What operations cost in a cluster in which each node owns only some keys.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::internals::Access;
-use rumour::{Cache, CacheError, Consistency, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::{Instant, sleep};
-
-use super::common::{require, start_settled};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "costs",
@@ -21,7 +9,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const ROUNDS: u64 = 20;

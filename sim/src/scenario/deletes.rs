@@ -1,19 +1,7 @@
 //! Clients delete, expire and recreate keys during partitions that outlast tombstone collection, while nodes
 //! crash, stall and leave. No deleted value may come back, and in the end all tombstones must be collected.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::Tuning;
-
-use super::common::{draw_cluster_tuned, draw_links, end, heal, pass, start};
-use super::evidence::{COLLECTED_TOMBSTONE, FORCED_TOMBSTONE, LOST_ENTRY, WRITES_ON_BOTH_SIDES};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, REMOVAL_BOUND};
-use crate::runner::World;
-use crate::workload::{Workload, WorkloadSettings};
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "deletes",
@@ -33,7 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         FORCED_TOMBSTONE,
         LOST_ENTRY,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const ROUNDS_MAX: usize = 3;

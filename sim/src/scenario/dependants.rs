@@ -1,26 +1,13 @@
 //! Clients derive values from parent keys, and change the parents on both sides of partitions. No client may
 //! see a value whose parent has been replaced since.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::{Cache, CacheError, Consistency, Loaded};
+use rumour::Loaded;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
-use super::common::{
-    await_tasks, cut_for_a_while, draw_links, eventually, issue, pass, require, start_skewed,
-};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, LOADED_PREFIX, PARENT_PREFIX, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::cluster::{LOADED_PREFIX, PARENT_PREFIX};
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "dependants",
@@ -31,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a value invalidated with its parent", |report| report.figures.invalidated > 0),
         Evidence::new("a derived value", |report| report.figures.loads > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const INVALIDATES: &str = "changing a key invalidates the values derived from it";

@@ -1,11 +1,7 @@
 //! The leader of the lock group is isolated, and does not learn that the other voters have replaced it.
 
-use std::time::Duration;
-
-use super::common::{pass, require};
 use super::locks::play;
-use super::{Scenario, Script};
-use crate::cluster::Cluster;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "deposed-leader",
@@ -13,7 +9,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: &[],
-    script: |world, _| -> Script { Box::pin(play(world, NODES, read_at_former_leader)) },
+    script: |world, _| Box::pin(play(world, NODES, read_at_former_leader)),
 };
 
 const NODES: usize = 3;

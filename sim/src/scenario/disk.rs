@@ -1,25 +1,12 @@
 //! All nodes have little memory and a disk tier. With healthy disks no key may be lost, and under any disk
 //! fault no value may be wrong.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::seq::IndexedRandom;
 use rumour::disk::{DiskSettings, DiskStatus};
-use rumour::internals::Access;
-use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::sleep;
 
-use super::common::{all_settled, eventually, require, skew_clocks, start, start_settled};
-use super::locks::await_ready;
 use super::key_model::{KeyModel, name};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers};
-use crate::disk::{SimDisk, WriteFault};
-use crate::runner::World;
+use super::locks::await_ready;
+use crate::disk::WriteFault;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "disk",
@@ -27,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[Evidence::new("a read from disk", |report| report.figures.recalled > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const KEYS: usize = 140;

@@ -1,22 +1,7 @@
 //! Partitions give the nodes different views of the membership, while members crash, leave and return. The
 //! nodes must still agree on a single sequence of configurations.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Tuning;
-use tokio::time::sleep;
-
-use super::common::{
-    await_tasks, crash_and_restart, cut_for_a_while, draw_cluster_tuned, draw_links, draw_workload,
-    heal_and_check, pass, start,
-};
-use super::evidence::WRITE;
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::Cluster;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "divergent-views",
@@ -28,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a cluster that survivors recovered", |report| report.figures.recoveries > 0),
         WRITE,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 async fn script(world: World, nodes: usize) -> Figures {

@@ -1,18 +1,6 @@
 //! Nodes with small and differing memory limits receive more writes than fit, and are partitioned meanwhile.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::{EvictionPolicy, MemoryLimit};
-
-use super::common::{draw_cluster, draw_links, pass};
-use super::evidence::{CUT_DATAGRAM, EVICTION};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
-use crate::runner::World;
-use crate::workload::{Workload, WorkloadSettings};
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "eviction",
@@ -27,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("an evicted key fetched from a peer", |report| report.figures.recalled > 0),
         CUT_DATAGRAM,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// Maximum time for the nodes to converge, and to collect their tombstones.
@@ -39,7 +27,7 @@ const WATERMARK_DELAY: Duration = Duration::from_secs(30);
 /// The fixed size of a store's tables, regardless of the number of keys.
 const TABLES_BYTES: u64 = 40_000;
 /// The range of memory allowed per key.
-const KEY_BYTES: std::ops::Range<u64> = 160..260;
+const KEY_BYTES: Range<u64> = 160..260;
 
 /// Draws a memory limit that is far too small for `keys` keys.
 pub(super) fn limit_bytes(rng: &mut SmallRng, keys: usize) -> u64 {

@@ -1,15 +1,6 @@
 //! Many nodes start together. With `--nodes` this measures what a cluster of that size costs.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rumour::Tuning;
-use tokio::time::{Instant, sleep};
-
-use super::common::{all_settled, start};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "formation",
@@ -17,7 +8,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 9,
     nodes_min: 2,
     evidence: &[Evidence::new("a datagram", |report| report.traffic.delivered > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const STARTING: Duration = Duration::from_secs(2);

@@ -1,21 +1,8 @@
 //! Two of a slot's three owners are partitioned away before they learn that the slot has moved. As long as
 //! those two may answer a quorum read together, the other nodes must not acknowledge a write without them.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::SliceRandom;
-use rumour::Tuning;
-use tokio::time::{sleep, timeout};
-
-use super::common::{all_count, all_settled, draw_cluster_tuned, pass, start, start_each};
-use super::evidence::{NO_QUORUM, QUORUM_WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::{QuorumClients, QuorumSettings};
+use crate::harness::prelude::*;
+use crate::workload::QuorumSettings;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "former-owners",
@@ -24,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 5,
     evidence: &[QUORUM_WRITE, NO_QUORUM],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();

@@ -2,23 +2,7 @@
 //!
 //! All keys start with [`SEQUENTIAL_MARK`], so the ledger ignores them and the script checks their values.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use futures_util::future::{join, join_all, try_join, try_join_all};
-use rand::Rng;
-use rumour::Tuning;
-use rumour::internals::Access;
-use tokio::time::{Instant, sleep};
-
-use super::common::{all_settled, require, start_settled};
-use super::{Figures, Scenario, Script};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::Failed;
-use crate::workload::routed::Client;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "forwarding",
@@ -27,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 4,
     evidence: &[],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,19 +1,7 @@
 //! A crashed member restarts without seeds. It founds its own cluster, accepts writes, and joins the original
 //! cluster once it is contacted.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rumour::Tuning;
-use tokio::time::{Instant, sleep};
-
-use super::common::{all_count, pass, start_each};
-use super::evidence::{RELEASED_SLOT, WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-founder",
@@ -22,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 4,
     evidence: &[WRITE, RELEASED_SLOT],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();

@@ -1,18 +1,6 @@
 //! Function libraries are loaded, replaced and deleted through a broken link, a partition and restarts.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::IndexedRandom;
-
-use super::common::{all_settled, crash_for, draw_cluster, eventually, pass, require, start_settled};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::runner::World;
-use crate::workload::routed::call_once;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "functions",
@@ -20,7 +8,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];

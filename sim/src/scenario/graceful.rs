@@ -1,23 +1,11 @@
 //! Graceful stops: a stalled departure ends, and a restarted node is admitted at once.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use rand::Rng;
-use rumour::Tuning;
 use rumour::placement::Replicas;
-use tokio::time::{sleep, timeout};
 
-use super::common::{
-    draw_cluster, draw_workload, eventually, heal_and_check, issue, pass, require, start, start_settled,
-};
-use super::evidence::WRITE;
 use super::rollout::await_ready;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers, node_name};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const STALLED_LEAVE: Scenario = Scenario {
     name: "stalled-leave",
@@ -25,7 +13,7 @@ pub(super) const STALLED_LEAVE: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[WRITE],
-    script: |world, _| -> Script { Box::pin(stalled_leave(world)) },
+    script: |world, _| Box::pin(stalled_leave(world)),
 };
 
 pub(super) const RESTARTS: Scenario = Scenario {
@@ -35,7 +23,7 @@ pub(super) const RESTARTS: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, _| -> Script { Box::pin(restarts(world)) },
+    script: |world, _| Box::pin(restarts(world)),
 };
 
 const THREE: NonZeroU16 = NonZeroU16::MIN.saturating_add(2);

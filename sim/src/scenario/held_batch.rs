@@ -1,19 +1,10 @@
 //! A node is slow to merge a batch, and its key is deleted meanwhile. With even seeds the writer crashes, so no report
 //! ever covers its write, and the tombstone is removed before the batch is merged.
 
-use std::time::Duration;
-
-use rumour::Tuning;
 use rumour::internals::FaultPoint;
-use tokio::time::sleep;
 
-use super::common::{crash_for, pass, require, start_settled};
-use super::evidence::COLLECTED_TOMBSTONE;
 use super::late::delete_once_there;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "held-batch",
@@ -21,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: &[COLLECTED_TOMBSTONE],
-    script: |world, _| -> Script { Box::pin(script(world)) },
+    script: |world, _| Box::pin(script(world)),
 };
 
 const NODES: usize = 3;

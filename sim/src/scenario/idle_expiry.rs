@@ -1,16 +1,8 @@
 //! Keys expire after idleness, while clients read some of them through any node.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
 use rumour::NamespaceSettings;
-use tokio::time::sleep;
 
-use super::common::{draw_cluster, require, skew_clocks, start_settled};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "idle-expiry",
@@ -18,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 2,
     evidence: &[],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const IDLE: Duration = Duration::from_secs(4);

@@ -1,23 +1,8 @@
 //! Clients tag values and invalidate them by tag, prefix and pattern on both sides of partitions, while nodes
 //! with skewed clocks crash. No invalidated value may reappear.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::{CacheError, Consistency};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
-
-use super::common::{
-    all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, require, start_skewed,
-};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, INVALIDATED_PREFIXES};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::cluster::INVALIDATED_PREFIXES;
+use crate::harness::prelude::*;
 use crate::workload::TagClients;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -30,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a value that was invalidated", |report| report.figures.invalidated > 0),
         Evidence::new("a read of a tagged value", |report| report.figures.reads > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const CLIENTS: usize = 8;

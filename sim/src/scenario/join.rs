@@ -1,13 +1,6 @@
 //! Nodes start one by one while clients write to those that are already running.
 
-use std::time::Duration;
-
-use rand::Rng;
-
-use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass, start};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "join",
@@ -15,7 +8,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 async fn script(world: World, nodes: usize) -> Figures {

@@ -1,24 +1,9 @@
 //! The memory of a key follows its contents, not its history. Elements of every type are added at one node and removed
 //! at another, while nodes restart. Each key is then compared with a fresh copy.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::Tuning;
 use rumour::snapshot::SnapshotSettings;
-use tokio::time::sleep;
 
-use super::common::{all_settled, crash_for, eventually, require, start, start_settled};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers, node_name};
-use crate::disk::SimDisk;
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "key-memory",
@@ -27,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const SECOND: Duration = Duration::from_secs(1);

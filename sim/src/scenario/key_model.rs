@@ -2,18 +2,7 @@
 //! scenarios in which nodes load entries from sources other than their peers, which the models in `check` do
 //! not track.
 
-use std::cell::RefCell;
-use std::ops::Range;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::internals::Access;
-use rumour::{Cache, CacheError};
-use tokio::time::sleep;
-
-use crate::cluster::Cluster;
+use crate::harness::prelude::*;
 
 /// The visible state of a key: a value, the digits of a counter, or the concatenated members of a set.
 pub(super) type State = Option<Bytes>;

@@ -2,23 +2,10 @@
 //!
 //! The nodes are not watched, because the models compare every member after every change.
 
-use std::ops::Range;
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures_util::future::try_join_all;
-use rand::seq::SliceRandom;
-use rumour::internals::{Access, End, Score, Writer};
-use rumour::{Cache, CacheError, Consistency, Tuning};
+use rumour::internals::{End, Score, Writer};
 use rumour_crdt::{StreamId, ValueType};
-use tokio::time::sleep;
 
-use super::common::{require, start_settled};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "large-keys",
@@ -27,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// A key of this many members takes over 100 kB to send. The cost of a change does not depend on it.

@@ -1,24 +1,9 @@
 //! Of three owners, one never received a write, one loses it in a crash or by eviction, and the third holds
 //! the only copy but is unreachable.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::seq::SliceRandom;
 use rumour::placement::RingEpoch;
-use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, all_resumed, draw_cluster, draw_cluster_tuned, start};
-use super::evidence::{EVICTION, MOVED_SLOTS, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::QuorumTally;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "last-copy",
@@ -27,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 5,
     evidence: &[QUORUM_WRITE, NO_QUORUM, MOVED_SLOTS],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 pub(super) const EVICTED: Scenario = Scenario {
@@ -37,7 +22,7 @@ pub(super) const EVICTED: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[EVICTION, QUORUM_READ],
-    script: |world, nodes| -> Script { Box::pin(evicted_script(world, nodes)) },
+    script: |world, nodes| Box::pin(evicted_script(world, nodes)),
 };
 
 /// The keys are numerous and large enough that handing them over takes longer than agreeing on the

@@ -1,20 +1,8 @@
 //! Values are in flight for longer than it takes to delete them. A late message must not revive a key whose
 //! tombstone all nodes have collected.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
-use rumour::{EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::{Instant, sleep};
-
-use super::common::{SLOW_LINK_FORGOTTEN, pass, start};
-use super::evidence::{COLLECTED_TOMBSTONE, WRITE};
-use super::{Figures, Scenario, Script, eviction};
-use crate::cluster::{Cluster, Cut, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use super::eviction;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-values",
@@ -22,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[WRITE, COLLECTED_TOMBSTONE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// Time after which nodes exchange their progress steadily.

@@ -1,16 +1,10 @@
 //! The length of a lease while its voters lag, restart and crash.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::SliceRandom;
 use rumour::internals::LocalServer;
-use tokio::time::Instant;
 
-use super::common::{all_count, all_settled, pass, require, start};
 use super::locks::{await_ready, leader, play};
-use super::{Scenario, Script};
-use crate::cluster::{CLOCK_RATE_ERROR, Cluster, Cut, UNLIMITED_PREFIX};
+use crate::cluster::{CLOCK_RATE_ERROR, UNLIMITED_PREFIX};
+use crate::harness::prelude::*;
 
 pub(super) const RESTARTS: Scenario = Scenario {
     name: "lease-restarts",
@@ -18,7 +12,7 @@ pub(super) const RESTARTS: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[],
-    script: |world, nodes_max| -> Script {
+    script: |world, nodes_max| {
         let nodes = world.rng("size").random_range(3..=nodes_max);
         Box::pin(play(world, nodes, restarts))
     },

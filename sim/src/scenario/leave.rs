@@ -1,17 +1,8 @@
 //! Nodes leave gracefully with many entries to hand over while clients write, and then return.
 
-use std::time::Duration;
+use rand::SeedableRng;
 
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
-use tokio::time::sleep;
-
-use super::common::{await_tasks, draw_cluster, draw_links, draw_workload, heal_and_check, pass, start};
-use super::evidence::{COMPLETE_HANDOVER, WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::Cluster;
-use crate::runner::World;
+use crate::harness::prelude::*;
 use crate::workload::burst;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -21,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[WRITE, COMPLETE_HANDOVER],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const BURST_KEYS_MAX: usize = 200;

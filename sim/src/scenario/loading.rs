@@ -1,26 +1,13 @@
 //! Callers load missing values from a changing source, and delete the cached value after each change. No
 //! outdated value may remain, and only one caller may load a key at a time.
 
-use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::{Cache, CacheError, Loaded, MemberState};
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout};
+use rumour::{Loaded, MemberState};
+use tokio::task::JoinHandle;
 
-use super::common::{
-    await_tasks, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, start_skewed,
-};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, LOADED_PREFIX, node_name};
-use crate::runner::World;
+use crate::cluster::LOADED_PREFIX;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "loading",
@@ -33,7 +20,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a load that was overtaken", |report| report.figures.loads_overtaken > 0),
         Evidence::new("a stale value that was served", |report| report.figures.stale_values > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const KEYS: usize = 5;

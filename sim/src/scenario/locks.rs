@@ -1,22 +1,11 @@
 //! Locks and strong keys under faults that aim at the lock group.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
+use rumour::LockError;
 use rumour::locks::Guard;
 use rumour::status::LockStatus;
-use rumour::{LockError, Tuning};
-use tokio::time::{Instant, sleep};
 
-use super::common::{
-    all_count, all_settled, draw_cluster_tuned, draw_links, eventually, pass, require, skew_clocks, start,
-};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, LEASE_LIMIT, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::cluster::LEASE_LIMIT;
+use crate::harness::prelude::*;
 use crate::workload::LockClients;
 
 pub(super) const FAULTS: Scenario = Scenario {
@@ -25,7 +14,7 @@ pub(super) const FAULTS: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 1,
     evidence: &[Evidence { what: "a granted lock", met: |report| report.figures.locks.grants > 0 }],
-    script: |world, nodes| -> Script { Box::pin(under_faults(world, nodes)) },
+    script: |world, nodes| Box::pin(under_faults(world, nodes)),
 };
 
 pub(super) const RESTARTS: Scenario = Scenario {
@@ -34,7 +23,7 @@ pub(super) const RESTARTS: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: FAULTS.evidence,
-    script: |world, nodes| -> Script { Box::pin(restarts(world, nodes)) },
+    script: |world, nodes| Box::pin(restarts(world, nodes)),
 };
 
 pub(super) const FORGETFUL_VOTER: Scenario = Scenario {
@@ -43,7 +32,7 @@ pub(super) const FORGETFUL_VOTER: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[],
-    script: |world, _| -> Script { Box::pin(play(world, 3, forgetful_voter)) },
+    script: |world, _| Box::pin(play(world, 3, forgetful_voter)),
 };
 
 pub(super) const LOST_SESSION: Scenario = Scenario {
@@ -52,7 +41,7 @@ pub(super) const LOST_SESSION: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 7,
     evidence: &[],
-    script: |world, _| -> Script { Box::pin(play(world, 7, lost_session)) },
+    script: |world, _| Box::pin(play(world, 7, lost_session)),
 };
 
 pub(super) const IDLE: Scenario = Scenario {
@@ -61,7 +50,7 @@ pub(super) const IDLE: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[],
-    script: |world, _| -> Script {
+    script: |world, _| {
         let nodes = world.rng("size").random_range(1..=3);
         Box::pin(play(world, nodes, idle))
     },

@@ -1,19 +1,7 @@
 //! A partitioned node accepts writes, and the only node that holds them is about to drop them. They must not
 //! be lost silently.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::Tuning;
-use tokio::time::{Instant, sleep};
-
-use super::common::{all_count, all_settled, eventually, issue, pass, start_settled};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Count, Cut, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const REPLACED: Scenario = Scenario {
     name: "replaced-writer",
@@ -22,7 +10,7 @@ pub(super) const REPLACED: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(replaced(world, nodes)) },
+    script: |world, nodes| Box::pin(replaced(world, nodes)),
 };
 
 pub(super) const EARLY: Scenario = Scenario {
@@ -32,7 +20,7 @@ pub(super) const EARLY: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(early(world, nodes)) },
+    script: |world, nodes| Box::pin(early(world, nodes)),
 };
 
 pub(super) const LOST: Scenario = Scenario {
@@ -41,14 +29,14 @@ pub(super) const LOST: Scenario = Scenario {
               them",
     // One of three nodes would hand its slots over, which delivers the writes as well.
     nodes_default: 5,
-    script: |world, nodes| -> Script { Box::pin(lost(world, nodes)) },
+    script: |world, nodes| Box::pin(lost(world, nodes)),
     ..EARLY
 };
 
 pub(super) const BROKEN_REPAIR: Scenario = Scenario {
     name: "broken-repair",
     summary: "a node is isolated while sync repairs an overflow, and stops: it reports an error if peers lack writes",
-    script: |world, nodes| -> Script { Box::pin(broken_repair(world, nodes)) },
+    script: |world, nodes| Box::pin(broken_repair(world, nodes)),
     ..EARLY
 };
 

@@ -1,16 +1,7 @@
 //! A member is down for maintenance while others restart. It keeps its slots for the announced time, and no
 //! longer.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::Tuning;
-
-use super::common::{all_count, draw_cluster_tuned, eventually, pass, start, start_settled};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "maintenance",
@@ -19,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 5,
     evidence: &[Evidence::new("a membership check", |report| report.figures.reads > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const REBALANCE_AFTER: Duration = Duration::from_secs(5);

@@ -1,22 +1,7 @@
 //! A cluster is partitioned, and new nodes start on the smaller side. Only the larger side can reach quorums,
 //! and consistency `One` works on both.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::{Cache, CacheError, Consistency};
-use tokio::time::{Instant, sleep};
-
-use super::common::{
-    all_count, draw_cluster, draw_links, draw_workload_of, heal_and_check, pass, start_each,
-};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::runner::World;
-use crate::workload::QuorumClients;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "minority",
@@ -34,7 +19,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a write at One on the smaller side", |report| report.figures.sides.one_on_smaller > 0),
         Evidence::new("a quorum on the larger side", |report| report.figures.sides.quorums_on_larger > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// Number of nodes that start during the partition.

@@ -4,7 +4,6 @@
 mod busy_keys;
 mod churn;
 mod clock_jump;
-mod common;
 mod costs;
 mod deletes;
 mod dependants;
@@ -13,7 +12,7 @@ mod deposed_leader;
 mod disk;
 mod divergent_views;
 mod eviction;
-mod evidence;
+pub(crate) mod evidence;
 mod formation;
 mod former_owners;
 mod forwarding;

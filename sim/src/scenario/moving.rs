@@ -1,24 +1,7 @@
 //! Partitions occur while slots move, and separate arbitrary nodes, including the current and former owners
 //! of a slot.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::Tuning;
-use tokio::time::{Instant, sleep};
-
-use super::common::{
-    all_count, crash_for, draw_cluster_tuned, draw_links, draw_workload_of, heal_and_check, pass, slots_move,
-    start, start_each,
-};
-use super::evidence::{MOVED_SLOTS, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
-use crate::runner::World;
-use crate::workload::QuorumClients;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "cut-while-moving",
@@ -27,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 4,
     evidence: &[QUORUM_WRITE, QUORUM_READ, NO_QUORUM, MOVED_SLOTS],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();

@@ -1,18 +1,8 @@
 //! A node serves keys that other nodes own from near copies. The copies must follow every change, and must
 //! not be served once the owners are silent.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use rand::Rng;
-use tokio::time::sleep;
-
-use super::common::{draw_links, eventually, skew_clocks, start, start_settled};
 use super::key_model::KeyModel;
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "near-copies",
@@ -21,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[Evidence::new("a read from a near copy", |report| report.figures.reads > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
@@ -31,7 +21,7 @@ const SPREAD_BOUND: Duration = Duration::from_secs(45);
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let cluster =
-        Cluster::new(world.clone().with_replicas(OWNERS), nodes, rumour::Tuning::default(), Writers::Anyone);
+        Cluster::new(world.clone().with_replicas(OWNERS), nodes, Tuning::default(), Writers::Anyone);
     cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
     skew_clocks(&cluster, &mut rng);
     start_settled(&cluster).await;

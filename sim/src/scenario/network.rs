@@ -4,23 +4,12 @@
 //! the order of `select!`), so it shows within a second whether runs are reproducible on this machine and
 //! build.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::evidence::{CUT_DATAGRAM, LOST_DATAGRAM};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::net::{LinkFaults, SimSocket, node_address};
-use crate::runner::World;
+use crate::harness::prelude::*;
+use crate::net::{SimSocket, node_address};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "network",
@@ -33,7 +22,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence::new("a duplicate", |report| report.traffic.duplicated > 0),
         Evidence::new("a corrupted datagram", |report| report.traffic.corrupted > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const FAULTY_TIME: Duration = Duration::from_secs(20);

@@ -1,26 +1,9 @@
 //! Services cache keys that their nodes do not own, and drop them only when notified. No copy may stay
 //! outdated.
 
-use std::collections::BTreeMap;
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Cache;
 use rumour::cache::Change;
-use tokio::time::{sleep, timeout};
 
-use super::common::{
-    all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, require, start_skewed,
-};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::Cluster;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "notices",
@@ -29,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[Evidence::new("a copy that was kept", |report| report.figures.reads > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();

@@ -1,18 +1,7 @@
 //! Far more keys are written than fit. Tombstones and invalidations must still be collected, and the keys
 //! that they removed must stay removed.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::sleep;
-
-use super::common::{all_count, eventually, issue, pass};
-use super::evidence::EVICTION;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers, node_name};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "overfull",
@@ -21,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[EVICTION],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const FILLERS: usize = 1_500;

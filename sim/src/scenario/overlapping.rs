@@ -1,19 +1,8 @@
 //! Overlapping failures. Each scenario provokes one order of events that a simpler way of healing gets wrong.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
 use rumour::placement::{Table, slot_of};
-use rumour::{Consistency, Tuning};
 
-use super::common::{eventually, issue, pass, skew_clocks, start, start_each, start_settled};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const TWO_DOWN: Scenario = Scenario {
     name: "two-down",
@@ -131,7 +120,7 @@ async fn write_owned(
 /// Checks that quorum reads miss no write, unless the loss of its slot was reported. The reads may fail.
 async fn check_reads(cluster: &Cluster, reader: usize, written: &Written) {
     let Some(cache) = cluster.cache(reader).map(|cache| cache.with(Consistency::Quorum)) else { return };
-    let reads = futures_util::future::join_all(written.iter().map(|(key, _)| cache.get(key.clone()))).await;
+    let reads = join_all(written.iter().map(|(key, _)| cache.get(key.clone()))).await;
     let missed = written.iter().zip(reads).find(|((key, value), read)| {
         read.as_ref().is_ok_and(|read| read.as_ref() != Some(value))
             && cluster.ledger().lock().slot_lost(key.as_bytes()).is_none()
@@ -159,7 +148,7 @@ async fn two_down(cluster: &Cluster) -> Written {
     cluster.crash(5);
     if rng.random() {
         while epoch() == before {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            sleep(Duration::from_millis(1)).await;
         }
         pass(cluster, Duration::from_millis(rng.random_range(0..300))).await;
     }
@@ -207,7 +196,7 @@ async fn shrink_and_write(cluster: &Cluster, padding: usize) -> Written {
 async fn admit(cluster: &Cluster, newcomers: &[usize]) {
     start_each(cluster, newcomers).await;
     while !newcomers.iter().all(|node| cluster.is_listed(*node)) {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        sleep(Duration::from_millis(1)).await;
     }
 }
 

@@ -1,19 +1,7 @@
 //! A value is still on a slow link when its receiver stores a newer value and evicts it. The older value must
 //! not take its place.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
-
-use super::common::{all_count, issue};
-use super::evidence::{EVICTION, READ};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "overtaken-copy",
@@ -22,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[EVICTION, READ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// The evicting node, a node with a slow link to it, and a node with a fast link to it.

@@ -1,22 +1,7 @@
 //! Keys have fewer owners than there are nodes. Slots move as nodes join and leave, and clients must not
 //! notice.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-
-use super::common::{
-    all_count, all_settled, draw_cluster, draw_links, draw_workload_of, end, heal, heal_and_check, pass,
-    start, start_each,
-};
-use super::evidence::{LOST_ENTRY, QUORUM_READ, QUORUM_WRITE, RELEASED_SLOT, WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
-use crate::runner::World;
-use crate::workload::QuorumClients;
+use crate::harness::prelude::*;
 
 pub(super) const PLACEMENT: Scenario = Scenario {
     name: "placement",
@@ -24,7 +9,7 @@ pub(super) const PLACEMENT: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 5,
     evidence: &[WRITE, LOST_ENTRY, RELEASED_SLOT],
-    script: |world, nodes| -> Script { Box::pin(placement(world, nodes)) },
+    script: |world, nodes| Box::pin(placement(world, nodes)),
 };
 
 pub(super) const REBALANCE: Scenario = Scenario {
@@ -32,7 +17,7 @@ pub(super) const REBALANCE: Scenario = Scenario {
     summary: "nodes join and leave permanently while clients use quorums: no read misses a key while it \
               moves",
     evidence: &[QUORUM_WRITE, QUORUM_READ, RELEASED_SLOT],
-    script: |world, nodes| -> Script { Box::pin(rebalance(world, nodes)) },
+    script: |world, nodes| Box::pin(rebalance(world, nodes)),
     ..PLACEMENT
 };
 

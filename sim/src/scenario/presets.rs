@@ -1,24 +1,7 @@
 //! Scenarios that need no script of their own. Clients work through random partitions and crashes, and the
 //! healed cluster must pass the general checks.
 
-use std::ops::{Range, RangeInclusive};
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::Tuning;
-
-use super::common::{
-    CLOCK_MS_MAX, crash_and_restart, cut_for_a_while, draw_cluster_tuned, draw_links, draw_workload_of,
-    heal_and_check, pass, skew_clocks,
-};
-use super::evidence::{
-    CONFLICT, CONTRIBUTION, CUT_DATAGRAM, LOST_DATAGRAM, LOST_ENTRY, RECEIVED_PART, WRITE,
-    WRITES_ON_BOTH_SIDES,
-};
-use super::{Evidence, Figures, Scenario};
-use crate::runner::World;
-use crate::workload::WorkloadSettings;
+use crate::harness::prelude::*;
 
 pub(super) const PARTITION: Scenario = Scenario {
     name: "partition",

@@ -1,24 +1,6 @@
 //! Clients read and write with quorums while nodes are partitioned, restart empty, and have skewed clocks.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::Consistency;
-use tokio::time::{Instant, sleep};
-
-use super::common::{
-    CLOCK_MS_MAX, all_count, cut_for_a_while, draw_cluster, draw_links, draw_workload_of, heal_and_check,
-    pass, skew_clocks, start_each,
-};
-use super::evidence::{LOST_ENTRY, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::{QuorumClients, QuorumTally};
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "quorum",
@@ -33,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         NO_QUORUM,
         LOST_ENTRY,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 pub(super) const SKEWED: Scenario = Scenario {
@@ -45,7 +27,7 @@ pub(super) const SKEWED: Scenario = Scenario {
         QUORUM_READ,
         Evidence::new("a write retried with a later timestamp", |report| report.figures.overtaken > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(skewed(world, nodes)) },
+    script: |world, nodes| Box::pin(skewed(world, nodes)),
     ..SCENARIO
 };
 
@@ -53,7 +35,7 @@ pub(super) const AMNESIA: Scenario = Scenario {
     name: "amnesia-quorum",
     summary: "owners restart empty between a quorum write and its reads",
     evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
-    script: |world, nodes| -> Script { Box::pin(amnesia(world, nodes)) },
+    script: |world, nodes| Box::pin(amnesia(world, nodes)),
     ..SCENARIO
 };
 

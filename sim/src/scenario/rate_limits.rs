@@ -1,18 +1,8 @@
 //! Clients at every node ask for far more than a shared quota, through a partition and a rolling restart.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
 use rumour::rate_limit::{Quota, RateLimiter};
-use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, draw_cluster, pass, require, start};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rate-limits",
@@ -20,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 2,
     evidence: &[],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const LIMIT: usize = 100;

@@ -1,21 +1,6 @@
 //! New nodes start and crash in a loop, as under a scheduler. The existing nodes must be unaffected.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rumour::Consistency;
-use tokio::time::sleep;
-
-use super::common::{all_count, draw_cluster, pass, start_each};
-use super::evidence::QUORUM_WRITE;
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
-use crate::runner::World;
-use crate::workload::QuorumTally;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restless-newcomers",
@@ -26,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         QUORUM_WRITE,
         Evidence::new("a new node that was admitted", |report| report.figures.admissions > 0),
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// With only three owners, the new nodes could form a majority of a slot.

@@ -1,18 +1,7 @@
 //! Nodes restart empty, with a clock that is behind their earlier writes. They must learn their peers' clocks
 //! before they write.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use tokio::time::sleep;
-
-use super::common::{draw_cluster, draw_workload, heal_and_check, pass};
-use super::evidence::{LOST_ENTRY, WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::Cluster;
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rewind",
@@ -20,7 +9,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[LOST_ENTRY, WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// The error of a skewed clock. Any two clocks stay within the 500 ms that nodes tolerate.

@@ -1,20 +1,9 @@
 //! An orchestrator replaces nodes under new names, and kills an old node whenever a new one is ready.
 
-use std::num::{NonZeroU16, NonZeroUsize};
-use std::time::Duration;
+use std::num::NonZeroUsize;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use rand::Rng;
-use rumour::{Consistency, Tuning};
-use tokio::time::{Instant, sleep};
-
-use super::common::{all_resumed, all_settled, await_tasks, issue, pass, require, start, start_each};
-use super::evidence::{CUT_DATAGRAM, WRITE};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers, node_name};
+use crate::harness::prelude::*;
 use crate::net::node_address;
-use crate::runner::World;
 
 pub(super) const CALM: Scenario = Scenario {
     name: "rollout",

@@ -1,23 +1,7 @@
 //! Owners crash or hang while their keys are read through all other nodes. The remaining owners must answer
 //! in their place, and quickly.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use tokio::time::{Instant, sleep};
-
-use super::common::{all_count, draw_cluster, pass, start, start_each};
-use super::evidence::{LOST_ENTRY, READ};
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "silent-owners",
@@ -26,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 6,
     nodes_min: 5,
     evidence: &[READ, LOST_ENTRY],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();

@@ -1,13 +1,6 @@
 //! Wall clocks differ, drift and jump, some of them far beyond the skew limit.
 
-use std::time::Duration;
-
-use rand::Rng;
-
-use super::common::{CLOCK_MS_MAX, draw_cluster, draw_links, draw_workload, heal_and_check, pass};
-use super::evidence::{CONFLICT, REFUSED_FOR_CLOCK};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "skew",
@@ -19,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         REFUSED_FOR_CLOCK,
         CONFLICT,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const WILD_MS_MAX: i64 = 20_000;

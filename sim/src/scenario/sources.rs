@@ -1,21 +1,10 @@
 //! Clients on all nodes write and read through a source that is slow, fails, reports conflicts and applies
 //! writes late, while nodes are partitioned and crash.
 
-use std::cell::RefCell;
-use std::num::NonZeroU16;
-use std::time::Duration;
+use rumour::NamespaceSettings;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::{Consistency, EvictionPolicy, MemoryLimit, NamespaceSettings};
-use tokio::time::{Instant, sleep};
-
-use super::common::{draw_cluster, eventually, skew_clocks, start, start_settled};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, ROW_PREFIX};
-use crate::runner::World;
+use crate::cluster::ROW_PREFIX;
+use crate::harness::prelude::*;
 use crate::table::{POISON, TIME_LIMIT, Table};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -25,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 3,
     evidence: &[Evidence::new("a write that reached the source", |report| report.figures.acked_writes > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const KEYS: usize = 16;

@@ -1,19 +1,9 @@
 //! Only some operations are traced. Each trace must be one tree that reaches as many owners as its operation
 //! needed.
 
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use parking_lot::Mutex;
-use rand::Rng;
-use rumour::Consistency;
 use rumour::traces::{Span, SpanKind, SpanSink, TraceParent};
-use tokio::time::sleep;
 
-use super::common::{draw_cluster, issue, start_settled};
-use super::{Evidence, Figures, Scenario, Script};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "traces",
@@ -22,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 3,
     evidence: &[Evidence::new("a traced operation", |report| report.figures.reads > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OPERATIONS: u128 = 40;

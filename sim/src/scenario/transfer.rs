@@ -1,21 +1,10 @@
 //! A transfer takes longer than it takes to delete the value and collect its tombstone. The rest of the
 //! transfer must not revive the value.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::SliceRandom;
-use rumour::Tuning;
 use rumour::values::VALUE_BYTES_LIMIT;
-use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, pass, require, start, start_each};
-use super::evidence::{COLLECTED_TOMBSTONE, RECEIVED_PART};
 use super::late::delete_once_there;
-use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "slow-transfer",
@@ -24,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[RECEIVED_PART, COLLECTED_TOMBSTONE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const KEY: &str = "+long";

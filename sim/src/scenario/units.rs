@@ -1,27 +1,10 @@
 //! A transaction, a script or a command with several keys changes them as one unit. The other owners must show all
 //! of its changes or none, at every moment and also after the writer has crashed, while sync copies single keys.
 
-use std::cell::Cell;
 use std::convert::Infallible;
-use std::num::NonZeroU16;
-use std::time::Duration;
 
-use futures_util::future::try_join_all;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Tuning;
-use tokio::time::sleep;
-
-use super::common::{pass, start_settled};
-use super::evidence::{RECEIVED_PART, WRITE};
-use super::{Figures, Scenario, Script};
-use crate::check::{Broken, Checked, SEQUENTIAL_MARK, require};
-use crate::cluster::{Cluster, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::check::require;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "units",
@@ -29,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 3,
     evidence: &[WRITE, RECEIVED_PART],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// If it owns every key, this node is also the primary that runs the scripts.

@@ -1,19 +1,8 @@
 //! Nodes that allow much more clock skew than the default, and whose clocks differ by most of it.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rumour::Tuning;
 use rumour::internals::FaultPoint;
-use tokio::time::{Instant, sleep};
 
-use super::common::{require, start_settled};
-use super::{Figures, Scenario, Script};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
-use crate::workload::Failed;
-use crate::workload::routed::Client;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "wide-skew",
@@ -21,7 +10,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const SECOND: Duration = Duration::from_secs(1);

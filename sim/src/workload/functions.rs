@@ -1,16 +1,6 @@
 //! A client that loads function libraries in routed transactions, which a rollback may undo.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
-
-use super::routed::Client;
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::Cluster;
+use crate::harness::prelude::*;
 
 const LIBRARIES_MAX: usize = 60;
 const PAUSE_MS_MAX: u64 = 1_500;

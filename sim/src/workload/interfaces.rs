@@ -3,20 +3,12 @@
 //! That workload calls a server's engine directly, so it is never routed or forwarded, loads nothing and reads no near
 //! copy. These clients take those paths, also at workers. The ledger judges their writes like all others.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::{Cache, Consistency, Loaded};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use rumour::Loaded;
 
 use super::collections::ELEMENTS;
-use super::{Session, WorkloadSettings, key_name};
-use crate::cluster::Cluster;
+use super::{Session, key_name};
 use crate::features::Feature;
+use crate::harness::prelude::*;
 
 const CLIENTS: usize = 3;
 const PAUSE_MS_MAX: u64 = 120;

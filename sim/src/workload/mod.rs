@@ -7,31 +7,19 @@ mod interfaces;
 mod locks;
 mod pressure;
 mod quorum;
-mod redis;
 mod reuse;
-pub(crate) mod routed;
 mod rows;
 mod session;
 mod tags;
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
 use rand::distr::Distribution;
 use rand::distr::weighted::WeightedIndex;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::CacheError;
-use rumour::internals::{Access, Condition, Engine, PinGuard, SetExpiry, SetOptions};
-use serde::Serialize;
+use rumour::internals::{Condition, PinGuard, SetExpiry};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
 use crate::check::Shown;
-use crate::cluster::{Cluster, TAGGED_PREFIX};
+use crate::cluster::TAGGED_PREFIX;
+use crate::harness::prelude::*;
 pub use collections::CollectionSettings;
 pub(crate) use functions::{library_disagreement, start_function_client};
 pub(crate) use interfaces::{hot_keys, start_interface_clients};
@@ -40,10 +28,9 @@ pub use locks::LockTally;
 pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
-pub(crate) use redis::{Reply, encode as encode_command, parse as parse_reply, request_bytes};
 pub(crate) use reuse::{Order, Reuser, start_reusers, start_routed_reusers};
 pub(crate) use rows::RowUser;
-pub(crate) use session::{Failed, Scope, Session};
+pub(crate) use session::{Scope, Session};
 pub(crate) use tags::TagClients;
 
 /// Maximum length of a written value in bytes. Most values are far shorter.
@@ -347,7 +334,7 @@ impl EngineUser {
 
     /// Scans all keys without yielding. The scan must return every visible key, and no other.
     fn scan(&self, node: usize, engine: &Engine) {
-        let mut keys = std::collections::BTreeSet::new();
+        let mut keys = BTreeSet::new();
         let mut cursor = 0;
         loop {
             let (next, found) = engine.scan(cursor, SCAN_COUNT);

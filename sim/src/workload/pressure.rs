@@ -1,16 +1,9 @@
 //! Clients that keep the memory of nodes full, so that keys are evicted or tombstones removed all the time.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use rumour::CacheError;
-use rumour::internals::{SetExpiry, SetOptions};
+use rumour::internals::SetExpiry;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use crate::harness::prelude::*;
 
 /// Enough keys to overflow the largest limit, and few enough to be compared quickly.
 const KEYS: usize = 150;

@@ -4,25 +4,12 @@
 //! After an eviction, a read may return nothing, or a counter or set that started afresh. It must never
 //! return an older or partial value, unless the loss of the key's slot was reported.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use serde::Serialize;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
 
-use super::{Failed, Session};
+use super::Session;
 use crate::check::register::{self, Done};
 use crate::check::{Origins, shown_of};
-use crate::cluster::Cluster;
+use crate::harness::prelude::*;
 
 /// The default number of keys of each kind (register, set and counter) that all clients share.
 pub(crate) const QUORUM_KEYS: usize = 3;

@@ -1,19 +1,6 @@
 //! Clients that use a key as one type, end it, and use it again while the nodes remove its record.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
-
-use super::routed::Client;
-use super::{Failed, Reply};
-use crate::check::{Broken, Checked};
-use crate::cluster::{Cluster, node_name};
+use crate::harness::prelude::*;
 
 /// The expiry of a key that is left to expire.
 const TTL: Duration = Duration::from_millis(300);

@@ -1,20 +1,9 @@
 //! A client of a namespace with a source. The ledger cannot follow such keys, so the client compares them with the source.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
-
 use super::Session;
-use crate::cluster::{Cluster, ROW_PREFIX, node_name};
+use crate::cluster::ROW_PREFIX;
 use crate::features::Feature;
+use crate::harness::prelude::*;
 use crate::table::{TIME_LIMIT, Table};
 
 const KEYS: usize = 12;

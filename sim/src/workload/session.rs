@@ -1,6 +1,7 @@
 //! One set of cache operations, which a client sends either through the Rust API or through a Redis
 //! connection. The checks do not depend on which one it uses.
 
+use crate::harness::{Connection, Failed, Reply};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,8 +9,6 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rumour::{Cache, CacheError, Consistency, NodeId};
-
-use super::redis::{Connection, Reply};
 
 /// A client's access to one node at one consistency level.
 pub(crate) struct Session {
@@ -24,38 +23,6 @@ pub(crate) enum Scope {
     Prefix(String),
     /// The keys that end with this text, as a pattern.
     Suffix(String),
-}
-
-/// The failure of an operation.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failed {
-    /// Too few owners acknowledged a write, which may still take effect.
-    #[error("{0}")]
-    Unconfirmed(String),
-    /// The node is starting or stopping, distrusts its clock, reaches too few owners, or has too many pending
-    /// invalidations.
-    #[error("{0}")]
-    Unavailable(String),
-    /// The node crashed or closed the connection before it replied. The command may have taken effect.
-    #[error("the connection closed")]
-    Closed,
-    #[error("{0}")]
-    Other(String),
-}
-
-impl From<CacheError> for Failed {
-    fn from(error: CacheError) -> Self {
-        match error {
-            CacheError::Unconfirmed { .. } => Self::Unconfirmed(error.to_string()),
-            CacheError::NoQuorum { .. }
-            | CacheError::NotInvalidated { .. }
-            | CacheError::ClockFault { .. }
-            | CacheError::StampsAhead { .. }
-            | CacheError::Closed
-            | CacheError::Joining => Self::Unavailable(error.to_string()),
-            _ => Self::Other(error.to_string()),
-        }
-    }
 }
 
 impl Scope {

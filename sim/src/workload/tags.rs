@@ -1,21 +1,9 @@
 //! Clients that tag values, invalidate them by tag, prefix and pattern, and check that no invalidated value
 //! reappears.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
-
-use super::{Failed, Scope, Session};
-use crate::cluster::{Cluster, INVALIDATED_PREFIXES};
+use super::{Scope, Session};
+use crate::cluster::INVALIDATED_PREFIXES;
+use crate::harness::prelude::*;
 
 const TAGS: [&str; 4] = ["ada", "bob", "eve", "joe"];
 

@@ -1,21 +1,10 @@
 //! The clients of a deployment, and the values that their answered commands require.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use rumour::{Consistency, EvictionPolicy};
-use tokio::time::{sleep, timeout};
+use std::collections::VecDeque;
 
 use super::plan::Variant;
 use super::{MEMORY_BYTES, Run, SECOND};
-use crate::scenario::common::require;
-use crate::workload::Reply;
-use crate::workload::routed::{Client, REPLY_BOUND};
+use crate::harness::prelude::*;
 
 /// The first total of a hot key. A key that was reset does not reach it again.
 const START: i64 = 1_000_000;

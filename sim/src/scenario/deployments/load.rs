@@ -1,19 +1,11 @@
 //! Runs each variant's clients and delays beside the orchestrator.
 
-use std::cell::Cell;
-use std::time::Duration;
-
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all, join3};
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use tokio::time::sleep;
 
 use super::clients::Data;
 use super::plan::{Phase, SMALL_FILLER_BYTES, Variant};
 use super::{Run, SECOND};
-use crate::net::LinkFaults;
+use crate::harness::prelude::*;
 
 const QUORUM_WRITERS: usize = 5;
 const DISTANT_WRITERS: usize = 4;

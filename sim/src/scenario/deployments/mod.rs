@@ -10,29 +10,17 @@ mod orchestrator;
 mod plan;
 mod snapshots;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::fmt;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::Mutex;
-use rand::rngs::SmallRng;
+use rumour::NodeBuilder;
 use rumour::snapshot::SnapshotSettings;
-use rumour::{MemoryLimit, NodeBuilder, Tuning};
-use tokio::time::{Instant, sleep, timeout};
 
 use self::clients::Data;
 use self::plan::{Folders, Goal, Phase, Setup, Timetable, Variant};
-use super::common::require;
-use super::evidence::{EVICTION, WRITE};
-use super::{Evidence, Figures, Scenario};
 use crate::check::Tracer;
-use crate::cluster::{Cluster, Writers};
-use crate::disk::SimDisk;
-use crate::net::{LinkFaults, node_address};
-use crate::runner::World;
+use crate::harness::prelude::*;
+use crate::net::node_address;
 
 pub(super) const GRACEFUL: Scenario = Scenario {
     name: "deployments",

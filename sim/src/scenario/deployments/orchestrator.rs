@@ -2,20 +2,13 @@
 
 use std::num::NonZeroUsize;
 use std::pin::pin;
-use std::time::Duration;
 
-use futures_util::future::join_all;
-use rumour::Consistency;
-use rumour::internals::Engine;
 use rumour::status::BlockReason;
-use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::Data;
 use super::plan::{Action, Folders, Goal, Phase, ROLLING, Step, Variant};
 use super::{Discovery, Run, SECOND};
-use crate::cluster::node_name;
-use crate::disk::SimDisk;
-use crate::scenario::common::require;
+use crate::harness::prelude::*;
 
 const ALL_STOP_BOUND: Duration = Duration::from_secs(5);
 const ORDINARY_STOP_BOUND: Duration = Duration::from_secs(2);

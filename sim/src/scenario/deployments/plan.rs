@@ -1,13 +1,6 @@
 //! Draws a cluster's settings and the timetable of its orchestrator.
 
-use std::collections::BTreeMap;
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
-use rumour::EvictionPolicy;
+use crate::harness::prelude::*;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Setup {

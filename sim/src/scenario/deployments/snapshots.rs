@@ -1,17 +1,11 @@
 //! Checks that a snapshot which is taken beside writes holds each of them whole.
 
-use std::cell::Cell;
-
 use futures_util::FutureExt;
-use futures_util::future::join;
-use rumour::Consistency;
-use tokio::time::sleep;
 
 use super::clients::Data;
 use super::plan::Goal;
 use super::{Run, SECOND};
-use crate::scenario::common::require;
-use crate::workload::routed::Client;
+use crate::harness::prelude::*;
 
 /// More than one file of a snapshot holds.
 const BALLAST_MIB: usize = 9;

@@ -1,18 +1,10 @@
 //! Changes to keys that one owner has evicted and others still hold.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Consistency, Tuning};
-use tokio::time::sleep;
-
 use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
 use super::{
     EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate, play, reconnect,
 };
-use crate::cluster::{Cluster, Cut};
-use crate::scenario::Scenario;
-use crate::scenario::common::{require, start};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const ORPHAN_DELTA: Scenario = Scenario {
     name: "orphan-delta",

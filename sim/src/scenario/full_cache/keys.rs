@@ -1,10 +1,6 @@
 //! Strings, counters and hashes whose old, new and partial states can be told apart.
 
-use rumour::internals::Engine;
-use rumour::{Cache, CacheError};
-
-use super::require;
-use crate::cluster::Cluster;
+use crate::harness::prelude::*;
 
 /// The number of fields in an old hash, and the value of an old counter.
 const PARTS: i64 = 11;
@@ -146,7 +142,7 @@ pub(super) async fn expect(
     allowed: &[Shown],
     rule: &str,
 ) -> usize {
-    let reads = futures_util::future::join_all(keys.iter().map(|key| key.read(cache))).await;
+    let reads = join_all(keys.iter().map(|key| key.read(cache))).await;
     let shown = keys.iter().zip(&reads).filter_map(|(key, read)| Some((&key.name, *read.as_ref().ok()?)));
     let wrong: Vec<_> = shown.filter(|(_, shown)| !allowed.contains(shown)).collect();
     require(cluster, wrong.is_empty(), rule, || format!("{} shows {wrong:?}", cache.engine().node()));

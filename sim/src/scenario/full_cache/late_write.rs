@@ -2,18 +2,9 @@
 //! by both owners and started afresh. The deleted write must not join the new life, and neither must the copy that an
 //! abandoned read has fetched.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rumour::internals::Access;
-use rumour::{Consistency, Tuning};
-use tokio::time::{sleep, timeout};
-
 use super::keys::{Key, Shown, expect_everywhere, keys, names};
 use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
-use crate::cluster::Cluster;
-use crate::net::LinkFaults;
-use crate::scenario::Scenario;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "late-write",

@@ -15,17 +15,7 @@ pub(super) mod snapshot;
 pub(super) mod spare_room;
 pub(super) mod stale;
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::sleep;
-
-use super::common::{all_settled, require, skew_clocks, start_each};
-use super::evidence::EVICTION;
-use super::{Evidence, Figures, Script};
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 /// A memory limit that a few dozen filler values exceed.
 const SMALL: Option<u64> = Some(150_000);

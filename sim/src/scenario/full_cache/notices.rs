@@ -1,22 +1,13 @@
 //! A purge removes an old value without a write that replaces it. Every node and client that caches the value
 //! must still be notified.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
 use rumour::cache::Change;
-use rumour::{Consistency, Tuning};
-use tokio::time::{sleep, timeout};
 
 use super::keys::{Key, Shown, expect, keys, names};
 use super::{
-    EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play, require,
+    EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play,
 };
-use crate::cluster::{Cluster, Cut};
-use crate::net::LinkFaults;
-use crate::scenario::Scenario;
-use crate::scenario::common::eventually;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "purge-notices",

@@ -1,18 +1,10 @@
 //! Failures must not shrink the cache.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::{Instant, sleep, sleep_until};
-
 use super::{
     EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate,
-    play, reconnect, require, write_filler, write_keys,
+    play, reconnect, write_filler, write_keys,
 };
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::Scenario;
-use crate::scenario::common::{all_settled, crash_for, start};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const BYSTANDER: Scenario = Scenario {
     name: "bystander",

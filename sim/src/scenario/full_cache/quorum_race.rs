@@ -2,20 +2,10 @@
 //! owners then evict the new value, owe no purge, and answer last. The reader must not mistake the old value
 //! for the latest.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::internals::Access;
-use rumour::{Cache, CacheError, Consistency, Tuning};
-use tokio::time::sleep;
-
 use super::keys::{Key, expect, keys, names};
 use super::stale::{NEW_OR_MISS, NO_OLD_VALUE};
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play, require};
-use crate::cluster::{Cluster, Cut};
-use crate::net::LinkFaults;
-use crate::scenario::Scenario;
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "quorum-race",

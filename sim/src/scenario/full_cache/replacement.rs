@@ -1,25 +1,10 @@
 //! Three of five nodes of a full cluster are replaced again and again, just after all keys were written. Each round must
 //! cost about as much as the data that moves.
 
-use std::cell::Cell;
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures_util::future::join_all;
-use rand::Rng;
-use rumour::internals::Engine;
-use rumour::{Cache, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::{Instant, sleep};
-
 use super::{EVICTED, SPREAD, Setback, cache_of, play};
 use crate::check::Tracer;
-use crate::cluster::{Cluster, Count, Writers};
-use crate::net::{LinkFaults, node_address};
-use crate::runner::World;
-use crate::scenario::Scenario;
-use crate::scenario::common::{all_settled, require};
+use crate::harness::prelude::*;
+use crate::net::node_address;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "full-replacement",

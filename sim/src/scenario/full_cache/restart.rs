@@ -1,20 +1,7 @@
 //! A rolling restart must not reset the counters that the owners with spare memory hold.
 
-use std::cell::Cell;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::SliceRandom;
-use rumour::{Consistency, Tuning};
-use tokio::time::{Instant, sleep};
-
-use super::{
-    EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require, write_filler,
-};
-use crate::cluster::{Cluster, node_name};
-use crate::net::LinkFaults;
-use crate::scenario::Scenario;
-use crate::scenario::common::start;
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, write_filler};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "full-restart",

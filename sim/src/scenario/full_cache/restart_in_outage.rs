@@ -1,16 +1,7 @@
 //! The growing debt to an absent member must not keep a node that has restarted meanwhile repairing.
 
-use std::cell::Cell;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::Tuning;
-use tokio::time::{Instant, sleep};
-
-use super::{EVICTED, LARGE, SMALL, Setback, cache_of, cluster_of, found, play, require, write_filler};
-use crate::cluster::{Cluster, Count, node_name};
-use crate::scenario::Scenario;
-use crate::scenario::common::start;
+use super::{EVICTED, LARGE, SMALL, Setback, cache_of, cluster_of, found, play, write_filler};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "restart-in-outage",

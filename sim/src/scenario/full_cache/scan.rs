@@ -1,25 +1,10 @@
 //! Scans of a cluster whose nodes hold different keys: their completeness, their cost, and their progress while
 //! a node is slow or silent.
 
-use std::collections::BTreeSet;
-use std::num::NonZeroU16;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rumour::Tuning;
 use rumour::disk::DiskSettings;
-use tokio::time::{Instant, sleep};
 
-use super::{EVICTED, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require, write_keys};
-use crate::cluster::{Cluster, Count, node_name};
-use crate::disk::SimDisk;
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::{Scenario, Script};
-use crate::workload::Reply;
-use crate::workload::routed::Client;
+use super::{EVICTED, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, write_keys};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "scan",

@@ -1,16 +1,8 @@
 //! A joining node evicts writes that were made before their writer knew the new configuration. The earlier owners were
 //! sent those writes too, so it owes them no purge.
 
-use std::time::Duration;
-
-use rumour::Tuning;
-use tokio::time::sleep;
-
-use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play, require};
-use crate::cluster::{Cluster, Count};
-use crate::net::LinkFaults;
-use crate::scenario::Scenario;
-use crate::scenario::common::{all_settled, start};
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, found, play};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "small-newcomer",

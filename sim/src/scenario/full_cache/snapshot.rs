@@ -1,21 +1,12 @@
 //! A snapshot is taken just as a stale owner returns. It must wait for the purge, or it would save the old
 //! copies permanently.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::Tuning;
 use rumour::snapshot::SnapshotSettings;
-use tokio::time::{Instant, sleep};
 
 use super::keys::{expect_everywhere, keys};
 use super::stale::{NEW_OR_MISS, NO_OLD_VALUE, STALE, WITNESS, WRITER, outdate};
 use super::{LARGE, RECOVERY_BOUND, SMALL, Setback, cache_of, cluster_of, found, play, reconnect};
-use crate::cluster::Cluster;
-use crate::disk::SimDisk;
-use crate::net::LinkFaults;
-use crate::scenario::Scenario;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "stale-snapshot",

@@ -1,17 +1,10 @@
 //! An owner that has room again must not leave the only copy of a changing key with its writer.
 
-use std::time::Duration;
-
-use rumour::{Consistency, Tuning};
-use tokio::time::sleep;
-
 use super::keys::{Key, keys, names};
 use super::{
-    EVICTED, FILLER_BYTES, FILLERS_MAX, LARGE, SPREAD, Setback, cache_of, cluster_of, found, play, require,
-    write_keys,
+    EVICTED, FILLER_BYTES, FILLERS_MAX, LARGE, SPREAD, Setback, cache_of, cluster_of, found, play, write_keys,
 };
-use crate::cluster::Cluster;
-use crate::scenario::Scenario;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "spare-room",

@@ -1,20 +1,11 @@
 //! An owner misses a write, and the owners that received it evict it. Its old copy must not come back.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Consistency, Tuning};
-use tokio::time::{Instant, sleep};
-
 use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
 use super::{
     EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate,
     play, reconnect,
 };
-use crate::cluster::{Cluster, Cut};
-use crate::scenario::Scenario;
-use crate::scenario::common::start;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const STALE_OWNER: Scenario = Scenario {
     name: "stale-owner",

@@ -3,9 +3,8 @@
 //! Strings are positive numbers and no member is added twice, so one number describes a key: its value or its
 //! size, and 0 if it is missing. `SADD s 3` stands for the addition of three new members.
 
-use std::collections::BTreeMap;
-
 use crate::check::linearizable::{Operation, has_valid_order};
+use crate::harness::prelude::*;
 
 /// Commands that take effect atomically.
 pub(super) struct Step {

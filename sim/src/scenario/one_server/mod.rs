@@ -5,24 +5,8 @@
 mod history;
 mod round;
 
-use std::cell::Cell;
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use futures_util::future::{try_join, try_join_all};
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::Tuning;
-use tokio::time::sleep;
-
 use self::round::Round;
-use super::common::{all_settled, start, start_each};
-use super::{Figures, Scenario};
-use crate::cluster::{Cluster, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::Failed;
-use crate::workload::routed::call_once;
+use crate::harness::prelude::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "one-server",

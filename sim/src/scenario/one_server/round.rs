@@ -1,19 +1,10 @@
 //! The clients of one round. In their commands, a lower-case letter is a key and `#` is a new number.
 
-use std::cell::{Cell, RefCell};
-use std::time::Duration;
-
-use futures_util::future::try_join_all;
-use rand::Rng;
 use rumour::placement::slot_of;
-use rumour::{Cache, Consistency};
-use tokio::time::{sleep, timeout};
 
 use super::history::{Step, is_linearizable, shrink};
 use crate::check::linearizable::Operation;
-use crate::cluster::{Cluster, node_name};
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const CLIENTS: usize = 4;
 const OPERATIONS_PER_CLIENT: usize = 4;

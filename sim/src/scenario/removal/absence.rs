@@ -1,27 +1,9 @@
 //! A minority is partitioned until both sides have removed tombstones without the other. Both sides write and
 //! remove keys meanwhile, and the slots of the absent members stay, move, move again, or are lost.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
-use serde::Serialize;
-use tokio::time::{Instant, sleep};
-
 use super::keys::{Keys, SESSION_TTL};
 use super::{call, check_removal, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::{
-    all_resumed, all_settled, draw_cluster_tuned, eventually, pass, skew_clocks, start, start_each,
-};
-use crate::scenario::evidence::{EVICTION, FORCED_TOMBSTONE};
-use crate::scenario::{Evidence, Figures, Scenario, Script};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "left-behind",
@@ -34,7 +16,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
         Evidence::new("slots that moved twice", |report| report.figures.configurations > 3),
         EVICTION,
     ],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const KEPT: &str = "removed data stays removed, and other writes stay";

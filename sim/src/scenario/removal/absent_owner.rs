@@ -1,21 +1,8 @@
 //! One owner is away while keys are deleted and their tombstones go. Each episode provokes one rule on a new cluster,
 //! whatever the seed.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rumour::internals::{Access, Engine, SetOptions};
-use rumour::{CacheError, Consistency, Tuning};
-
 use super::{call, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut, REMOVAL_BOUND, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::{all_settled, crash_for, eventually, pass, require, start_settled};
-use crate::scenario::evidence::FORCED_TOMBSTONE;
-use crate::scenario::{Figures, Scenario, Script};
-use crate::workload::Reply;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "absent-owner",
@@ -23,7 +10,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: &[FORCED_TOMBSTONE],
-    script: |world, _| -> Script { Box::pin(script(world)) },
+    script: |world, _| Box::pin(script(world)),
 };
 
 const SUCCEEDS: &str = "a command succeeds if enough owners answer";

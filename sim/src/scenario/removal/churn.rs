@@ -1,20 +1,11 @@
 //! Clients add and delete jobs on nodes that may not evict, until the tombstones would fill the memory several
 //! times. Slow loads run meanwhile, and a member may be absent.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use rand::Rng;
-use rumour::{Consistency, EvictionPolicy, Loaded, MemoryLimit};
-use tokio::time::sleep;
+use rumour::Loaded;
 
 use super::{call, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut, LOADED_PREFIX, node_name};
-use crate::runner::World;
-use crate::scenario::common::{all_settled, draw_cluster, eventually, issue, pass, require};
-use crate::scenario::evidence::{COLLECTED_TOMBSTONE, FORCED_TOMBSTONE};
-use crate::scenario::{Figures, Scenario, Script};
+use crate::cluster::LOADED_PREFIX;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "full-of-tombstones",
@@ -22,7 +13,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[COLLECTED_TOMBSTONE, FORCED_TOMBSTONE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const LIMIT_BYTES: u64 = 1_500_000;

@@ -3,19 +3,8 @@
 //! Every write adds an element with a new number: a member, a whole value, or a bit of a counter. A removal reads
 //! the key first. What it has seen must stay removed, and what no removal followed must stay.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-
 use super::call;
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const KEYS: usize = 120;
 /// The expiry of a key that is left to expire. It passes between two rounds.

@@ -1,19 +1,10 @@
 //! A node changes the expiry of values just before their deletes reach it. That write arrives late at the deleter, whose
 //! tombstones lack room. Without them, it would look like a renewal.
 
-use std::time::Duration;
-
-use rumour::Tuning;
 use rumour::internals::FaultPoint;
-use tokio::time::{Instant, sleep};
 
 use super::{check_removal, end};
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
-use crate::scenario::common::{pass, start_settled};
-use crate::scenario::evidence::{COLLECTED_TOMBSTONE, WRITE};
-use crate::scenario::{Figures, Scenario, Script};
-use crate::workload::Failed;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "late-expiry",
@@ -21,7 +12,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: &[WRITE, COLLECTED_TOMBSTONE],
-    script: |world, _| -> Script { Box::pin(script(world)) },
+    script: |world, _| Box::pin(script(world)),
 };
 
 const NODES: usize = 2;

@@ -12,15 +12,7 @@ mod reuse;
 mod unseen;
 mod waiting_sweep;
 
-use std::time::Duration;
-
-use rumour::Consistency;
-
-use super::Figures;
-use super::common::eventually;
-use crate::cluster::{Cluster, REMOVAL_BOUND, node_name};
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
 pub(super) use absent_owner::SCENARIO as ABSENT_OWNER;

@@ -1,19 +1,8 @@
 //! A node writes keys of which it reaches only one owner. That owner deletes some of them, runs out of room for their
 //! tombstones, and ends.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Consistency, Tuning};
-
 use super::{call, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut};
-use crate::runner::World;
-use crate::scenario::common::{all_settled, draw_cluster_tuned, eventually, pass, require, start};
-use crate::scenario::{Figures, Scenario, Script};
-use crate::workload::Reply;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "only-owner",
@@ -21,7 +10,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// Maximum time until the nodes have noticed a change in who is reachable, and have synced.

@@ -1,22 +1,9 @@
 //! A seed never starts, a member dies and is replaced under another name, or the link between two members
 //! breaks for good. No operator intervenes.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::Consistency;
-use tokio::time::Instant;
-
 use super::keys::Keys;
 use super::{call, check_removal, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
-use crate::runner::World;
-use crate::scenario::common::{
-    all_settled, draw_cluster, eventually, pass, require, skew_clocks, start, start_each,
-};
-use crate::scenario::evidence::{COLLECTED_TOMBSTONE, FORCED_TOMBSTONE};
-use crate::scenario::{Figures, Scenario, Script};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "never-back",
@@ -25,7 +12,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: 6,
     nodes_min: 6,
     evidence: &[COLLECTED_TOMBSTONE, FORCED_TOMBSTONE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// More than a node can keep without retiring any.

@@ -1,22 +1,8 @@
 //! A key is reused while one node still holds something of its previous life: a foreign copy that waits for an
 //! owner, or an expired entry that the other owners have removed.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Consistency, Tuning};
-use tokio::time::sleep;
-
 use super::{call, check_removal, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, REMOVAL_BOUND, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::{all_settled, draw_cluster_tuned, pass, require, start};
-use crate::scenario::evidence::COLLECTED_TOMBSTONE;
-use crate::scenario::{Figures, Scenario, Script};
-use crate::workload::Reply;
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "previous-life",
@@ -24,7 +10,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 4,
     evidence: &[COLLECTED_TOMBSTONE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();

@@ -1,24 +1,8 @@
 //! Deletes, changes of expiry and flushes race with writes that their node has not received. Whatever the commands
 //! reply, the cluster must end as one server would, which executes them in the order of their times.
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use rand::Rng;
-use rand::seq::SliceRandom;
-use rumour::{Cache, Consistency, Tuning};
-use tokio::time::{Instant, sleep};
-
 use super::{call, check_removal, end};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::{all_settled, pass, require};
-use crate::scenario::{Figures, Scenario, Script};
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "unseen-writes",
@@ -26,7 +10,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 /// The time between two commands that race. Every link takes longer.

@@ -1,15 +1,8 @@
 //! A sweep of spent shares may need agreed watermarks. While it waits, nodes must exchange them in every sync session,
 //! even without tombstones.
 
-use std::time::Duration;
-
-use rumour::{Consistency, Tuning};
-
 use super::{call, end};
-use crate::cluster::{Cluster, Writers};
-use crate::runner::World;
-use crate::scenario::common::{pass, require, start_settled};
-use crate::scenario::{Figures, Scenario, Script};
+use crate::harness::prelude::*;
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     name: "waiting-sweep",
@@ -17,7 +10,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: NODES,
     nodes_min: NODES,
     evidence: &[],
-    script: |world, _| -> Script { Box::pin(script(world)) },
+    script: |world, _| Box::pin(script(world)),
 };
 
 const NODES: usize = 2;

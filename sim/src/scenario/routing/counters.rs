@@ -1,21 +1,11 @@
 //! Checks that routed increments take effect once if they are answered, and at most once otherwise.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-
-use futures_util::future::{join, join_all};
-use rand::Rng;
 use rumour::internals::FaultPoint;
-use tokio::time::sleep;
 
 use super::faults::{Disruption, await_one_primary};
 use super::interleavings::links_from_primary;
 use super::{CONVERGENCE_BOUND, SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::cluster::{Cluster, node_name};
-use crate::net::LinkFaults;
-use crate::scenario::common::{all_settled, eventually, require, start};
-use crate::workload::routed::{Client, call_once, read_everywhere};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 /// Increments the total and the attempt's own field, and returns the total.
 const SCRIPT: &str = "redis.call('HINCRBY', KEYS[2], ARGV[1], 1) return redis.call('INCR', KEYS[1])";

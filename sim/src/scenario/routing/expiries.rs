@@ -1,20 +1,11 @@
 //! Lets keys expire in every way, and checks what a subscriber of `expired` events at each node receives.
 
-use std::cell::RefCell;
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep, sleep_until};
-
 use super::faults::{await_one_primary, primary_of};
 use super::interleavings::links_from_primary;
 use super::messages::{Received, receive_during};
 use super::turns::restart;
 use super::{LAGGING, SECOND, key_named, with_links};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::scenario::common::require;
-use crate::workload::routed::{Client, call_once};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const CHANNEL: &str = "__keyevent@0__:expired";
 /// The time after an expiry in which any node has reported it.

@@ -1,22 +1,9 @@
 //! Strikes the primary with a fault while clients at all nodes repeat an operation.
 
-use std::cell::{Cell, RefCell};
-use std::time::Duration;
-
-use futures_util::future::{join, join_all};
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
 use rumour::placement::slot_of;
-use serde::Serialize;
-use tokio::time::{Instant, sleep};
 
 use super::{CONVERGENCE_BOUND, SECOND, SHUFFLING, key_named, with_links};
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::net::LinkFaults;
-use crate::scenario::common::{all_settled, cut_for_a_while, draw_links, eventually, pass, require, start};
-use crate::workload::Failed;
-use crate::workload::routed::{Client, REPLY_BOUND};
+use crate::harness::prelude::*;
 
 /// Maximum time without a successful operation after the primary has crashed.
 const FAILOVER_BOUND: Duration = Duration::from_secs(10);

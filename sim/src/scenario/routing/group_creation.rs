@@ -1,18 +1,10 @@
 //! Creates a new consumer group every few seconds from all nodes, as workers do when they start. Both sides of a
 //! partition then create the same group, at different IDs, and every second time also its stream.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-
-use tokio::time::Instant;
-
 use super::faults::Disruption;
 use super::groups::{pending_ids, text};
 use super::key_named;
-use crate::cluster::Cluster;
-use crate::scenario::common::require;
-use crate::workload::Failed;
-use crate::workload::routed::Client;
+use crate::harness::prelude::*;
 
 const ROUND_S: u64 = 3;
 

@@ -1,23 +1,9 @@
 //! Consumes a stream with a group at all nodes, and compares the group's final state with what the consumers saw.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use futures_util::future::{join, join_all};
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::Tuning;
-use tokio::time::{Instant, sleep};
-
 use super::faults::{Disruption, repeat_during};
 use super::group_creation::Creators;
 use super::{CONVERGENCE_BOUND, key_named};
-use crate::cluster::Cluster;
-use crate::runner::World;
-use crate::scenario::common::require;
-use crate::workload::routed::{Client, call_once};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const GROUP: &str = "workers";
 /// How long consumers sleep before entries arrive.

@@ -1,13 +1,8 @@
 //! Adds to one HyperLogLog at all nodes without routing, and checks that every addition counts.
 
-use std::cell::{Cell, RefCell};
-
 use super::faults::{Disruption, repeat_during};
 use super::key_named;
-use crate::cluster::Cluster;
-use crate::scenario::common::require;
-use crate::workload::Failed;
-use crate::workload::routed::{Client, call_once, read_everywhere};
+use crate::harness::prelude::*;
 
 pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     // An unrouted write may be lost in a crash.

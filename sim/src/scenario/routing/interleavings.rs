@@ -1,15 +1,8 @@
 //! Mixes routed and local commands in a healthy cluster, on links whose writes a reply could overtake.
 
-use futures_util::future::join_all;
-use tokio::time::sleep;
-
 use super::faults::primary_of;
 use super::{LAGGING, SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::common::require;
-use crate::workload::routed::{Client, call_once, read_everywhere};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const TRANSACTIONS_PER_NODE: usize = 3;
 /// Maximum attempts of one transaction. Each abort requires a commit of another client.

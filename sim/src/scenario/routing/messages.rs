@@ -1,22 +1,13 @@
 //! Publishes numbered messages through all nodes, and checks what a subscriber at each node receives.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::pin::pin;
-use std::time::Duration;
 
-use futures_util::future::{Either, FutureExt, join, select, try_join_all};
-use rand::Rng;
-use tokio::time::{Instant, sleep};
+use futures_util::future::{Either, FutureExt, select};
 
 use super::faults::{Disruption, await_one_primary, primary_of, repeat_during};
 use super::interleavings::links_from_primary;
 use super::{SECOND, SHUFFLING, SLOW, key_named, with_links};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut, node_name};
-use crate::scenario::common::{all_settled, require, start};
-use crate::workload::routed::{Client, REPLY_BOUND, call_once};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const STORE_AND_PUBLISH: &str =
     "redis.call('SET', KEYS[1], 'result') redis.call('PUBLISH', ARGV[1], ARGV[2])";

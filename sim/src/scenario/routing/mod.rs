@@ -18,21 +18,8 @@ mod registers;
 mod scripts;
 mod turns;
 
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::Tuning;
-
 use self::faults::Disruption;
-use super::common::{all_settled, skew_clocks};
-use super::{Figures, Scenario};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::workload::Failed;
+use crate::harness::prelude::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 const CONVERGENCE_BOUND: Duration = Duration::from_secs(90);
@@ -198,6 +185,6 @@ async fn with_links<T>(
     let result = work.await;
     links.iter().for_each(|(from, to)| cluster.slow_down(*from, *to, None));
     // Later datagrams queue behind the slow ones.
-    tokio::time::sleep(Duration::from_millis(faults.latency_ms)).await;
+    sleep(Duration::from_millis(faults.latency_ms)).await;
     result
 }

@@ -1,21 +1,8 @@
 //! Uses a list as a queue of unique elements, and explains every loss and duplicate by the fault.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use futures_util::future::{join, join_all};
-use rand::Rng;
-use rand::rngs::SmallRng;
-use tokio::time::{Instant, sleep, sleep_until};
-
 use super::faults::{Disruption, repeat_during};
 use super::{SECOND, key_named};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::common::require;
-use crate::workload::routed::{Client, call_once};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 /// How long waiters sleep before elements arrive.
 const WAITERS_HEAD_START: Duration = Duration::from_millis(200);

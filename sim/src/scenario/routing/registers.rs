@@ -1,17 +1,9 @@
 //! Checks that routed reads, writes and conditional writes are linearizable while there is one primary.
 
-use std::cell::{Cell, RefCell};
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-
 use super::faults::Disruption;
 use super::key_named;
 use crate::check::linearizable::{Histories, Step};
-use crate::cluster::Cluster;
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 const KEYS: usize = 2;
 

@@ -1,15 +1,9 @@
 //! Checks that scripts are atomic, run at most once, and are found through every node.
 
-use std::cell::Cell;
-
 use super::counters::{Counters, Via};
 use super::faults::{Disruption, repeat_during};
 use super::key_named;
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::common::require;
-use crate::workload::routed::{Client, call_once};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 /// Moves a random amount between two accounts, and returns it.
 const TRANSFER: &str = "local amount = math.random(1, 1000) \

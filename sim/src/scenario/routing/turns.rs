@@ -1,18 +1,8 @@
 //! Blocks clients at every node, and checks who is served, and when.
 
-use std::cell::Cell;
-use std::time::Duration;
-
-use futures_util::future::{join, join3, try_join_all};
-use tokio::time::{Instant, sleep};
-
 use super::faults::{await_one_primary, primary_of};
 use super::{SECOND, key_named};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::common::{all_settled, require, start};
-use crate::workload::routed::{Client, call_once};
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 /// The time in which a blocked client gets its place.
 const HEAD_START: Duration = Duration::from_millis(400);

@@ -1,19 +1,12 @@
 //! The writer's client, and a journal of its writes that shows what another node lacks.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
-use std::time::Duration;
 
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::internals::Engine;
-use tokio::time::{Instant, interval};
+use tokio::time::interval;
 
 use super::plan::{LinkPlan, WRITER};
 use super::{BACKGROUND_BYTES_PER_S, engine};
-use crate::check::{Broken, Checked};
-use crate::cluster::Cluster;
-use crate::workload::routed::Client;
+use crate::harness::prelude::*;
 
 /// A small key that is written only once.
 pub(super) const QUIET_KEY: &str = "quiet";

@@ -6,20 +6,12 @@ mod plan;
 
 use std::convert::Infallible;
 use std::num::NonZeroU64;
-use std::time::Duration;
 
 use futures_util::FutureExt;
-use rumour::internals::Engine;
-use rumour::{CacheError, Consistency, MemberState};
+use rumour::MemberState;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
-use super::common::{all_settled, crash_for, eventually, require, start, start_each};
-use super::evidence::WRITE;
-use super::{Figures, Scenario, Script};
-use crate::check::{Broken, Checked};
-use crate::cluster::{Cluster, Cut};
-use crate::runner::World;
+use crate::harness::prelude::*;
 use load::{EDITS_PER_S, Load, QUIET_KEY};
 use plan::{LinkPlan, Situation, WRITER};
 
@@ -29,7 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[WRITE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const SECOND: Duration = Duration::from_secs(1);

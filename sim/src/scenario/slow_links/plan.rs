@@ -1,14 +1,8 @@
 //! The cluster, links, load and situation that a seed draws.
 
-use std::num::{NonZeroU16, NonZeroU64};
+use std::num::NonZeroU64;
 
-use rand::Rng;
-use rumour::Tuning;
-use serde::Serialize;
-
-use crate::cluster::{Cluster, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 
 /// The node that takes all writes. It is alone in its zone, so it owns every key, and all its links are slow.
 pub(super) const WRITER: usize = 0;

@@ -1,17 +1,8 @@
 //! The faults between a healthy cluster's snapshot and the crash of all nodes.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use tokio::time::{Instant, sleep, timeout};
-
 use super::{KEPT, KEYS, Run, START_BOUND};
-use crate::cluster::Cut;
 use crate::disk::WriteFault;
-use crate::scenario::common::{all_count, eventually, start};
+use crate::harness::prelude::*;
 
 /// Consecutive seeds take these in turn.
 pub(super) const ENDINGS: [&str; 9] = [

@@ -3,24 +3,13 @@
 
 mod endings;
 
-use std::num::{NonZeroU16, NonZeroUsize};
-use std::sync::Arc;
-use std::time::Duration;
+use std::num::NonZeroUsize;
 
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::CacheError;
 use rumour::snapshot::SnapshotSettings;
-use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, draw_cluster, eventually, skew_clocks, start, start_settled};
 use super::key_model::KeyModel;
-use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut, PARENT_PREFIX};
-use crate::disk::SimDisk;
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::cluster::PARENT_PREFIX;
+use crate::harness::prelude::*;
 use endings::ENDINGS;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -29,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 3,
     evidence: &[Evidence::new("a start from a snapshot", |report| report.figures.reads > 0)],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 const KEPT: NonZeroUsize = NonZeroUsize::new(2).unwrap();

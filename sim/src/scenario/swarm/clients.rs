@@ -1,22 +1,14 @@
 //! The clients of a swarm run, and their checks of the healed cluster.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::IndexedRandom;
 use rumour::values::Kind;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::plan::{Crowding, SwarmPlan};
 use super::setup::Setup;
-use crate::cluster::Cluster;
 use crate::features::Feature;
-use crate::scenario::common::{draw_settings, eventually};
+use crate::harness::prelude::*;
 use crate::workload::{
-    LockClients, Pressure, QuorumClients, RowUser, TagClients, Workload, WorkloadSettings,
-    library_disagreement, start_function_client, start_interface_clients, start_reusers,
-    start_routed_reusers,
+    LockClients, Pressure, RowUser, TagClients, library_disagreement, start_function_client,
+    start_interface_clients, start_reusers, start_routed_reusers,
 };
 
 /// Low, so that a short run has several invalidations.

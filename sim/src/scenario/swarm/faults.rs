@@ -1,22 +1,11 @@
 //! The faults of a swarm run: injecting them, undoing them, and counting which of them overlapped.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use rand::Rng;
 use rand::distr::Distribution;
 use rand::distr::weighted::WeightedIndex;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::internals::Engine;
-use serde::Serialize;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use super::SwarmPlan;
-use crate::cluster::{Cluster, Cut};
-use crate::net::LinkFaults;
-use crate::scenario::common::{CLOCK_MS_MAX, SLOW_LINK_FORGOTTEN, pass, slots_move, start};
+use crate::harness::prelude::*;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]

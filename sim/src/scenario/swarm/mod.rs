@@ -9,21 +9,10 @@ mod plan;
 mod probes;
 mod setup;
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
-use tokio::time::sleep;
-
-use super::common::{CLOCK_MS_MAX, all_count, draw_links, heal, measure, pass, start, start_each};
-use super::evidence::{FORCED_TOMBSTONE, WRITE};
-use super::{EXERCISED, FEATURES, Figures, MET, Scenario, Script, eviction, slow_links};
-use crate::check::Broken;
-use crate::cluster::{Cluster, Cut, SEEDS};
+use super::{EXERCISED, FEATURES, MET, eviction, slow_links};
+use crate::cluster::SEEDS;
 use crate::features::Feature;
-use crate::net::LinkFaults;
-use crate::runner::World;
+use crate::harness::prelude::*;
 use crate::workload::{LockClients, LockTally, Pressure, hot_keys};
 use clients::Clients;
 use faults::Faults;
@@ -37,7 +26,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 3,
     evidence: &[WRITE, FORCED_TOMBSTONE],
-    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+    script: |world, nodes| Box::pin(script(world, nodes)),
 };
 
 pub(super) const PROBES: Scenario = Scenario {
@@ -45,7 +34,7 @@ pub(super) const PROBES: Scenario = Scenario {
     summary: "every probe of `swarm` that suits the seed's healthy cluster: single operations and faults take bounded time and work",
     nodes_default: 5,
     evidence: &[],
-    script: |world, _| -> Script {
+    script: |world, _| {
         Box::pin(async move {
             probes::run(&world, Selection::All).await;
             Figures::default()

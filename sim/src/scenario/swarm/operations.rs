@@ -1,21 +1,12 @@
 //! Planned operations on a healthy cluster. Each step must succeed, and the ledger then excuses no loss.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
-use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
 use rumour::NodeError;
-use tokio::time::timeout;
 
 use crate::check::{Shown, is_sourced, show, shown_of};
-use crate::cluster::{Cluster, node_name};
 use crate::features::Feature;
-use crate::scenario::common::{all_count, eventually, pass, require, start, start_each};
+use crate::harness::prelude::*;
 
 /// Maximum time until the nodes of a healthy cluster are ready after a start.
 const READY_BOUND: Duration = Duration::from_secs(90);

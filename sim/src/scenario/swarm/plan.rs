@@ -1,18 +1,11 @@
 //! The parameters that a seed draws for the faults of a swarm run.
 
-use std::collections::BTreeMap;
-use std::num::NonZeroU16;
-use std::time::Duration;
-
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rand::{Rng, RngCore};
-use serde::Serialize;
+use rand::RngCore;
 
 use super::faults::FaultKind;
-use crate::cluster::{ACCEPT_LOSS_AFTER, SEEDS};
+use crate::cluster::SEEDS;
 use crate::features::{Feature, Features};
-use crate::runner::World;
+use crate::harness::prelude::*;
 use crate::workload::{QUORUM_KEYS, QuorumSettings};
 
 /// The randomly drawn parameters of one run.

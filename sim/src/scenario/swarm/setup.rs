@@ -1,21 +1,13 @@
 //! Creates the cluster of a swarm run, with the planned features turned on.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
 use rumour::disk::DiskSettings;
 use rumour::snapshot::SnapshotSettings;
-use rumour::{EvictionPolicy, MemoryLimit, NamespaceSettings, NodeBuilder, Partition, Route, Tuning};
+use rumour::{NamespaceSettings, NodeBuilder, Partition, Route};
 
 use super::plan::{Crowding, SwarmPlan, skip_draw};
-use crate::cluster::{Cluster, ROW_PREFIX, Writers};
-use crate::disk::SimDisk;
+use crate::cluster::ROW_PREFIX;
 use crate::features::{Feature, Features};
-use crate::runner::World;
-use crate::scenario::common::draw_tuning;
+use crate::harness::prelude::*;
 use crate::scenario::eviction;
 use crate::table::Table;
 

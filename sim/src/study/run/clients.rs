@@ -15,10 +15,10 @@ use super::faults::exponential;
 use super::fleet::Port;
 use super::request::{self, Action};
 use super::{Run, loads, locks, queues};
+use crate::harness::Reply;
 use crate::study::plan::{KeyId, ValueKind, Workload};
 use crate::study::tally::{Counted, Sample};
 use crate::study::timeline::{EventKind, Process, Value};
-use crate::workload::Reply;
 
 /// The number of values that are loaded at once, and the pause after them.
 const PRELOAD_STEP: (usize, Duration) = (50, Duration::from_millis(5));

@@ -9,8 +9,8 @@ use super::Run;
 use super::clients::Request;
 use super::request::{self, Action};
 use crate::check::locks::{Grant, Validity};
+use crate::harness::Reply;
 use crate::study::tally::{Counted, Sample};
-use crate::workload::Reply;
 
 /// Tries to take the request's lock. Finding it taken is a success too.
 pub(super) async fn take(run: &Run, request: &mut Request, began_ms: u64) -> Result<Sample, String> {

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Run;
 use super::clients::Request;
 use super::request;
+use crate::harness::Reply;
 use crate::study::plan::{KeyId, ValueKind};
 use crate::study::tally::{Counted, Sample};
-use crate::workload::Reply;
 
 /// How long a pop blocks.
 const BLOCK_TIME: Duration = Duration::from_secs(1);

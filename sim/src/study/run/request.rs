@@ -8,9 +8,9 @@ use rumour_crdt::Entry;
 
 use super::fleet::Port;
 use crate::check::shown_of;
+use crate::harness::{Reply, encode_command, parse_reply};
 use crate::net::FixedTime;
 use crate::study::plan::{ValueKind, Workload};
-use crate::workload::{Reply, encode_command, parse_reply};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {

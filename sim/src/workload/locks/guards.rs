@@ -1,18 +1,12 @@
 //! A client that takes locks through the Rust API.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
+use rumour::LockError;
 use rumour::locks::{Guard, LockRequest};
-use rumour::{Cache, LockError};
-use tokio::time::{Instant, sleep, timeout};
 
 use super::Context;
 use crate::check::locks::Grant;
 use crate::cluster::LEASE_LIMIT;
+use crate::harness::prelude::*;
 
 /// The prefix of the locks that no owner re-enters.
 pub(super) const PLAIN_PREFIX: &str = "plain-";

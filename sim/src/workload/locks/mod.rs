@@ -3,22 +3,13 @@
 mod guards;
 mod strong_keys;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
-
-use parking_lot::Mutex;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::{Cache, LockError};
-use serde::Serialize;
+use rumour::LockError;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
 
 use crate::check::linearizable::Histories;
 use crate::check::locks::{Broken, LockModel, check_order};
-use crate::cluster::{Cluster, LEASE_LIMIT, node_name};
+use crate::cluster::LEASE_LIMIT;
+use crate::harness::prelude::*;
 use guards::{Locker, PLAIN_PREFIX};
 use strong_keys::{Appended, StrongKeyUser};
 

@@ -1,20 +1,13 @@
 //! A client that uses strong keys through a Redis connection, and as registers.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
+use rumour::LockError;
 use rumour::internals::{LocalConnection, LocalServer};
-use rumour::{Cache, LockError};
-use tokio::time::{Instant, sleep};
 
 use super::Context;
 use crate::check::linearizable::Step;
 use crate::check::locks::{Grant, Validity};
 use crate::cluster::{CLOCK_RATE_ERROR, LEASE_LIMIT, STRONG_PREFIX};
+use crate::harness::prelude::*;
 
 /// The number of operations after which the clients change keys, which bounds the search for a linearization.
 const OPERATIONS_PER_KEY: u64 = 120;
@@ -254,7 +247,7 @@ impl StrongKeyUser {
         let fence = self.send(&format!("RUMOUR.FENCE {key} {owner}")).await;
         grant(fence.ok().and_then(|reply| reply.trim_end().strip_prefix(':')?.parse().ok()));
         if rng.random_ratio(1, 4) {
-            tokio::time::sleep_until(*end).await;
+            sleep_until(*end).await;
         }
         drop(end);
         self.send(&format!("DELEX {key} IFEQ {owner}")).await.map(drop)

@@ -1,18 +1,11 @@
 //! Kills the primary while its members have different parts of its log.
 
 use std::num::NonZeroU64;
-use std::time::Duration;
-
-use tokio::time::sleep;
 
 use super::episode::{Episode, Moment};
 use super::history::Op;
 use super::{NOTICE_BOUND, PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage, THIRD};
-use crate::cluster::Cut;
-use crate::net::LinkFaults;
-use crate::scenario::common::{require, start};
-use crate::workload::Failed;
-use crate::workload::routed::Client;
+use crate::harness::prelude::*;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     if !stage.needs_majority {

@@ -1,27 +1,14 @@
 //! One fault from beginning to end: clients work at all nodes, a script injects the fault, and the cluster recovers.
 
-use std::cell::{Cell, RefCell};
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-use futures_util::future::{join_all, join3};
 use futures_util::stream::{self, StreamExt};
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rumour::Consistency;
-use rumour::internals::Engine;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Call, Caller, Op};
 use super::rules::{Events, Review};
 use super::{NOTICE_BOUND, PRIMARY, Stage};
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::common::{all_settled, pass, require, start};
+use crate::harness::prelude::*;
 use crate::scenario::routing::faults::await_one_primary;
 use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
-use crate::workload::Failed;
-use crate::workload::routed::{Client, REPLY_BOUND, call_once};
 
 const CLIENTS_PER_NODE: usize = 2;
 /// The elements that the queue starts with, so that pops and moves change it.

@@ -1,13 +1,9 @@
 //! Flushes a database at a primary whose links have just been cut, while its lease lasts and its logs are empty.
 
 use super::{PRIMARY, Stage};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, Cut};
-use crate::scenario::common::{all_settled, pass, require};
+use crate::harness::prelude::*;
 use crate::scenario::routing::faults::await_one_primary;
 use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
-use crate::workload::Failed;
-use crate::workload::routed::{Client, call_once};
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     let (cluster, nodes) = (&stage.cluster, stage.cluster.running());

@@ -1,17 +1,7 @@
 //! The operations of the clients, and the record of their outcomes.
 
-use std::cell::{Cell, RefCell};
-use std::time::Duration;
-
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use tokio::time::{Instant, timeout};
-
-use crate::check::SEQUENTIAL_MARK;
 use crate::check::linearizable::{Histories, Step};
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 /// Maximum time for an outcome, including the longest pause of a node.
 const OUTCOME_BOUND: Duration = Duration::from_secs(45);

@@ -1,13 +1,9 @@
 //! Breaks one link, and then kills the primary or the node that relays around the link.
 
-use futures_util::future::join;
-
 use super::episode::Episode;
 use super::{PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage, THIRD};
-use crate::cluster::Cut;
-use crate::scenario::common::start;
+use crate::harness::prelude::*;
 use crate::scenario::routing::SECOND;
-use crate::workload::Failed;
 
 /// What happens once the nodes have adapted to the broken link.
 #[derive(Debug, Clone, Copy)]

@@ -12,21 +12,11 @@ mod partitions;
 mod pauses;
 mod rules;
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::{Partition, Route, Tuning};
-use tokio::time::sleep;
+use rumour::{Partition, Route};
 
 use super::{ROUTING, SECOND, draw_conditions, finish};
-use crate::check::{Broken, SEQUENTIAL_MARK};
-use crate::cluster::{CLOCK_RATE_ERROR, Cluster, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::{all_settled, start_each};
-use crate::scenario::{Figures, Scenario};
-use crate::workload::Failed;
-use crate::workload::routed::call_once;
+use crate::cluster::CLOCK_RATE_ERROR;
+use crate::harness::prelude::*;
 
 /// The primary of a healthy cluster, and the node that follows it in the order of candidates.
 const PRIMARY: usize = 0;

@@ -1,13 +1,9 @@
 //! Partitions the cluster, also while a member restarts or the configuration changes.
 
-use futures_util::future::join;
-
 use super::episode::Episode;
 use super::{PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage};
-use crate::cluster::Cut;
-use crate::scenario::common::{start, start_each};
+use crate::harness::prelude::*;
 use crate::scenario::routing::CONVERGENCE_BOUND;
-use crate::workload::Failed;
 
 /// Enough nodes that a majority of the new members need not overlap a majority of the old ones.
 pub(super) const NEWCOMERS: usize = 2;

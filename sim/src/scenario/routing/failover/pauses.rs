@@ -1,10 +1,8 @@
 //! Pauses the primary at each moment of a write, and pauses its successor.
 
-use futures_util::future::join;
-
 use super::episode::{Episode, Moment};
 use super::{NOTICE_BOUND, PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage, THIRD};
-use crate::workload::Failed;
+use crate::harness::prelude::*;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     for moment in [Moment::Sent, Moment::Executed, Moment::Replicated] {

@@ -1,14 +1,8 @@
 //! The promises of routing, as rules for the history and the final state of an episode.
 
-use std::collections::BTreeMap;
-
-use tokio::time::Instant;
-
 use super::PRIMARY;
 use super::history::{Call, Caller, Op, number_in};
-use crate::cluster::Cluster;
-use crate::workload::routed::Client;
-use crate::workload::{Failed, Reply};
+use crate::harness::prelude::*;
 
 /// The size up to which a reply must survive its primary.
 const RECEIPT_BYTES: usize = 64 * 1024;

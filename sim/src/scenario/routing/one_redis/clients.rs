@@ -1,22 +1,14 @@
 //! Redis clients that time out, close their connection and continue at another node.
 
-use std::cell::{Cell, RefCell};
-use std::time::Duration;
-
-use futures_util::future::{LocalBoxFuture, join_all};
-use rand::Rng;
-use rand::rngs::SmallRng;
+use futures_util::future::LocalBoxFuture;
 use rumour::internals::{LocalConnection, LocalServer};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::timeout_at;
 
 use super::history::{DeadlineHistory, Key, Outcome, Time};
 use super::model::{Kind, Op, numbers_in};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
+use crate::harness::prelude::*;
 use crate::process::SimProcess;
-use crate::workload::routed::REPLY_BOUND;
-use crate::workload::{Failed, parse_reply};
 
 const KEYS_PER_KIND: usize = 4;
 /// Clients stop writing a key with this many writes in doubt, because the check tries all their orders.

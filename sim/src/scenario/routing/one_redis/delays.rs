@@ -1,15 +1,8 @@
 //! Slows down the links of one node or of all, and checks how quickly writes are answered.
 
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use tokio::time::sleep;
-
 use super::Stage;
 use super::episode::{Episode, POLL, SERVICE_BOUND};
-use crate::cluster::node_name;
-use crate::net::LinkFaults;
+use crate::harness::prelude::*;
 use crate::scenario::routing::SECOND;
 
 /// The longest round trip between all nodes at which the cluster must answer.

@@ -1,25 +1,12 @@
 //! One fault from beginning to end: clients work, a script injects the fault, and the cluster recovers.
 
-use std::cell::{Cell, RefCell};
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-use futures_util::future::{join, join_all, join3};
 use futures_util::stream::{self, StreamExt};
-use rand::Rng;
-use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
 
 use super::Stage;
 use super::clients::{Abandoned, Clients};
-use crate::check::SEQUENTIAL_MARK;
-use crate::cluster::{Cluster, node_name};
-use crate::net::LinkFaults;
-use crate::scenario::common::{all_settled, pass, require, start};
+use crate::harness::prelude::*;
 use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
-use crate::workload::Failed;
-use crate::workload::routed::call_once;
 
 /// Maximum time until a well connected majority answers.
 pub(super) const SERVICE_BOUND: Duration = Duration::from_secs(10);

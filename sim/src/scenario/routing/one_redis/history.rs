@@ -3,14 +3,11 @@
 //! A write without a reply is in doubt: it may take effect once at any later time, or never. A script that knows more
 //! gives the write a deadline.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::fmt;
 
 use super::model::{Kind, Op};
-use crate::check::Broken;
 use crate::check::linearizable::{Operation, has_valid_order};
-use crate::cluster::node_name;
+use crate::harness::prelude::*;
 
 pub(super) const LINEARIZABLE: &str = "routed commands are linearizable";
 pub(super) const NO_LATE_EFFECT: &str = "an unanswered write takes no effect after its deadline";

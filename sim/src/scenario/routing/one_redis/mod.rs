@@ -12,15 +12,11 @@ mod overlaps;
 #[cfg(test)]
 mod tests;
 
-use rand::Rng;
-use rumour::{Partition, Route, Tuning};
+use rumour::{Partition, Route};
 
 use super::{ROUTING, draw_conditions, finish};
-use crate::cluster::{CLOCK_RATE_ERROR, Cluster, Writers};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::start_settled;
-use crate::scenario::{Figures, Scenario};
+use crate::cluster::CLOCK_RATE_ERROR;
+use crate::harness::prelude::*;
 
 /// The drift that nodes allow for while links are too slow for reading each other's clocks. A node with more drift
 /// soon finds its clock faulty, and gives up the primary's role.

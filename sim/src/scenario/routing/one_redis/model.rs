@@ -2,10 +2,7 @@
 //!
 //! Values and replies are lists of numbers. A missing key and a null reply are empty, and `OK` is 1.
 
-use rand::Rng;
-use rand::rngs::SmallRng;
-
-use crate::workload::{Failed, Reply, encode_command};
+use crate::harness::prelude::*;
 
 const SELL: &str = "if tonumber(redis.call('GET', KEYS[1]) or '0') < 1 then return -1 end return redis.call('DECR', KEYS[1])";
 

@@ -1,12 +1,9 @@
 //! Pauses and partitions, and the deadlines that they set for unanswered writes.
 
-use futures_util::future::{join, join3};
-use tokio::time::sleep;
-
 use super::Stage;
 use super::episode::{Episode, POLL, SERVICE_BOUND};
 use super::history::Time;
-use crate::cluster::Cut;
+use crate::harness::prelude::*;
 use crate::scenario::routing::SECOND;
 
 pub(super) async fn check_pauses(stage: &Stage) {

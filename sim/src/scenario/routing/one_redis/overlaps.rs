@@ -1,14 +1,10 @@
 //! Moves of the primary, crash loops, and two faults at once.
 
-use futures_util::future::join;
-use tokio::time::{Instant, sleep};
-
 use super::Stage;
 use super::delays::{ROUND_TRIP_MS_MAX, slow_down};
 use super::episode::{Episode, POLL, SERVICE_BOUND};
 use super::outages::partition_primary;
-use crate::cluster::{Cluster, node_name};
-use crate::scenario::common::start;
+use crate::harness::prelude::*;
 use crate::scenario::routing::SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

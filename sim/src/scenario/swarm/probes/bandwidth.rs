@@ -1,15 +1,9 @@
 //! Probes of the bandwidth that replication needs for keys that are written again and again.
 
-use std::time::Duration;
-
-use tokio::time::sleep;
-
 use super::replication::{NOISE_BYTES_MAX, undrained};
 use super::stage::Stage;
-use crate::check::{Checked, SEQUENTIAL_MARK, require_in};
-use crate::cluster::Count;
-use crate::workload::request_bytes;
-use crate::workload::routed::Client;
+use crate::check::require_in;
+use crate::harness::prelude::*;
 
 /// The number of writes that are queued at once. It is below every outbox limit.
 const BURST: usize = 32;

@@ -1,14 +1,9 @@
 //! Probes of the removal of tombstones and invalidations.
 
-use std::time::Duration;
-
-use rand::Rng;
-use tokio::time::{Instant, sleep};
-
 use super::losses::DETECTION_BOUND;
 use super::stage::{REMOVES, Stage, Written, require_elapsed};
-use crate::check::{Checked, require};
-use crate::cluster::{ACCEPT_LOSS_AFTER, Cut, REMOVAL_BOUND, node_name};
+use crate::check::require;
+use crate::harness::prelude::*;
 
 /// Tombstones are kept at least until older messages can no longer be in flight.
 const REMOVAL_DELAY_MIN: Duration = Duration::from_secs(3);

@@ -1,13 +1,8 @@
 //! Probes of a cluster whose nodes are at their memory limit.
 
-use std::time::Duration;
-
-use rand::Rng;
-use tokio::time::sleep;
-
 use super::stage::{Stage, Written};
-use crate::check::{Broken, Checked, require_in};
-use crate::cluster::{Count, Cut, node_name};
+use crate::check::require_in;
+use crate::harness::prelude::*;
 
 const FILLER_BYTES: usize = 1_500;
 /// The number of filler values that are written at once.

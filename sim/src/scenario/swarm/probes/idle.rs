@@ -1,12 +1,8 @@
 //! Checks that a cluster without clients goes quiet.
 
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep};
-
 use super::stage::Stage;
-use crate::check::Checked;
-use crate::cluster::{Cluster, Count, QUIET, REMOVAL_BOUND};
+use crate::cluster::QUIET;
+use crate::harness::prelude::*;
 
 /// The number of sync intervals within which the watermark of a healed cluster passes its faults.
 const WATERMARK_SYNCS: u32 = 8;

@@ -1,14 +1,7 @@
 //! A probe of how fast invalidations spread and free memory, and of what they cost.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rumour::Consistency;
-use tokio::time::sleep;
-
 use super::stage::{Stage, Written};
-use crate::check::Checked;
-use crate::cluster::{Count, Cut};
+use crate::harness::prelude::*;
 use crate::workload::{Scope, Session};
 
 /// The time after which a node that cannot reach the origin of an invalidation receives it from another.

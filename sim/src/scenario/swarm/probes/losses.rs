@@ -1,15 +1,10 @@
 //! Probes of the failure of two nodes at once, which may be most of a slot's owners.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use rand::Rng;
 use rumour::placement::slot_of;
-use rumour::{CacheError, Consistency};
 
 use super::stage::{Stage, Written};
-use crate::check::{Checked, require, require_in};
-use crate::cluster::{Cut, node_name};
+use crate::check::{require, require_in};
+use crate::harness::prelude::*;
 
 /// The time in which the members agree on the few configurations that follow a failure.
 const RECOVERY_BOUND: Duration = Duration::from_secs(10);

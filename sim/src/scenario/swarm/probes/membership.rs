@@ -1,16 +1,13 @@
 //! Probes of one change of the members at a time: it happens when it is due, once, and moves only the data that
 //! has to move.
 
-use std::time::Duration;
-
-use rand::Rng;
 use rumour::status::{BlockReason, Blocker};
-use rumour::{CacheError, Consistency, Event, MemberState, NodeId};
-use tokio::time::{Instant, sleep};
+use rumour::{Event, MemberState, NodeId};
 
 use super::stage::{Stage, Written, failed, require_elapsed};
-use crate::check::{Checked, require, require_in};
-use crate::cluster::{Count, Cut, Meter, node_name};
+use crate::check::{require, require_in};
+use crate::cluster::Meter;
+use crate::harness::prelude::*;
 
 /// The time in which a started node copies a small store and serves.
 const SERVING_BOUND: Duration = Duration::from_secs(4);

@@ -16,11 +16,7 @@ mod replication;
 mod sequential;
 mod stage;
 
-use rand::Rng;
-use rand::seq::SliceRandom;
-
-use crate::check::{Broken, Checked};
-use crate::runner::World;
+use crate::harness::prelude::*;
 pub(super) use idle::check_quiet;
 use stage::Stage;
 

@@ -1,15 +1,8 @@
 //! Checks on a single node that each eviction policy chooses the victims that it promises.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::sleep;
-
-use crate::check::{Checked, require, require_in};
-use crate::cluster::{Cluster, TAGGED_PREFIX, Writers};
-use crate::runner::World;
+use crate::check::{require, require_in};
+use crate::cluster::TAGGED_PREFIX;
+use crate::harness::prelude::*;
 
 const LIMIT_BYTES: u64 = 400_000;
 const VALUE_BYTES: usize = 900;

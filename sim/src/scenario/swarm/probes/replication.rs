@@ -1,17 +1,10 @@
 //! Probes of the three ways in which a write reaches its owners: replication, read repair and anti-entropy.
 
-use std::time::Duration;
-
-use rand::Rng;
-use rand::seq::IndexedRandom;
-use rumour::internals::SetOptions;
 use rumour::placement::SLOTS;
-use rumour::{CacheError, Consistency};
-use tokio::time::{Instant, sleep};
 
 use super::stage::{Stage, Written, require_elapsed};
-use crate::check::{Checked, require, require_in};
-use crate::cluster::{Count, Cut, node_name};
+use crate::check::{require, require_in};
+use crate::harness::prelude::*;
 use crate::workload::Session;
 
 /// The bytes that a replicated entry may take on the wire besides its value.

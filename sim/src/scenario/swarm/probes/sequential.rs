@@ -1,22 +1,12 @@
 //! One client at a time uses random nodes, levels and interfaces. The cluster must answer exactly like a map in
 //! one process, within a few round trips.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures_util::future::try_join_all;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rumour::Consistency;
-use tokio::time::{Instant, sleep};
 
 use super::stage::{Stage, require_elapsed};
-use crate::check::{Checked, SEQUENTIAL_MARK, require};
-use crate::cluster::{Count, REMOVAL_BOUND};
-use crate::workload::{Failed, Order, Reuser, Scope, Session};
+use crate::check::require;
+use crate::harness::prelude::*;
+use crate::workload::{Order, Reuser, Scope, Session};
 
 const OPERATIONS: usize = 150;
 /// The number of keys of each type, of tags, and of the members of a set.

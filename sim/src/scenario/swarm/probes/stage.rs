@@ -1,25 +1,12 @@
 //! The cluster on which probes run: faultless links with a known delay, and exact clocks.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::num::NonZeroU16;
-use std::ops::RangeInclusive;
-use std::time::Duration;
 
-use bytes::Bytes;
-use rand::Rng;
-use rand::rngs::SmallRng;
-use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::internals::{Engine, SetOptions};
-use rumour::{Cache, CacheError, Event, EvictionPolicy, MemoryLimit, Tuning};
-use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use rumour::Event;
 
-use crate::check::{Broken, Checked, require, require_in};
-use crate::cluster::{Cluster, Count, Meter, REMOVAL_BOUND, Writers, node_name};
-use crate::net::LinkFaults;
-use crate::runner::World;
-use crate::scenario::common::start;
-use crate::workload::Failed;
+use crate::check::{require, require_in};
+use crate::cluster::Meter;
+use crate::harness::prelude::*;
 
 pub(super) const REMOVES: &str = "a healthy cluster removes tombstones and invalidations";
 

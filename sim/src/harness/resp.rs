@@ -1,10 +1,8 @@
 //! A minimal RESP2 client on an in-memory connection. It shares no code with the node's side of the protocol.
 
 use bytes::{Buf, Bytes};
-use rumour::Consistency;
 use rumour::internals::{Engine, LocalConnection, LocalServer};
-
-use super::Failed;
+use rumour::{CacheError, Consistency};
 
 /// Parts of the errors with which a node refuses a command that may succeed later.
 const UNAVAILABLE: [&str; 6] =
@@ -25,12 +23,44 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
 }
 
+/// The failure of an operation.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failed {
+    /// Too few owners acknowledged a write, which may still take effect.
+    #[error("{0}")]
+    Unconfirmed(String),
+    /// The node is starting or stopping, distrusts its clock, reaches too few owners, or has too many pending
+    /// invalidations.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The node crashed or closed the connection before it replied. The command may have taken effect.
+    #[error("the connection closed")]
+    Closed,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<CacheError> for Failed {
+    fn from(error: CacheError) -> Self {
+        match error {
+            CacheError::Unconfirmed { .. } => Self::Unconfirmed(error.to_string()),
+            CacheError::NoQuorum { .. }
+            | CacheError::NotInvalidated { .. }
+            | CacheError::ClockFault { .. }
+            | CacheError::StampsAhead { .. }
+            | CacheError::Closed
+            | CacheError::Joining => Self::Unavailable(error.to_string()),
+            _ => Self::Other(error.to_string()),
+        }
+    }
+}
+
 impl Connection {
-    pub(super) fn connect(engine: &Engine, level: Consistency) -> Self {
+    pub(crate) fn connect(engine: &Engine, level: Consistency) -> Self {
         Self { connection: LocalServer::new(engine.clone()).connect(), level: Some(level) }
     }
 
-    pub(super) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
+    pub(crate) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
         if let Some(level) = self.level {
             let level = format!("{level:?}");
             self.exchange(&["RUMOUR.CONSISTENCY", "READ", &level, "WRITE", &level]).await?;
@@ -40,41 +70,41 @@ impl Connection {
     }
 
     /// Sends the commands at once, at the level that an earlier [`call`](Self::call) has selected.
-    pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
-        let requests = Vec::from_iter(commands.iter().copied().flat_map(encode));
+    pub(crate) async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
+        let requests = Vec::from_iter(commands.iter().copied().flat_map(encode_command));
         let mut replies = self.connection.exchange(&requests).await;
-        commands.iter().map(|_| parse(&mut replies)).collect()
+        commands.iter().map(|_| parse_reply(&mut replies)).collect()
     }
 
     /// Waits for pushed replies. Returns `None` once the node has closed the connection.
-    pub(super) async fn pushes(&mut self) -> Result<Option<Vec<Reply>>, Failed> {
+    pub(crate) async fn pushes(&mut self) -> Result<Option<Vec<Reply>>, Failed> {
         let Some(mut input) = self.connection.pushes().await else { return Ok(None) };
-        std::iter::from_fn(|| input.has_remaining().then(|| parse(&mut input)))
+        std::iter::from_fn(|| input.has_remaining().then(|| parse_reply(&mut input)))
             .collect::<Result<_, _>>()
             .map(Some)
     }
 
     /// Sends a command as a client that may disconnect. Returns `None` if the node noticed that before it replied.
-    pub(super) async fn call_until<F: Future<Output = ()>>(
+    pub(crate) async fn call_until<F: Future<Output = ()>>(
         mut self,
         command: &[&str],
         has_left: impl Fn() -> F,
     ) -> Result<Option<Reply>, Failed> {
-        let reply = self.connection.exchange_until(&encode(command), has_left).await;
-        reply.map(|mut reply| parse(&mut reply)).transpose()
+        let reply = self.connection.exchange_until(&encode_command(command), has_left).await;
+        reply.map(|mut reply| parse_reply(&mut reply)).transpose()
     }
 
     async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
-        parse(&mut self.connection.exchange(&encode(command)).await)
+        parse_reply(&mut self.connection.exchange(&encode_command(command)).await)
     }
 }
 
 /// Returns the size of the commands in the Redis protocol.
 pub(crate) fn request_bytes(commands: &[&[&str]]) -> usize {
-    commands.iter().map(|command| encode(command).len()).sum()
+    commands.iter().map(|command| encode_command(command).len()).sum()
 }
 
-pub(crate) fn encode(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
+pub(crate) fn encode_command(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut request = format!("*{}\r\n", command.len()).into_bytes();
     for word in command {
         let word = word.as_ref();
@@ -84,7 +114,7 @@ pub(crate) fn encode(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
 }
 
 /// Takes one reply from the front of `input`.
-pub(crate) fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
+pub(crate) fn parse_reply(input: &mut Bytes) -> Result<Reply, Failed> {
     if input.is_empty() {
         return Err(Failed::Closed);
     }
@@ -106,7 +136,9 @@ pub(crate) fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
             input.advance(2);
             Ok(Reply::Bulk(Some(value)))
         }
-        ("*", Ok(length)) => (0..length).map(|_| parse(input)).collect::<Result<_, _>>().map(Reply::Array),
+        ("*", Ok(length)) => {
+            (0..length).map(|_| parse_reply(input)).collect::<Result<_, _>>().map(Reply::Array)
+        }
         _ => Err(malformed()),
     }
 }
@@ -129,7 +161,7 @@ impl Reply {
         }
     }
 
-    pub(super) fn flag(self) -> Result<bool, Failed> {
+    pub(crate) fn flag(self) -> Result<bool, Failed> {
         self.number().map(|number| number != 0)
     }
 

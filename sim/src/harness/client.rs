@@ -6,8 +6,7 @@ use futures_util::future::join_all;
 use rumour::Consistency;
 use tokio::time::timeout;
 
-use super::Failed;
-use super::redis::{Connection, Reply};
+use super::resp::{Connection, Failed, Reply};
 use crate::cluster::{Cluster, node_name};
 use crate::process::SimProcess;
 

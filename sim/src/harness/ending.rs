@@ -1,0 +1,97 @@
+//! The end of a run: heals all faults, checks that the nodes converge, and stops them.
+
+use super::prelude::*;
+use crate::workload::Tally;
+
+/// Maximum time for a write to reach every node of a healthy cluster. It is far shorter than the sync
+/// interval.
+const REPLICATION_BOUND: Duration = Duration::from_secs(1);
+
+/// Maximum time until slots are held only by their owners, regardless of the sync interval. A member that was
+/// removed and returns must first stay up for half a minute.
+const MOVE_BOUND: Duration = Duration::from_secs(60);
+
+/// Runs the second phase. Stops the clients, heals all faults, and checks that the nodes converge on the
+/// expected state. Checks again after all TTLs have expired, and finally checks that no task outlives its
+/// node.
+///
+/// Clocks may have been ahead of the true time by `clock_error_max`. Writes from that period are in the other
+/// nodes' future for that long, and expire that much later.
+pub(crate) async fn heal_and_check(
+    cluster: &Cluster,
+    workload: Workload,
+    settings: WorkloadSettings,
+    clock_error_max: Duration,
+) -> Figures {
+    let healed = heal(cluster, workload, settings, clock_error_max).await;
+    end(cluster, healed).await
+}
+
+/// The result of [`heal`].
+pub(crate) struct Healed {
+    tally: Tally,
+    pub(crate) converged: Option<Duration>,
+}
+
+/// Runs the second phase, but leaves the nodes running.
+pub(crate) async fn heal(
+    cluster: &Cluster,
+    workload: Workload,
+    settings: WorkloadSettings,
+    clock_error_max: Duration,
+) -> Healed {
+    let round = cluster.tuning().sync_interval;
+    let tally = workload.stop().await;
+    cluster.inspect();
+    cluster.heal();
+    let healed = Instant::now();
+    let bound = (round * 3).max(MOVE_BOUND) + clock_error_max;
+    let converged = cluster.converge(bound).await;
+    if converged.is_some() {
+        cluster.check_outcome();
+        // Wait until every expiry has taken effect everywhere and the nodes have synced once more.
+        let ttl_max = Duration::from_millis(settings.ttl_ms_max);
+        pass(cluster, ttl_max + clock_error_max + round * 2).await;
+        // A node that returns to its slots late may still be transferring entries.
+        cluster.converge(bound).await;
+        cluster.check_configuration().await;
+        pass(cluster, SLOW_LINK_FORGOTTEN.saturating_sub(healed.elapsed())).await;
+        cluster.check_replication(REPLICATION_BOUND).await;
+        cluster.check_quorums().await;
+        cluster.check_outcome();
+    }
+    Healed { tally, converged }
+}
+
+/// Stops all nodes and returns the measurements.
+pub(crate) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
+    let figures = measure(cluster, &healed);
+    cluster.end().await;
+    Figures { removed: cluster.removals(), ..figures }
+}
+
+/// Returns the measurements of the running nodes.
+pub(crate) fn measure(cluster: &Cluster, healed: &Healed) -> Figures {
+    let Healed { tally, converged } = *healed;
+    Figures {
+        acked_writes: tally.acked_writes,
+        contributions: tally.contributions,
+        collected_again: cluster.collected_again(),
+        expired: cluster.expired(),
+        acked_writes_during_cut: tally.acked_writes_by_side.iter().sum(),
+        acked_writes_by_side: tally.acked_writes_by_side,
+        refused_writes: tally.refused,
+        refused_for_clock: tally.refused_for_clock,
+        reads: tally.reads,
+        conflicts: cluster.conflicts(),
+        refused_future: cluster.refused_future(),
+        lost_from_memory: cluster.lost_entries(),
+        parts_received: cluster.parts_received(),
+        entries_handed: cluster.entries_handed(),
+        overtaken: cluster.overtaken(),
+        configurations: cluster.configurations(),
+        recoveries: cluster.latest_epoch().map_or(0, |latest| latest.generation),
+        converged_after_s: converged.map(|took| took.as_secs_f64()),
+        ..Figures::default()
+    }
+}

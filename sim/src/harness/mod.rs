@@ -1,0 +1,27 @@
+//! What the scenarios share, so that a scenario contains only its own steps and rules.
+//!
+//! - [`setup`]: draws a cluster from the seed, and starts its nodes
+//! - [`client`]: the Redis client, which speaks the protocol in [`resp`]
+//! - [`faults`]: crashes, partitions and the other faults
+//! - [`waits`]: waits for conditions, and reports violations
+//! - [`ending`]: heals the cluster, and checks that it converges
+//!
+//! A scenario imports all of these from the [`prelude`]. Rules that only one scenario checks do not belong here.
+//!
+//! Pinned seeds depend on the order of the random draws, sleeps and spawns in this module. A refactoring must keep the
+//! trace hashes of the scenarios.
+
+mod client;
+mod ending;
+mod faults;
+pub(crate) mod prelude;
+mod resp;
+mod setup;
+mod waits;
+
+pub(crate) use client::*;
+pub(crate) use ending::*;
+pub(crate) use faults::*;
+pub(crate) use resp::*;
+pub(crate) use setup::*;
+pub(crate) use waits::*;

@@ -1,0 +1,105 @@
+//! Draws clusters, links, clocks and workloads from the seed, and starts nodes.
+
+use super::prelude::*;
+
+/// The largest clock error for which any two nodes stay within each other's skew limit.
+pub(crate) const CLOCK_MS_MAX: i64 = 240;
+
+/// Creates a cluster with parameters drawn from the seed, without starting its nodes.
+pub(crate) fn draw_cluster(world: &World, nodes: usize) -> Cluster {
+    draw_cluster_tuned(world, nodes, &Tuning::default())
+}
+
+/// Like `draw_cluster`, but takes the parameters that are not drawn from `tuning`.
+pub(crate) fn draw_cluster_tuned(world: &World, nodes: usize, tuning: &Tuning) -> Cluster {
+    Cluster::new(world.clone(), nodes, draw_tuning(world, tuning), Writers::Workload)
+}
+
+/// Draws the limits of outboxes and messages, and takes the other parameters from `tuning`.
+pub(crate) fn draw_tuning(world: &World, tuning: &Tuning) -> Tuning {
+    let mut rng = world.rng("tuning");
+    // A third of the runs have outboxes so short that they overflow, so that sync has to repair the rest.
+    let outbox_keys_limit = if rng.random_ratio(1, 3) { rng.random_range(1..=20) } else { 100_000 };
+    world.parameter("outbox_keys_limit", outbox_keys_limit);
+    let mut tuning = Tuning { outbox_keys_limit, ..tuning.clone() };
+    // A third of the runs have messages so small that entries are sent in parts.
+    if tuning.whole_entry_bytes == Tuning::default().whole_entry_bytes && rng.random_ratio(1, 3) {
+        tuning.whole_entry_bytes = rng.random_range(300..=20_000);
+        world.parameter("whole_entry_bytes", tuning.whole_entry_bytes);
+    }
+    tuning
+}
+
+/// Injects link faults drawn from the seed.
+pub(crate) fn draw_links(world: &World) {
+    let faults = LinkFaults::draw(&mut world.rng("links"));
+    world.parameter("links", faults);
+    world.network().set_faults(faults);
+}
+
+/// Skews all clocks, keeping every pair within the skew limit.
+pub(crate) fn skew_clocks(cluster: &Cluster, rng: &mut SmallRng) {
+    for node in 0..cluster.len() {
+        cluster.jump_clock(node, rng.random_range(-CLOCK_MS_MAX..=CLOCK_MS_MAX));
+    }
+}
+
+/// Starts a random cluster with skewed clocks, and waits until all nodes count towards quorums.
+pub(crate) async fn start_skewed(world: &World, nodes: usize, rng: &mut SmallRng) -> Cluster {
+    let cluster = draw_cluster(world, nodes);
+    skew_clocks(&cluster, rng);
+    cluster.start_all().await;
+    all_count(&cluster, &cluster.running()).await;
+    cluster
+}
+
+/// Starts a workload with settings drawn from the seed.
+pub(crate) fn draw_workload(cluster: &Cluster) -> (Workload, WorkloadSettings) {
+    draw_workload_of(cluster, |_, _| {})
+}
+
+/// Like `draw_workload`, but lets `suit` adjust the settings for the scenario.
+pub(crate) fn draw_workload_of(
+    cluster: &Cluster,
+    suit: impl FnOnce(&mut WorkloadSettings, &mut SmallRng),
+) -> (Workload, WorkloadSettings) {
+    let settings = draw_settings(cluster, suit);
+    (Workload::start(cluster, settings), settings)
+}
+
+/// Draws workload settings from the seed, and lets `suit` adjust them for the scenario.
+pub(crate) fn draw_settings(
+    cluster: &Cluster,
+    suit: impl FnOnce(&mut WorkloadSettings, &mut SmallRng),
+) -> WorkloadSettings {
+    let mut rng = cluster.world().rng("workload");
+    let mut settings = WorkloadSettings::draw(&mut rng);
+    suit(&mut settings, &mut rng);
+    cluster.world().parameter("workload", settings);
+    settings
+}
+
+/// Starts a node. A failure is a violation.
+pub(crate) async fn start(cluster: &Cluster, node: usize) {
+    cluster.check_start(node, cluster.start(node).await);
+}
+
+/// Starts these nodes in order.
+pub(crate) async fn start_each(cluster: &Cluster, nodes: &[usize]) {
+    for node in nodes {
+        start(cluster, *node).await;
+    }
+}
+
+/// Starts all nodes, and waits until they have settled.
+pub(crate) async fn start_settled(cluster: &Cluster) {
+    cluster.start_all().await;
+    all_settled(cluster, &cluster.running()).await;
+}
+
+/// Records in the ledger a value that the script is about to write, and returns it.
+pub(crate) fn issue(cluster: &Cluster, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Bytes {
+    let value = value.into();
+    cluster.ledger().lock().issue(key.as_ref(), &value);
+    value
+}
